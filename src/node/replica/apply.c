@@ -13,7 +13,7 @@
 
 #define NODE_REPLAY_READ_BYTES (4u * 1024u * 1024u)
 
-/* ---- replay ---- */
+/* ---- reading entries from the log ---- */
 
 static bool job_holds(const struct node_job *job, raft_index index)
 {
@@ -52,8 +52,8 @@ void node_group_replay_read_done(struct node_group *group, struct node_job *job)
     if (job->read.entries_count > 0) return;
     if (group->snapshot.installing != NULL &&
         group->snapshot.installing->state == RECEIVING_INSTALLING) {
-        /* The log has already been switched to a snapshot on disk, but this thread has not been
-         * notified yet. */
+        /* The entries are missing because a snapshot has just replaced the log on disk, and this
+         * thread has not been notified yet. */
         node_free_job(group->node, TL_TAKE(&group->apply.replay_ahead));
         return;
     }
@@ -80,7 +80,8 @@ static const struct buf *find_entry(struct node_group *group, raft_index index)
         if (job_holds(job, index)) {
             group->apply.replay = job;
         } else {
-            node_free_job(node, job); /* these entries were applied from memory meanwhile */
+            /* The entries that the job read have meanwhile been applied from memory. */
+            node_free_job(node, job);
         }
     }
     if (group->apply.replay == NULL) {
@@ -161,15 +162,16 @@ static bool apply_next(struct node_group *group)
     return true;
 }
 
-/* Applies entries up to the applicable index; the caller has called kv_table_begin(). Stops after
- * about a millisecond of work, so that heartbeats are not delayed. An entry is never split across
- * calls. */
+/* Applies entries that are committed and locally durable; the caller has called kv_table_begin().
+ * Stops after about a millisecond of work, so that heartbeats are not delayed. An entry is never
+ * split across calls. */
 static void apply_batch(struct node_group *group)
 {
     TL_ASSERT(group->snapshot.installing == NULL);
     for (uint32_t i = 0; i < NODE_APPLY_TURN_MAX && group->apply.turn_bytes < NODE_APPLY_TURN_BYTES;
          i++) {
-        /* The callback of the previous write may have read a row and found the table damaged. */
+        /* Damage is checked before each entry, because the previous write's completion callback may
+         * have read a row and found the table damaged. */
         if (group->state.group.index == group->core.applicable || group->repair.is_damaged) return;
         node_group_maybe_freeze(group);
         group->apply.is_stalled = node_group_is_memtable_full(group);
@@ -213,9 +215,9 @@ void node_group_apply(struct node_group *group)
     drop_replay(group);
 }
 
-/* Under load, a follower may never reach the newest commit index. It therefore remembers an earlier
- * commit index as a target. Once that is applied, the follower counts as having been up to date at
- * the time when the target was set. */
+/* Updates the last time at which this replica was known to be up to date. Under load, a follower
+ * may never reach the newest commit index, so it remembers an earlier commit index as a target.
+ * Once that is applied, the follower counts as having been up to date when the target was set. */
 void node_group_update_caught_up(struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
@@ -225,7 +227,8 @@ void node_group_update_caught_up(struct node_group *group)
         leader->caught_up_ns = leader->target_ns;
         leader->target_ns = 0;
     }
-    /* A leader needs caught_up_ns only for tentative writes. */
+    /* A leader tracks when it was last up to date only if tentative writes (writes that are
+     * accepted without a quorum) are enabled. */
     bool is_leader =
         group->node->options.has_tentative_writes && raft_role_of(group->raft) == RAFT_LEADER;
     if (!leader->has_sent && !is_leader) return;

@@ -14,27 +14,29 @@
 
 #include "replica.h"
 
-/* A flush allocates a new page for each page that it replaces, before it frees any. A flush may
- * therefore use only a fraction of the free disk space, and memtables are smaller still when space
+/* A flush may use at most 1/FLUSH_SPACE_SHARE of the free disk space, because LMDB allocates a new
+ * page for each page that it replaces before it frees any. Memtables are smaller still when space
  * is low. */
 #define FLUSH_SPACE_SHARE 4u
 #define FLUSH_SPACE_MIN (64u * 1024u * 1024u)
 #define LOW_SPACE_MEMTABLE_SHARE 8u
 #define IDLE_MEMTABLE_SHARE 64u /* a memtable below 1/64 of the maximum size counts as idle */
-/* The factor by which memtables may grow older in a replica that is being removed. Its table will
- * be deleted, so flushing would only take disk bandwidth from the snapshots. The age is still
- * bounded, because the removal may never finish. */
+/* The factor by which a replica that is being removed extends the time until its memtable is
+ * flushed. Its table will be deleted, so flushing would only take disk bandwidth from the
+ * snapshots. The time is still bounded, because the removal may never finish. */
 #define LEAVING_AGE_FACTOR 12u
-/* Memtables may grow BUSY_AGE_FACTOR times older on a busy node, because in a larger flush more
- * rows share a page. A node is busy if it appends BUSY_BYTES to its log within 1/BUSY_AGE_SHARE of
- * the usual maximum age. */
+/* The factor by which a busy node extends the time until a memtable is flushed, because in a larger
+ * flush more rows share a page. A node is busy if it appends BUSY_BYTES to its log within
+ * 1/BUSY_AGE_SHARE of the usual time. */
 #define BUSY_AGE_FACTOR 6u
 #define BUSY_BYTES (512u * 1024u)
 #define BUSY_AGE_SHARE 5u
-/* The amount of event history that a table keeps, so that watches can resume after a restart. */
+/* The number of bytes of past watch events that a table keeps, so that watches can resume after a
+ * restart. */
 #define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
 #define TABLET_HISTORY_KEPT_BYTES (1024u * 1024u)
-/* A full memtable saves only 1/4 as much history, so that a busy node stays fast. */
+/* The flush of a full memtable saves only 1/4 of the usual amount of past watch events, so that a
+ * busy node stays fast. */
 #define BUSY_HISTORY_SHARE 4u
 
 static bool has_memtable(const struct node_group *group)
@@ -47,11 +49,11 @@ static void flush_check(const struct node_group *group)
 {
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count <= VIEW_FROZEN_MAX);
-    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index); /* (1) */
-    TL_ASSERT(has_memtable(group) == (group->flush.memtable_began_ns != 0));   /* (2) */
+    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index); /* invariant 1 */
+    TL_ASSERT(has_memtable(group) == (group->flush.memtable_began_ns != 0)); /* invariant 2 above */
     for (uint32_t i = 0; i < frozen_count; i++) {
         uint64_t before = i > 0 ? group->flush.frozen_order[i - 1] : 0;
-        TL_ASSERT(group->flush.frozen_order[i] > before); /* (3) */
+        TL_ASSERT(group->flush.frozen_order[i] > before); /* invariant 3 above */
     }
 }
 
@@ -60,9 +62,9 @@ static bool can_freeze(const struct node_group *group)
     return views_frozen_count(group->storage.views) < VIEW_FROZEN_MAX;
 }
 
-/* Returns the time at which the active memtable is frozen because of its age. Each tablet uses a
- * random fraction of the maximum age. Otherwise all tablets would flush at once and delay the log's
- * writes. */
+/* Returns the time at which the active memtable is old enough to be frozen (closed to writes and
+ * queued for flushing). In a sharded cluster each group uses a random fraction of the maximum age.
+ * Otherwise all groups would flush at once and delay the log's writes. */
 static uint64_t aged_ns(const struct node_group *group)
 {
     TL_ASSERT(group->flush.memtable_began_ns != 0);
@@ -80,7 +82,8 @@ uint64_t node_group_freeze_deadline(const struct node_group *group)
 {
     if (group->flush.memtable_began_ns == 0 || !node_group_is_table_usable(group))
         return NODE_NEVER;
-    if (!can_freeze(group)) return NODE_NEVER; /* the freeze is retried after the next flush */
+    /* Too many memtables are waiting to be flushed; the next flush must finish first. */
+    if (!can_freeze(group)) return NODE_NEVER;
     return aged_ns(group);
 }
 
@@ -95,8 +98,8 @@ static void measure_load(struct node *node)
     node->flush.measured_ns = node->now_ns;
 }
 
-/* Counts the groups that share the memory. A group with a nearly empty memtable (see
- * IDLE_MEMTABLE_SHARE) is not counted, which leaves its share to the others. */
+/* Counts the groups among which the memory limit for memtables is divided. A group with a nearly
+ * empty memtable is not counted, which leaves its share to the others. */
 void node_share_memtables(struct node *node)
 {
     measure_load(node);
@@ -110,7 +113,7 @@ void node_share_memtables(struct node *node)
 }
 
 /* Returns the maximum number of pages that one flush of the group may write. LMDB never frees the
- * buffers of a table's largest flush, so all tablets get equal shares, whether busy or not. */
+ * buffers of a table's largest flush, so all data groups get equal shares, whether busy or not. */
 static uint64_t flush_pages_max(const struct node_group *group)
 {
     struct node *node = group->node;

@@ -85,14 +85,14 @@ static enum tl_err read_entries(struct log_reader *reader, raft_group group, raf
     return TL_OK;
 }
 
-/* Returns the memory limit for the entries that are cached for followers. Each tablet gets only a
- * fraction of the limit of an unsharded group. */
+/* Returns the memory limit for the log entries that are cached for followers. In a sharded cluster,
+ * each tablet (data group) gets only a fraction of the limit. */
 static uint64_t cache_bytes_max(const struct node_group *group)
 {
     uint64_t bytes = group->node->options.log_cache_bytes;
     if (bytes == 0) bytes = node_limit(group->node, RAFT_CACHE_BYTES_MAX);
     if (group->id > 0 && node_is_sharded(group->node)) bytes /= TABLETS_CACHE_SHARE;
-    return TL_MAX(bytes, 1u); /* 0 would select the default */
+    return TL_MAX(bytes, 1u); /* a limit of 0 would select Raft's default cache size */
 }
 
 static void make_core(struct node_group *group, const struct log_group_info *info,
@@ -108,7 +108,8 @@ static void make_core(struct node_group *group, const struct log_group_info *inf
         .seed = prng_next(&node->prng),
         .election_timeout_ns = node->options.election_timeout_ns,
         .heartbeat_interval_ns = node->options.heartbeat_interval_ns,
-        /* The phase is random, so that the nodes on one machine do not all wake at once. */
+        /* The heartbeat timer has a random offset, so that the nodes on one machine do not all wake
+         * at once. */
         .heartbeat_phase_ns = node->incarnation % node->options.heartbeat_interval_ns,
         .conf = *conf,
         .hard_state = info->hard_state,
@@ -138,7 +139,7 @@ static enum tl_err scan_confs(const struct node_group *group, struct log_reader 
         err = read_entries(reader, group->id, next, end, entries, out_fault);
         for (uint32_t i = 0; i <= end - next; i++) {
             struct buf *entry = TL_TAKE(&entries[i]);
-            if (entry == NULL) continue; /* read_entries() has failed */
+            if (entry == NULL) continue; /* read_entries() failed before it reached this entry */
             enum entry_type type = entry_type_of(entry);
             if ((type == ENTRY_CONF || type == ENTRY_GENESIS) && err == TL_OK) {
                 err = conf_payload_decode(entry_payload(entry), conf);
@@ -176,8 +177,8 @@ static enum tl_err find_conf(const struct node_group *group, const struct log_gr
     return err;
 }
 
-/* Creates the Raft core, and loads the entries above the commit index, which the core may have to
- * replace or send. The earlier entries are read when they are applied. */
+/* Creates the group's Raft core, and loads the log entries above the commit index, which the core
+ * may have to replace or send. The earlier entries are read when they are applied. */
 static enum tl_err open_core(struct node_group *group, const struct log_group_info *info,
                              struct log_reader *reader, struct tl_fault *out_fault)
 {
@@ -215,8 +216,9 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
 static enum tl_err open_healthy_table(struct node_group *group, const struct table_options *options,
                                       struct tl_fault *out_fault)
 {
-    /* The damage marker is ignored for group 0, which peers never repair, and whose marker may come
-     * from a crash with another cause. */
+    /* A table that was marked as damaged before the restart is not opened. The exception is group 0
+     * (the cluster's metadata), which peers never repair, and whose marker may come from an
+     * unrelated crash. */
     if (group->id > 0 && table_is_marked_damaged(options->dir)) {
         tl_fault_set(out_fault, options->dir, group->id, 0,
                      "the table was marked as damaged before the restart");
@@ -231,8 +233,8 @@ static enum tl_err open_healthy_table(struct node_group *group, const struct tab
     return TL_ERR_CORRUPT;
 }
 
-/* Opens the group's table. A damaged table of a data group is replaced by an empty stand-in, whose
- * state is that at the beginning of the log. */
+/* Opens the group's table. If a data group's table is damaged, an empty placeholder table is used
+ * until the repair, with the index and term at which the log begins. */
 static enum tl_err open_table(struct node_group *group, const struct log_group_info *info,
                               struct tl_fault *out_fault)
 {
@@ -269,7 +271,8 @@ void node_group_load_history(struct node_group *group)
              "group=%u reason=\"the events in the table cannot be read\"", group->id);
 }
 
-/* Creates the views and the state machine, after the table was compared with the log. */
+/* Creates the group's memtables and state machine on top of its table, which must already have been
+ * checked against the log. */
 static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fault)
 {
     TL_ASSERT(group->storage.table != NULL);
@@ -313,7 +316,7 @@ static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_faul
         err = kv_table_get(group->storage.kv, bytes_make(meta_key, sizeof meta_key), &row);
         if (err == TL_ERR_NOT_FOUND) {
             kv_table_end(group->storage.kv);
-            return TL_OK; /* the table is new */
+            return TL_OK; /* a new table has no Raft configuration yet */
         }
         struct group_state state;
         struct bytes conf = bytes_make(NULL, 0);
@@ -325,7 +328,8 @@ static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_faul
     return err;
 }
 
-/* Sets the replica's id and table number, and resets its deadline and digests. */
+/* Sets the replica's id and table number, and resets its Raft timer and the recorded hashes of its
+ * applied state. */
 static void identify(struct node_group *group, uint64_t joined, uint64_t table_number)
 {
     TL_ASSERT(group->raft == NULL);
@@ -404,7 +408,8 @@ enum tl_err node_group_create(struct node_group *group, uint64_t joined, uint64_
     TL_ASSERT(group->raft == NULL);
     TL_ASSERT(table != NULL);
     identify(group, joined, table_number);
-    /* The configuration has no voters, so that the replica cannot campaign. */
+    /* A new replica's Raft configuration has no voters, so that the replica cannot start an
+     * election. */
     const struct raft_conf conf = {.voters_count = 0};
     group->storage.table = table;
     text_format(group->storage.table_dir, sizeof group->storage.table_dir, "%s", table_dir(table));

@@ -1,4 +1,5 @@
-/* replica.h - one group's table and views: recovery, applying, flushing. */
+/* replica.h - a node's replica of one Raft group: opening it, applying committed entries, and
+ * flushing the rows in memory to the table on disk. */
 
 #ifndef TL_NODE_REPLICA_H
 #define TL_NODE_REPLICA_H
@@ -16,13 +17,14 @@ static inline bool node_group_is_table_usable(const struct node_group *group)
 
 /* ---- apply.c ---- */
 void node_group_apply(struct node_group *group);
-/* Fails all waiting reads and writes, because this node's state differs from the quorum's. */
+/* Fails all waiting reads and writes, because this node's state differs from that of the majority
+ * of replicas. */
 void node_refuse_requests(struct node *node);
 void node_group_replay_read_done(struct node_group *group, struct node_job *job);
 /* Discards the entries that were read from the log to be applied. */
 void node_group_drop_replay(struct node_group *group);
-/* Updates leader.caught_up_ns, the last time at which this replica was known to be up to date. The
- * event loop calls this in each pass, after applying entries. */
+/* Updates the last time at which this replica was known to be up to date with its leader. The event
+ * loop calls this after applying entries. */
 void node_group_update_caught_up(struct node_group *group);
 
 /* ---- flush.c ---- */
@@ -30,18 +32,19 @@ void node_group_maybe_freeze(struct node_group *group);
 /* Makes the entries up to `index` durable in the table without waiting for a full memtable. */
 void node_group_want_flush(struct node_group *group, raft_index index);
 void node_maybe_flush(struct node *node);
-/* Divides the memory limit of one memtable among the groups that are being written to. The event
- * loop calls this once per turn. */
+/* Divides the node's memory limit for memtables (rows not yet flushed to disk) among the groups
+ * that are being written to. The event loop calls this once per iteration. */
 void node_share_memtables(struct node *node);
 uint64_t node_group_freeze_deadline(const struct node_group *group);
-/* Returns true if the active memtable has reached one of its size limits. */
+/* Returns true if the memtable that receives the group's writes has reached one of its size
+ * limits. */
 bool node_group_is_memtable_full(const struct node_group *group);
 
 /* ---- lifecycle.c ---- */
-/* Reloads a data group's in-memory history of events from its table. */
+/* Reloads a data group's in-memory history of watch events from its table. */
 void node_group_load_history(struct node_group *group);
-/* Opens the table, views and Raft core of the group whose log `info` describes. This function
- * blocks, because it reads the log. */
+/* Opens the replica of the group whose log `info` describes: its table, memtables and Raft core.
+ * This function blocks, because it reads the log. */
 TL_MUST_CHECK enum tl_err node_group_open(struct node *node, raft_group id,
                                           const struct log_group_info *info,
                                           struct node_group **out_group,
@@ -52,12 +55,13 @@ TL_MUST_CHECK enum tl_err node_group_open(struct node *node, raft_group id,
 TL_MUST_CHECK enum tl_err node_group_create(struct node_group *group, uint64_t joined,
                                             uint64_t table_number, struct table *table,
                                             struct tl_fault *out_fault);
-void node_group_close(struct node_group *group); /* accepts NULL */
+/* Closes and frees the group's replica. `group` may be NULL. */
+void node_group_close(struct node_group *group);
 /* Closes the group's local replica and returns its table, which the caller then owns. No job for
  * the replica may be in flight. */
 struct table *node_group_vacate(struct node_group *group);
-/* Sorts node->groups into the order that state.h describes, after a replica was created or
- * removed. */
+/* Sorts node->groups after a replica was created or removed: first the groups with a replica on
+ * this node, then the others, each by group number. */
 void node_groups_arrange(struct node *node);
 /* Adds a struct node_group for each group of the cluster that has no replica on this node. The
  * first `count` elements of node->groups must be open, and sorted by group number. */

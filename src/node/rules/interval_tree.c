@@ -82,8 +82,9 @@ void interval_remove(struct interval **root, struct interval *interval)
     update(*root);
 }
 
-/* One path is enough. If a range in the left subtree ends above the key and no range there contains
- * the key, that range starts above the key, and so do all ranges in the right subtree. */
+/* Returns any interval that contains the key, or NULL. Searching one path is enough: if a range in
+ * the left subtree ends above the key and no range there contains the key, that range starts above
+ * the key, and so do all ranges in the right subtree. */
 struct interval *interval_find(struct interval *root, struct bytes key)
 {
     while (root != NULL && ends_above(root->highest, key)) {

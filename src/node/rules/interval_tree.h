@@ -13,10 +13,11 @@
 #include "trilith/wire/event.h"
 
 struct interval {
-    /* The owner sets these fields, which are constant while the node is in a tree. */
+    /* The caller sets `range` and `priority`, which must not change while the interval is in a
+     * tree. */
     const struct event_filter *range;
     uint64_t priority; /* a random number, which balances the tree */
-    /* These fields are private. */
+    /* `children` and `highest` are private to interval_tree.c. */
     struct interval *children[2];
     const struct event_filter *highest;
 };

@@ -24,7 +24,7 @@
 
 struct lease_clock {
     uint64_t time_ns;
-    uint64_t read_ns; /* the monotonic time at which time_ns was last updated */
+    uint64_t read_ns; /* the monotonic time at which the lease clock was last updated */
 };
 
 void lease_clock_set(struct lease_clock *clock, uint64_t time_us, uint64_t now_ns);

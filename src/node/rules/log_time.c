@@ -6,8 +6,12 @@
 
 #define NS_PER_US 1000u
 #define US_PER_S 1000000u
-#define SLOWER_SHARE 8u  /* log time runs at least 1 - 1/8 times as fast as the clock */
-#define FASTER_SHARE 32u /* log time runs at most 2 - 1/32 times as fast as the clock */
+/* Log time (the timestamps in log entries) runs at least 1 - 1/8 times as fast as the monotonic
+ * clock. */
+#define SLOWER_SHARE 8u
+/* Log time (the timestamps in log entries) runs at most 2 - 1/32 times as fast as the monotonic
+ * clock. */
+#define FASTER_SHARE 32u
 
 /* Returns the sum, saturated at UINT64_MAX, because times from logs and clients may have any
  * value. */
@@ -52,8 +56,8 @@ uint64_t log_time_wait_ns(const struct log_time *time, uint64_t time_us)
 {
     if (time_us <= time->time_us) return 0;
     uint64_t missing_us = time_us - time->time_us;
-    /* This rounds up the inverse of the top speed: 1/2 + 1/64 is more than 32/63, and 1 is added
-     * because fastest() rounds down. */
+    /* The shortest wait is the missing log time divided by its top speed of 63/32, rounded up: 1/2
+     * + 1/64 is more than 32/63, and 1 is added because fastest() rounds down. */
     uint64_t elapsed_us = missing_us / 2 + missing_us / (2 * FASTER_SHARE) + 1;
     return elapsed_us > UINT64_MAX / NS_PER_US ? UINT64_MAX : elapsed_us * NS_PER_US;
 }

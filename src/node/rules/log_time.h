@@ -33,11 +33,12 @@
  * term. */
 struct log_time {
     uint64_t term;    /* the term of this leadership; 0 before the first */
-    uint64_t at_ns;   /* monotonic time of the last advance */
-    uint64_t time_us; /* the log time at the last advance */
+    uint64_t at_ns;   /* the monotonic time at which log time was last advanced */
+    uint64_t time_us; /* the current log time, the timestamp for new log entries */
 };
 
-/* Begins a leadership at `now_ns`; `last_us` is the time of the last entry in the log. */
+/* Starts log time for a new term of leadership at `now_ns`. It continues from `last_us`, the
+ * timestamp of the last entry in the log. */
 void log_time_begin(struct log_time *time, uint64_t term, uint64_t now_ns, uint64_t last_us);
 
 /* Advances log time to the value closest to wanted_us that the rate bounds allow, and returns it.
@@ -46,7 +47,8 @@ void log_time_begin(struct log_time *time, uint64_t term, uint64_t now_ns, uint6
  * age too fast. */
 uint64_t log_time_advance(struct log_time *time, uint64_t now_ns, uint64_t wanted_us);
 
-/* Returns how long after the last advance log time can first reach time_us. */
+/* Returns the shortest real time, counted from the last log_time_advance(), in which log time can
+ * reach time_us. */
 uint64_t log_time_wait_ns(const struct log_time *time, uint64_t time_us);
 
 /* Returns the number of seconds (at least 1) after which log time has certainly increased by

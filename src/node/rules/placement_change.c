@@ -1,4 +1,5 @@
-/* placement_change.c - changes of the placement, and the Raft configurations derived from it. */
+/* placement_change.c - changes of the placement (the cluster's record of its members and of the
+ * replicas that each holds), and the Raft configurations derived from it. */
 
 #include "trilith/node/placement_change.h"
 
@@ -97,7 +98,8 @@ static enum placement_verdict changed(struct placement *placement)
     return PLACEMENT_CHANGED;
 }
 
-/* Checks whether a new store's ids and addresses conflict with those of the members. */
+/* Checks whether the id and addresses of a node that wants to join conflict with those of the
+ * members. */
 static enum placement_verdict check_joiner(const struct placement *placement,
                                            const struct member *member)
 {
@@ -269,8 +271,8 @@ static bool may_vote(const struct placement_outlook *outlook, raft_id id)
     return outlook->group > 0 || votes_in_data_groups(outlook, id);
 }
 
-/* Returns true if the store may become a learner of the group. A new store joins group 0 first,
- * because it learns about the other groups from the placement in group 0. */
+/* Returns true if the node may become a learner of the group. A new node joins group 0 (the
+ * cluster's metadata) first, because it learns about the other groups from there. */
 static bool may_learn(const struct placement_outlook *outlook, raft_id id)
 {
     if (outlook->group == 0) return true;
@@ -278,8 +280,8 @@ static bool may_learn(const struct placement_outlook *outlook, raft_id id)
     return outlook->groups[0] != NULL && raft_conf_is_member(outlook->groups[0], id);
 }
 
-/* Returns true if the member may be removed from the group now. A member leaves group 0 last,
- * because it learns from that group that it is being removed. */
+/* Returns true if the member may be removed from the group now. A member leaves group 0 (the
+ * cluster's metadata) last, because it learns from that group that it is being removed. */
 static bool may_leave(const struct placement *placement, const struct placement_outlook *outlook,
                       raft_id id)
 {
@@ -288,10 +290,10 @@ static bool may_leave(const struct placement *placement, const struct placement_
     return placement_is_gone(placement, id, outlook->groups + 1, outlook->groups_count - 1);
 }
 
-/* Returns true if a majority of the placement's voters already vote in group 0. A member that was
- * removed from a data group no longer knows that group's configuration, and so cannot decide the
- * next steps as the leader of group 0. Therefore no member is removed before enough of the
- * remaining members can lead group 0. */
+/* Returns true if a majority of the members that are meant to be voters already vote in group 0
+ * (the cluster's metadata). A member that was removed from a data group no longer knows that
+ * group's configuration, and so cannot decide the next steps as the leader of group 0. Therefore no
+ * member is removed before enough of the remaining members can lead group 0. */
 static bool has_successors(const struct placement *placement,
                            const struct placement_outlook *outlook)
 {
@@ -306,7 +308,7 @@ static bool has_successors(const struct placement *placement,
     return successors_count > placement_voters_count(placement) / 2;
 }
 
-/* Returns true if a joining store will replace `member`, but cannot vote yet. */
+/* Returns true if a joining node will replace `member`, but cannot vote yet. */
 static bool waits_for_joiner(const struct placement *placement,
                              const struct placement_outlook *outlook,
                              const struct placement_member *member)
@@ -379,9 +381,9 @@ static bool has_same_ids(const raft_id *a, uint32_t a_count, const raft_id *b, u
     return true;
 }
 
-/* Returns true if a configuration with the new epoch must be committed although its members stay
- * the same. That is the case if a leaving member is not in the configuration, because a leader with
- * an older placement could still add that member. */
+/* Returns true if a Raft configuration must be committed only to record the placement's new epoch
+ * (version number). That is the case if a leaving member is not in the configuration, because a
+ * leader with an older placement could still add that member. */
 static bool needs_fence(const struct placement *placement, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);
@@ -424,7 +426,7 @@ bool placement_follow(const struct placement *placement, const struct placement_
     return true;
 }
 
-/* ---- configurations of a tablet ---- */
+/* ---- Raft configurations of a tablet (a data group of a sharded cluster) ---- */
 
 static raft_id replica_id(const struct tablet_replica *replica)
 {
@@ -454,8 +456,8 @@ static bool is_wanted(const struct tablet *tablet, raft_id id)
     return false;
 }
 
-/* Adds a tablet's current voters to `target`. Replicas that are being removed are left out only if
- * enough voters remain, as in keep_voters(). */
+/* Adds the current voters of a tablet (a data group) to the configuration `target`. Replicas that
+ * are being removed are left out only if enough voters remain, as in keep_voters(). */
 static void keep_replicas(const struct tablet *tablet, const struct raft_conf *conf,
                           struct raft_conf *target)
 {
@@ -472,9 +474,9 @@ static void keep_replicas(const struct tablet *tablet, const struct raft_conf *c
     TL_ASSERT(target->voters_count > 0);
 }
 
-/* Returns true if a tablet needs a configuration with the new epoch although its members stay the
- * same, because a leader with an older placement could still add a replica that has been
- * removed. */
+/* Returns true if a tablet's Raft configuration must be committed again only to record the
+ * placement's new epoch (version number), because a leader with an older placement could still add
+ * a replica that has been removed. */
 static bool needs_replica_fence(const struct tablet *tablet, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);
@@ -494,7 +496,8 @@ bool placement_follow_tablet(const struct placement *placement,
     const struct tablet *tablet = tablet_of(placement, outlook->group);
     TL_ASSERT(conf->outgoing_count == 0);
     TL_ASSERT(conf->voters_count > 0);
-    if (conf->epoch > placement->epoch) return false; /* this node's placement is outdated */
+    /* This node's copy of the placement is older than the group's Raft configuration. */
+    if (conf->epoch > placement->epoch) return false;
     struct raft_conf target = {.epoch = placement->epoch};
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {
         raft_id id = replica_id(&tablet->replicas[i]);

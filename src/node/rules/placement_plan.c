@@ -18,7 +18,7 @@
  * shards). */
 #define REPLICAS_UP_MIN 3u
 
-/* A set of members; bit i is members[i] of the placement. */
+/* A set of cluster members as a bit mask; bit i stands for placement->members[i]. */
 typedef uint32_t member_set;
 
 struct plan {
@@ -27,13 +27,16 @@ struct plan {
     uint32_t shards;    /* a bit set of the shard numbers in use */
     uint32_t replicas_count;
     member_set own[TABLETS_COUNT + 1]; /* the members of each shard; own[0] is not used */
-    uint32_t tablets[TABLETS_COUNT];   /* the shard of each tablet */
+    uint32_t tablets[TABLETS_COUNT];   /* the shard that each tablet (data group) is assigned to */
     member_set guests[TABLETS_COUNT];
-    /* True if the tablet has no quorum, so that its replicas cannot change. */
+    /* For each tablet (data group), true if it has no quorum, so that its replicas cannot
+     * change. */
     bool is_stuck[TABLETS_COUNT];
-    member_set filled[TABLETS_COUNT]; /* the members that have the tablet's data */
+    /* For each tablet (data group), the members that already have its data. */
+    member_set filled[TABLETS_COUNT];
     uint64_t tablet_bytes[TABLETS_COUNT];
-    uint64_t spare_bytes[RAFT_MEMBERS_MAX]; /* each member's free space above the minimum */
+    /* Each member's free disk space above the required minimum. */
+    uint64_t spare_bytes[RAFT_MEMBERS_MAX];
 };
 
 /* ---- sets ---- */
@@ -51,8 +54,8 @@ static member_set set_first(member_set set, uint32_t count)
     return set & ~rest;
 }
 
-/* Returns the first member of the set with the fewest replicas, or with the most if has_most is
- * true. Returns RAFT_MEMBERS_MAX if the set is empty. */
+/* Returns the member of the set that has the fewest replicas according to `loads`, or the most if
+ * has_most is true. The first member wins a tie. Returns RAFT_MEMBERS_MAX if the set is empty. */
 static uint32_t set_pick(member_set set, const uint32_t loads[RAFT_MEMBERS_MAX], bool has_most)
 {
     uint32_t picked = RAFT_MEMBERS_MAX;
@@ -67,8 +70,9 @@ static uint32_t set_pick(member_set set, const uint32_t loads[RAFT_MEMBERS_MAX],
 
 /* ---- space ---- */
 
-/* Returns the space that a member needs to receive `tablets`, in which bit i is group i + 1. A
- * receiver requires extra space during each snapshot, and the largest snapshot may arrive last. */
+/* Returns the disk space that a member needs to receive snapshots of the data groups in `tablets`,
+ * in which bit i is group i + 1. A receiver requires extra space during each snapshot, and the
+ * largest snapshot may arrive last. */
 static uint64_t bytes_to_receive(const uint64_t tablet_bytes[TABLETS_COUNT], uint32_t tablets)
 {
     uint64_t sum = 0;
@@ -81,7 +85,8 @@ static uint64_t bytes_to_receive(const uint64_t tablet_bytes[TABLETS_COUNT], uin
     return sum + (SNAPSHOT_SPACE_FACTOR - 1) * largest;
 }
 
-/* Returns true if the member has space for all of `tablets` that it does not have yet. */
+/* Returns true if the member has disk space for all data groups in the bit mask `tablets` whose
+ * data it does not have yet. */
 static bool has_space(const struct plan *plan, uint32_t member, uint32_t tablets)
 {
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
@@ -152,10 +157,10 @@ static uint32_t rank_of(const struct plan *plan, uint32_t shard)
 
 static void plan_check(const struct plan *plan)
 {
-    TL_ASSERT((plan->up & ~plan->members) == 0); /* (1) */
+    TL_ASSERT((plan->up & ~plan->members) == 0); /* invariant 1 above */
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
-        TL_ASSERT((plan->own[shard] & ~plan->members) == 0);           /* (1) */
-        if (!has_shard(plan, shard)) TL_ASSERT(plan->own[shard] == 0); /* (2) */
+        TL_ASSERT((plan->own[shard] & ~plan->members) == 0);           /* invariant 1 above */
+        if (!has_shard(plan, shard)) TL_ASSERT(plan->own[shard] == 0); /* invariant 2 above */
     }
 }
 
@@ -237,7 +242,7 @@ static member_set find_space_for_shard(const struct plan *plan, uint32_t shard)
     return found;
 }
 
-/* Gives a spare member to each shard that has no member. */
+/* Gives each shard that has no member a member that no other shard needs, if there is one. */
 static void fill_empty_shards(struct plan *plan)
 {
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
@@ -288,8 +293,8 @@ static member_set own_replicas(const struct plan *plan, uint32_t tablet)
     return set_first(plan->own[plan->tablets[tablet]], TABLET_REPLICAS_MAX);
 }
 
-/* Returns the members that have the tablet's data, or have space for it besides all other replicas
- * that the plan gives them so far. */
+/* Returns the members that have the data of the tablet (a data group), or have disk space for it
+ * besides all other replicas that the plan gives them so far. */
 static member_set find_space_for_tablet(const struct plan *plan, uint32_t tablet)
 {
     member_set found = plan->filled[tablet];
@@ -324,7 +329,8 @@ static void change_guests(struct plan *plan, uint32_t tablet, uint32_t loads[RAF
         wanted_count = TL_MIN(REPLICAS_UP_MIN - own_up_count, capacity);
     }
     member_set with_space = wanted_count > 0 ? find_space_for_tablet(plan, tablet) : 0;
-    /* A guest that lacks space for the tablet is replaced if another member has space. */
+    /* A guest (a replica on a member of another shard) is removed if it is no longer needed, or if
+     * its member lacks disk space for the tablet and another member has space. */
     while (set_count(*guests) > wanted_count ||
            ((*guests & ~with_space) != 0 && (plan->up & with_space & ~own & ~*guests) != 0)) {
         member_set candidates = set_prefer(set_prefer(*guests, ~with_space), ~plan->filled[tablet]);
@@ -358,7 +364,7 @@ static void place_guests(struct plan *plan)
 
 /* ---- conversion between placements and plans ---- */
 
-/* Returns a set with the voter that has the address of members[i]: that member itself, or the store
+/* Returns a set with the voter that has the address of members[i]: that member itself, or the node
  * that has replaced it. The set is empty if there is no such voter. */
 static member_set seat_of(const struct placement *placement, uint32_t i)
 {
@@ -415,8 +421,9 @@ static void record_space(struct plan *plan, const struct placement *placement,
     }
 }
 
-/* Returns a plan that describes the current placement. `outlook` is NULL for a new cluster, in
- * which all members are up and no tablet exists yet. */
+/* Returns a plan that describes the current assignment of members and tablets to shards. `outlook`
+ * reports the members' health and disk space; it is NULL for a new cluster, in which all members
+ * are up and no tablet exists yet. */
 static struct plan plan_make(const struct placement *placement, const struct plan_outlook *outlook)
 {
     TL_ASSERT(genesis_is_sharded(&placement->genesis));
@@ -444,7 +451,8 @@ static struct plan plan_make(const struct placement *placement, const struct pla
     return plan;
 }
 
-/* Returns the first tablet whose replicas would have to change but cannot, or TABLETS_COUNT if
+/* Returns the first tablet (data group) that makes the plan impossible, because it would have no
+ * replica, or its replicas would have to change while it has no quorum. Returns TABLETS_COUNT if
  * there is none. */
 static uint32_t find_obstacle(const struct plan *plan, const struct placement *placement)
 {
@@ -515,8 +523,9 @@ static struct plan_result refuse(enum plan_verdict verdict)
     return (struct plan_result){.verdict = verdict};
 }
 
-/* Assigns the tablets to the plan's shards, which must already have their members, and writes the
- * plan into the placement. If anything changes, the placement gets the given epoch. */
+/* Assigns the tablets (data groups) to the plan's shards, which must already have their members,
+ * and writes the plan into the placement. If anything changes, the placement gets `epoch` as its
+ * version number. */
 static struct plan_result plan_finish(struct plan *plan, struct placement *placement,
                                       uint64_t epoch)
 {

@@ -7,8 +7,8 @@
 
 #include "trilith/base/assert.h"
 
-/* The size of the baseline sample: several seconds on a busy node, including a flush of each
- * table. */
+/* The number of log commits over which their usual duration is averaged. On a busy node they span
+ * several seconds, including a flush of each table. */
 #define USUAL_COMMITS_MAX 4096u
 #define COMMIT_US_MAX 1000000u /* the cap on a commit's duration, in case the process was paused */
 

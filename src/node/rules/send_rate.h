@@ -18,11 +18,11 @@
 #define SEND_RATE_MIN (12u * 1024u * 1024u)
 #define SEND_RATE_MAX (128u * 1024u * 1024u)
 #define SEND_RATE_ADJUST_NS 100000000ull
-/* A new transfer starts at the previous transfer's rate if that rate was adjusted within this time.
- * Otherwise each small table would be sent before the rate could increase. */
+/* A new snapshot transfer starts at the previous transfer's rate if that rate was adjusted within
+ * this time. Otherwise each small table would be sent before the rate could increase. */
 #define SEND_RATE_KEEP_NS 10000000000ull
-/* The time added to the limit on commit duration, because a request spends about this long outside
- * the log. */
+/* The time that is added to the acceptable duration of a log commit while a snapshot is sent. A
+ * client's request spends about this long outside the log, so smaller delays hardly affect it. */
 #define SEND_RATE_SLACK_US 200u
 
 struct commit_times {
@@ -34,11 +34,12 @@ struct send_rate {
     uint64_t bytes_per_s;
     uint64_t min;
     uint64_t adjusted_ns;
-    /* The baseline: commits while nothing is sent, or while the rate is near its minimum. Older
-     * commits count less, so that a disk that has become slower for another reason does not keep
-     * the rate down. */
+    /* The usual duration of log commits, measured while no snapshot is sent or the send rate is
+     * near its minimum. Older commits count less, so that a disk that has become slower for another
+     * reason does not keep the rate down. */
     struct commit_times usual;
-    struct commit_times recent; /* commits while sending, since adjusted_ns */
+    /* Log commits during a transfer, since the rate was last adjusted. */
+    struct commit_times recent;
 };
 
 /* Begins a transfer at the previous transfer's rate if that is recent, and otherwise at

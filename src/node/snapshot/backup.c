@@ -21,7 +21,8 @@
 #include <stdatomic.h>
 
 #define BACKUP_CHUNK_BYTES (1024u * 1024u)
-#define BACKUP_READ_NS 5000000000ull /* the time limit of the linearizable read */
+/* The time limit of the linearizable read with which a backup begins. */
+#define BACKUP_READ_NS 5000000000ull
 
 static struct node_backup *find(struct node *node, uint64_t id)
 {
@@ -50,7 +51,7 @@ static void release(struct node *node, struct node_backup *backup)
     node_snapshot_give(node, &backup->job, SNAPSHOT_JOB_RELEASE);
 }
 
-/* Ends the backup. From now on, requests for its chunks get `err`. */
+/* Ends the backup. From now on, requests for its chunks fail with `err`. */
 static void end(struct node *node, struct node_backup *backup, enum tl_err err, const char *reason)
 {
     TL_ASSERT(is_open(backup));
@@ -129,7 +130,8 @@ enum tl_err node_backup_begin(struct node *node, raft_group id, uint64_t *out_id
     bool is_ready = false;
     err = node_read(node, &backup->read, &is_ready);
     if (err != TL_OK) return err;
-    TL_ASSERT(!is_ready); /* a linearizable read always needs a Raft read round */
+    /* A linearizable read never completes at once, because a quorum must confirm the leader. */
+    TL_ASSERT(!is_ready);
     backup->state = BACKUP_READING;
     backup->group = id;
     backup->id = TL_MAX(prng_next(&node->prng), 1u);
@@ -156,7 +158,7 @@ enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read)
     node_enter(node);
     struct node_backup *backup = find(node, read->id);
     if (backup == NULL) return TL_ERR_NOT_FOUND;
-    if (!is_open(backup)) return backup->error; /* (2) */
+    if (!is_open(backup)) return backup->error; /* invariant 2 above */
     if (backup->waiter != NULL) return TL_ERR_BUSY;
     backup->waiter = read;
     backup->used_ns = node->now_ns;
@@ -180,7 +182,7 @@ void node_backup_done(struct node *node, struct node_backup *backup, enum tl_err
 {
     struct node_snapshot_job *job = &backup->job;
     struct buf *chunk = TL_TAKE(&job->chunk);
-    backup->snapshot = TL_TAKE(&job->snapshot); /* (1) */
+    backup->snapshot = TL_TAKE(&job->snapshot); /* invariant 1 above */
     if (err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT) {
         node_group_fail(node_find_group(node, backup->group), err, fault);
         err = TL_ERR_DAMAGED;
@@ -215,7 +217,7 @@ static void serve_waiter(struct node *node, struct node_backup *backup)
     }
 }
 
-/* ---- each turn ---- */
+/* ---- periodic work in the event loop ---- */
 
 static bool fills_disk(const struct node_group *group, const struct node_backup *backup)
 {

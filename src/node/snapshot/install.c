@@ -19,7 +19,7 @@
 
 #include "trilith/base/crash_point.h"
 
-/* ---- before the switch ---- */
+/* ---- before the table is replaced ---- */
 
 /* Returns true if a log batch that is still being written may delete entries of the group. */
 static bool may_lose_entries(const struct node_group *group)
@@ -34,7 +34,8 @@ static bool may_lose_entries(const struct node_group *group)
     return false;
 }
 
-/* Starts switching to a new table whose index is already committed. The log is kept. */
+/* Starts replacing the group's table with a new table whose last applied index is already committed
+ * on this replica, so that the log is kept. */
 static void begin_table_switch(struct node_group *group, struct node_receiving *receiving)
 {
     struct node *node = group->node;
@@ -46,7 +47,8 @@ static void begin_table_switch(struct node_group *group, struct node_receiving *
         node_receive_end(node, receiving, "the log entries after the snapshot have been deleted");
         return;
     }
-    /* If the switch has to wait, it is retried in the turn that follows each log commit. */
+    /* The table is not replaced until its last entry is committed and durable here, and no running
+     * log write may delete entries. The check is repeated after each log write. */
     if (index > group->core.applicable || may_lose_entries(group)) return;
     receiving->state = RECEIVING_INSTALLING;
     struct node_batch *batch = node_take_batch(node);
@@ -66,7 +68,8 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(receiving->table != NULL);
     TL_ASSERT(group->snapshot.installing == NULL || group->snapshot.installing == receiving);
     TL_ASSERT(group->log.install == NULL);
-    group->snapshot.installing = receiving; /* stops applying, freezing and flushing */
+    /* Pauses applying entries and flushing them to the old table. */
+    group->snapshot.installing = receiving;
     if (node->flush.group == group) return;
     struct raft *raft = node_group_input(group);
     if (raft == NULL) return;
@@ -84,7 +87,8 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     struct bytes conf_bytes = bytes_make(info->conf, info->conf_bytes);
     struct raft_conf conf;
     enum tl_err err = conf_payload_decode(conf_bytes, &conf);
-    TL_ASSERT(err == TL_OK); /* checked by on_offer() */
+    /* on_offer() has already validated the snapshot's Raft configuration. */
+    TL_ASSERT(err == TL_OK);
     TL_ASSERT(node->flush.group != group);
     err = raft_snapshot_install(raft, node_group_replica(group, receiving->peer), &base, &conf);
     if (err == TL_OK) {
@@ -96,7 +100,8 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
         return;
     }
     group->snapshot.installing = NULL;
-    /* The installation is retried in the next turn, at the latest when another frame arrives. */
+    /* If Raft cannot accept the snapshot yet, the installation is retried in the next iteration of
+     * the event loop. */
     if (err == TL_ERR_NO_LEADER || (err == TL_ERR_STALE && group->log.is_held)) return;
     TL_ASSERT(err != TL_ERR_BUSY); /* a group installs only one snapshot at a time */
     bool is_stale = err == TL_ERR_STALE;
@@ -106,7 +111,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
                               : "the log has a different entry at the snapshot's index");
 }
 
-/* ---- after the switch ---- */
+/* ---- after the table has been replaced ---- */
 
 static enum tl_err replace_table(struct node_group *group, struct table *table)
 {
@@ -115,8 +120,8 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     group->storage.table = table;
     const struct group_state *state = table_state(table);
     struct history *history = group->state.history;
-    /* After a repair or defragmentation, the history in memory usually reaches back further than
-     * the new table's, and is then kept. */
+    /* After a repair or defragmentation, the history of watch events in memory usually reaches back
+     * further than the new table's history, and is then kept. */
     if (history != NULL && state->revision <= group->state.group.revision &&
         state->revision >= history_first(history)) {
         history_rewind(history, state->revision);
@@ -203,7 +208,7 @@ void node_install_done(struct node_group *group)
     node_receive_end(node, receiving, NULL);
 }
 
-/* ---- each turn ---- */
+/* ---- periodic work in the event loop ---- */
 
 static void step(struct node *node, struct node_receiving *receiving)
 {
@@ -253,7 +258,8 @@ void node_install_retired(struct node *node, enum tl_err err, const struct tl_fa
     TL_ASSERT(node->snapshots.retiring.table == NULL);
     node->store.space_read_ns = 0;
     if (err == TL_OK) return;
-    /* The group no longer uses this table, and the next startup retries the deletion. */
+    /* A failure to delete the replaced table is only logged, because the next startup retries
+     * it. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",
              node->snapshots.retiring.dir, node_snapshot_reason(err, fault));
 }

@@ -121,7 +121,8 @@ static bool cut_is_stopped(void *context)
 static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     TL_ASSERT(job->cut_ns_max >= SNAPSHOT_CUT_NS);
-    job->began_ns = job->io->now_ns(job->io->context); /* excludes the time in the queue */
+    /* The job's time limit excludes its wait in the queue. */
+    job->began_ns = job->io->now_ns(job->io->context);
     job->stop_reason = NULL;
     job->lacks_space = false;
     const struct snapshot_cut_options options = {
@@ -143,8 +144,8 @@ static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault
     return err;
 }
 
-/* Reads a chunk. A chunk for a peer also gets its frame header and checksum now, because hashing it
- * would delay the event loop. */
+/* Reads a chunk of the job's snapshot. A chunk for a peer also gets its frame header and checksum
+ * now, because hashing it later would delay the event loop. */
 static enum tl_err read_chunk(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     if (job->is_for_client) {
@@ -199,9 +200,9 @@ static enum tl_err finish(struct node_snapshot_job *job, struct tl_fault *out_fa
     if (err != TL_OK) return err;
     err = open_table(job, out_fault);
     if (err != TL_OK) {
-        /* The unusable table would occupy the disk space that the next attempt needs. */
+        /* A new table that cannot be opened is deleted, to free disk space for the next attempt. */
         enum tl_err delete_err = table_delete(job->dir, NULL);
-        (void)delete_err; /* the next startup deletes any remaining files */
+        (void)delete_err; /* the next startup deletes any remaining files of the table */
     }
     return err;
 }

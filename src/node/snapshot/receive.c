@@ -49,12 +49,12 @@ static void receiving_check(const struct node_receiving *receiving)
     TL_ASSERT(receiving->state != RECEIVING_FREE);
     TL_ASSERT(receiving->chunks_first < SNAPSHOT_QUEUE_CHUNKS);
     TL_ASSERT(receiving->chunks_count <= SNAPSHOT_QUEUE_CHUNKS);
-    TL_ASSERT(receiving->stored <= receiving->arrived);            /* (1) */
-    TL_ASSERT(receiving->arrived <= receiving->info.chunks_count); /* (1) */
-    TL_ASSERT(receiving->chunks_count <= receiving->arrived);      /* (1) */
+    TL_ASSERT(receiving->stored <= receiving->arrived);            /* invariant 1 above */
+    TL_ASSERT(receiving->arrived <= receiving->info.chunks_count); /* invariant 1 above */
+    TL_ASSERT(receiving->chunks_count <= receiving->arrived);      /* invariant 1 above */
     if (!receiving->job.is_in_flight) return;
-    TL_ASSERT(receiving->stage == NULL); /* (2) */
-    TL_ASSERT(receiving->table == NULL); /* (2) */
+    TL_ASSERT(receiving->stage == NULL); /* invariant 2 above */
+    TL_ASSERT(receiving->table == NULL); /* invariant 2 above */
 }
 
 void node_receive_reply(struct node *node, const struct node_receiving *receiving,
@@ -88,7 +88,8 @@ static void push(struct node_receiving *receiving, struct bytes chunk)
     receiving_check(receiving);
 }
 
-/* Passes the next queued chunk to the snapshot thread, unless the previous job is still running. */
+/* Passes the next queued chunk to the snapshot thread to be written, unless that thread is still
+ * busy with this transfer. */
 static void work(struct node *node, struct node_receiving *receiving)
 {
     struct node_snapshot_job *job = &receiving->job;
@@ -173,7 +174,8 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
     receiving->table = TL_TAKE(&job->table);
     receiving_check(receiving);
     if (receiving->state == RECEIVING_DROPPING) {
-        /* If the deletion has failed, the next startup deletes the files. */
+        /* The transfer was aborted. If its files cannot be deleted now, the next startup deletes
+         * them. */
         node_receive_end(node, receiving, NULL);
     } else if (err != TL_OK) {
         failed(node, receiving, err, fault);
@@ -189,8 +191,8 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
 /* ---- frames from the sender ---- */
 
 /* Returns true if there is enough disk space to receive the snapshot. A new replica must leave
- * free_bytes_min free. A voter may go down to the last reserve, because its group needs it and its
- * old table is deleted afterwards. A refused sender keeps its snapshot for a while, and offers it
+ * options.free_bytes_min free. A voter has to leave only a smaller emergency reserve, because its
+ * group needs it and its old table is deleted afterwards. A refused sender offers its snapshot
  * again. */
 static bool has_space(const struct node_group *group, raft_id peer,
                       const struct snapshot_info *info)
@@ -211,7 +213,7 @@ static bool has_space(const struct node_group *group, raft_id peer,
 
 bool node_receive_is_wanted(const struct node_group *group, raft_index index)
 {
-    /* A repair can use any snapshot after which the log still contains all entries. */
+    /* A damaged table can be replaced by any snapshot after which the log still has all entries. */
     if (group->repair.is_damaged) return index >= group->log.base_index;
     return raft_snapshot_is_wanted(group->raft, index);
 }
@@ -288,7 +290,7 @@ bool node_receive_is_waiting(const struct node *node, const struct node_receivin
 }
 
 /* Returns true if both snapshots have the same chunks. Equal ids are not enough, because tables
- * with the same state may keep different amounts of event history. */
+ * with the same rows may keep different numbers of past watch events. */
 static bool is_same_snapshot(const struct snapshot_info *one, const struct snapshot_info *other)
 {
     return hash_equal(one->id, other->id) && one->items_count == other->items_count &&
@@ -307,7 +309,7 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
         return TL_ERR_INVALID;
     }
     struct node_receiving *receiving = node_receive_find(node, info.group);
-    /* A replica is not destroyed while it receives a snapshot.. */
+    /* A replica is not destroyed while it receives a snapshot. */
     if (receiving != NULL) TL_ASSERT(group != NULL);
     if (group == NULL || group->replica.is_muted ||
         (receiving != NULL && receiving->peer == node->self)) {
@@ -337,18 +339,23 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
     struct node_receiving *receiving = node_receive_find(node, chunk.group);
     if (receiving == NULL || receiving->peer == node->self ||
         !hash_equal(receiving->info.id, chunk.id) || receiving->state == RECEIVING_DROPPING) {
-        /* The chunk belongs to a transfer from before a restart, or to an aborted transfer. */
+        /* The chunk belongs to an aborted transfer, or to one from before a restart, so the sender
+         * is told to start again at chunk 0. */
         const struct snapshot_ack unknown = {
             .group = chunk.group, .reply = SNAPSHOT_REPLY_NEXT, .next = 0, .id = chunk.id};
         reply(node, peer, &unknown);
         return TL_OK;
     }
     if (receiving->state != RECEIVING_STAGING || chunk.number != receiving->arrived) {
-        return TL_OK; /* a duplicate, or a chunk after a gap; the sender will offer again */
+        /* Ignore a duplicate or out-of-order chunk; after a gap, the sender offers the snapshot
+         * again. */
+        return TL_OK;
     }
     if (chunk.number >= receiving->info.chunks_count ||
         receiving->chunks_count == SNAPSHOT_QUEUE_CHUNKS) {
-        return TL_ERR_INVALID; /* the sender has exceeded the window */
+        /* The sender has sent more chunks than the snapshot has, or too many unacknowledged
+         * chunks. */
+        return TL_ERR_INVALID;
     }
     receiving->heard_ns = node->now_ns;
     TL_ASSERT(receiving->group == chunk.group);
@@ -357,7 +364,7 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
     return TL_OK;
 }
 
-/* ---- each turn ---- */
+/* ---- periodic work in the event loop ---- */
 
 uint64_t node_receive_deadline(const struct node *node)
 {

@@ -18,7 +18,8 @@
 #include "snapshot.h"
 
 #define REPAIR_ASK_NS 250000000ull /* the interval between repair requests */
-/* The time without a confirmation after which the next replica is asked. */
+/* The time after which a damaged replica asks another peer if its repair request is not
+ * confirmed. */
 #define REPAIR_CONFIRM_NS 1000000000ull
 
 static void send(struct node *node, raft_id peer, const struct repair_request *request)
@@ -36,8 +37,8 @@ static bool may_ask(const struct node_group *group, const struct node_peer *peer
            (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0;
 }
 
-/* Returns the next peer after the current repair source that may have a healthy replica, or
- * NULL. */
+/* Chooses the next peer to ask for a repair, in round-robin order among the peers that may have a
+ * healthy replica. Returns NULL if there is none. */
 static const struct node_peer *choose_source(const struct node_group *group)
 {
     const struct node *node = group->node;

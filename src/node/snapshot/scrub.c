@@ -13,10 +13,14 @@
 #include "snapshot.h"
 
 #define SCRUB_SLICE_BYTES (1024u * 1024u)
-#define SCRUB_PAUSE_NS 100000000ull  /* the pause between slices, unless the scrub is urgent */
-#define SCRUB_RETRY_NS 5000000000ull /* the retry delay after a table has grown too much */
-#define SCRUB_GROWTH_SHARE 10u       /* a table may grow by 1/10 of its size during its check */
-/* The growth that is allowed for any table during its check: the pages of two full flushes. */
+/* The pause between checking two slices of a table, unless the scrub is urgent. */
+#define SCRUB_PAUSE_NS 100000000ull
+/* The delay before checking a table again whose check was abandoned, for example because its file
+ * grew too much. */
+#define SCRUB_RETRY_NS 5000000000ull
+#define SCRUB_GROWTH_SHARE 10u /* a table may grow by 1/10 of its size during its check */
+/* The number of bytes by which any table's file may grow while it is checked: enough for two
+ * flushes of full memtables. */
 #define SCRUB_GROWTH_BYTES (128u * 1024u * 1024u)
 /* The first scrub begins at a random time within 1/SCRUB_FIRST_SHARE of the scrub interval after
  * startup. A node that is restarted every day is thus still scrubbed, and the nodes do not all
@@ -38,7 +42,8 @@ enum tl_err node_scrub(struct node *node, uint64_t *out_number)
     enum tl_err err = node_admit_request(node);
     if (err != TL_OK) return err;
     struct node_scrub *scrub = &node->scrub;
-    /* A pass that is already running may have missed new damage, so a second pass follows it. */
+    /* The caller must wait for a scrub pass that begins after its request, because a running pass
+     * may have missed new damage. */
     *out_number = node->metrics.scrubs_count + (scrub->pending != 0 ? 2 : 1);
     scrub->is_requested = true;
     scrub->is_urgent = true;
@@ -76,8 +81,8 @@ static void begin_log(struct node_group *group)
     if (!node_group_is_checking_log(group)) node_group_check_log(group);
 }
 
-/* Starts checking the next pending group in round-robin order, so that a group whose check is
- * retried does not hold up the others. */
+/* Starts checking the next group that this scrub pass has not finished. Groups are chosen in
+ * round-robin order, so that a group whose check is retried does not hold up the others. */
 static void begin_group(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
@@ -114,7 +119,8 @@ static void step_table(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
     struct node_group *group = node_find_group(node, scrub->job.group);
-    /* A new table that has replaced the table being read was already checked when it was built. */
+    /* If the table was replaced during the scrub, the new table needs no check, because it was
+     * verified when it was built. */
     bool is_replaced = group->storage.table_number != scrub->table_number;
     if (group->replica.is_muted || group->repair.is_damaged || is_replaced) {
         node_snapshot_job_clear(&scrub->job);
@@ -134,14 +140,14 @@ void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *
     TL_ASSERT(scrub->stage == SCRUB_TABLE);
     TL_ASSERT(group != NULL); /* a replica is not destroyed while its table is being checked */
     scrub->next_ns = node->now_ns + (scrub->is_urgent ? 0 : SCRUB_PAUSE_NS);
-    if (scrub->job.reader != NULL) return; /* more slices follow */
+    if (scrub->job.reader != NULL) return; /* the table's check is not finished yet */
     if (err != TL_OK && group->storage.table_number == scrub->table_number) {
         node_group_fail(group, err, fault);
     }
     begin_log(group);
 }
 
-/* ---- each turn ---- */
+/* ---- periodic work in the event loop ---- */
 
 static void begin_pass(struct node *node)
 {

@@ -23,8 +23,8 @@
 
 enum send_outcome { SEND_DONE, SEND_USELESS, SEND_FAILED };
 
-/* Returns the address of the member that holds a replica. Note that sending->peer and trail.peer
- * are Raft replica ids, not store ids. */
+/* Returns the address of the member that holds a replica. `replica` is a Raft replica id, which may
+ * differ from the id of the member's store. */
 static const char *address_of(const struct node *node, raft_id replica)
 {
     const struct member *member = node_member(node, node_store_of(node, replica));
@@ -70,25 +70,27 @@ static struct node_sending *find_idle(struct node *node)
 
 /* ---- end of a transfer ---- */
 
-/* Asserts the invariants of a transfer. They do not hold while a completed job is being handled. */
+/* Asserts a transfer's invariants, which are listed at the top of this file. They do not hold while
+ * the result of a background job is being handled. */
 static void sending_check(struct node *node, const struct node_sending *sending)
 {
-    if (sending->state != SENDING_IDLE) TL_ASSERT(find(node, sending->group) == sending); /* (4) */
+    if (sending->state != SENDING_IDLE)
+        TL_ASSERT(find(node, sending->group) == sending); /* invariant 4 */
     switch (sending->state) {
     case SENDING_IDLE:
         TL_ASSERT(!sending->job.is_in_flight);
-        TL_ASSERT(sending->snapshot == NULL); /* (1) */
+        TL_ASSERT(sending->snapshot == NULL); /* invariant 1 above */
         break;
     case SENDING_CUTTING:
         TL_ASSERT(sending->job.is_in_flight);
-        TL_ASSERT(sending->keep_from > 0); /* (3) */
+        TL_ASSERT(sending->keep_from > 0); /* invariant 3 above */
         break;
     case SENDING_OFFERING:
     case SENDING_CHUNKS:
-        TL_ASSERT(sending->job.is_in_flight == (sending->snapshot == NULL)); /* (1) */
-        TL_ASSERT(sending->keep_from > 0);                                   /* (3) */
-        TL_ASSERT(sending->acked <= sending->sent);                          /* (2) */
-        TL_ASSERT(sending->sent <= sending->info.chunks_count);              /* (2) */
+        TL_ASSERT(sending->job.is_in_flight == (sending->snapshot == NULL)); /* invariant 1 above */
+        TL_ASSERT(sending->keep_from > 0);                                   /* invariant 3 above */
+        TL_ASSERT(sending->acked <= sending->sent);                          /* invariant 2 above */
+        TL_ASSERT(sending->sent <= sending->info.chunks_count);              /* invariant 2 above */
         break;
     case SENDING_RELEASING:
         TL_ASSERT(sending->job.is_in_flight);
@@ -119,9 +121,9 @@ static void keep_log_for_peer(struct node_group *group, const struct node_sendin
     };
 }
 
-/* Delays the next attempt after a failure, with exponential backoff. The delay includes the time
- * that cutting the snapshot took, so that this expensive step uses at most half of the time even if
- * all attempts fail. */
+/* Delays the next attempt to send a snapshot to a peer after a failure, with exponential backoff.
+ * The delay includes cut_ns, the time that creating the snapshot took, so that this expensive step
+ * uses at most half of the time even if all attempts fail. */
 static void delay_retry(struct node *node, raft_group group, raft_id id, uint64_t cut_ns)
 {
     TL_ASSERT(group < NODE_GROUPS_MAX);
@@ -208,7 +210,8 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     TL_ASSERT(sending->state == SENDING_IDLE);
     TL_ASSERT(peer != group->replica.id);
     if (!node_snapshot_prepare_cut(group, &sending->job)) {
-        group->snapshot.check_ns = node->now_ns + SNAPSHOT_RETRY_NS; /* no reader slot is free */
+        /* The table has no free reader slot; retry later. */
+        group->snapshot.check_ns = node->now_ns + SNAPSHOT_RETRY_NS;
         return;
     }
     sending->state = SENDING_CUTTING;
@@ -216,7 +219,8 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->peer = peer;
     sending->is_repair = has_repair_request(group) && group->snapshot.repair.replica == peer;
     sending->info = (struct snapshot_info){.group = group->id};
-    /* The snapshot contains at least the entries that have been flushed so far. */
+    /* The log must keep all entries that are not in the table yet, because the snapshot may lack
+     * them. */
     sending->keep_from = group->flush.durable_index + 1;
     sending->acked = sending->sent = sending->offers_count = sending->flushes_count = 0;
     sending->began_ns = sending->progress_ns = sending->heard_ns = node->now_ns;
@@ -317,7 +321,7 @@ static void send_chunk(struct node *node, struct node_sending *sending, uint32_t
 {
     TL_ASSERT(number < sending->info.chunks_count);
     bool is_offer = sending->state == SENDING_OFFERING;
-    if (number != (is_offer ? 0 : sending->sent)) { /* the chunk is no longer needed next */
+    if (number != (is_offer ? 0 : sending->sent)) { /* the transfer now needs a different chunk */
         buf_release(frame);
         return;
     }
@@ -366,7 +370,7 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
     TL_ASSERT(sending->state != SENDING_IDLE);
     struct buf *chunk = TL_TAKE(&job->chunk);
     sending->snapshot = TL_TAKE(&job->snapshot);
-    /* The reader is left over if the job did not run. */
+    /* If the job did not run, it still owns its table reader, which must be freed. */
     table_reader_destroy(TL_TAKE(&job->reader));
     bool is_cut = job->kind == SNAPSHOT_JOB_CUT;
     if (err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT) {
@@ -390,15 +394,16 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
 
 /* ---- replies from the receiver ---- */
 
-/* Starts sending chunks, from chunk `next`. Rate control begins only now, because the send rate has
- * no effect on commits that are slow while the snapshot is being cut. */
+/* Starts sending a snapshot's chunks, from chunk `next`. Rate control begins only now, because a
+ * lower send rate would not speed up log writes that are slowed by creating the snapshot. */
 static void begin_chunks(struct node *node, struct node_sending *sending, uint32_t next)
 {
     TL_ASSERT(sending->state == SENDING_OFFERING);
     sending->state = SENDING_CHUNKS;
     sending->acked = sending->sent = next;
     sending->progress_ns = node->now_ns;
-    /* The minimum rate doubles with each attempt that took longer than the log is kept. */
+    /* The minimum send rate doubles with each transfer that failed because the log entries after
+     * its snapshot were deleted before it finished. */
     struct node_snapshots *all = &node->snapshots;
     send_rate_begin(&all->rate, SEND_RATE_MIN << all->outdated_count, node->now_ns);
 }
@@ -448,9 +453,11 @@ enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes pay
         end(node, sending, SEND_DONE, "the peer already has the snapshot's entries");
         break;
     case SNAPSHOT_REPLY_BUSY:
-        /* There is no backoff: an offer costs little, and the receiver would be idle meanwhile. */
+        /* A busy receiver gets the next offer of the snapshot without backoff, because an offer
+         * costs little, and the receiver could be idle during a longer delay. */
         offer_again(sending, node->now_ns + SNAPSHOT_BUSY_NS);
-        sending->offers_count = 0; /* the next offer does not count as a resumption */
+        /* The next offer is not reported as resuming an interrupted transfer. */
+        sending->offers_count = 0;
         break;
     case SNAPSHOT_REPLY_BROKEN:
         end(node, sending, SEND_FAILED, "the peer could not store the snapshot");
@@ -465,13 +472,15 @@ void node_send_link_lost(struct node *node, raft_id peer)
         struct node_sending *sending = &node->snapshots.sendings[i];
         sending_check(node, sending);
         if (node_store_of(node, sending->peer) != peer) continue;
-        /* The snapshot is offered again at once, because a reply may have been lost. */
+        /* After a lost connection the snapshot is offered again at once, because the receiver's
+         * reply may have been lost. */
         bool is_open = sending->state == SENDING_OFFERING || sending->state == SENDING_CHUNKS;
         if (is_open) offer_again(sending, node->now_ns);
     }
 }
 
-/* A peer that reconnects is served at once, unless two or more attempts in a row have failed. */
+/* Lets a peer that has reconnected get snapshots without the retry delay, except for groups in
+ * which two or more transfers in a row have failed. */
 void node_send_link_up(struct node_peer *peer)
 {
     for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
@@ -479,7 +488,7 @@ void node_send_link_up(struct node_peer *peer)
     }
 }
 
-/* ---- each turn ---- */
+/* ---- periodic work in the event loop ---- */
 
 /* Returns true if the transfer's receiver has been disconnected or has not accepted the snapshot
  * for SNAPSHOT_LOST_NS, and another peer could be served instead. */
@@ -492,7 +501,8 @@ static bool blocks_other_peer(struct node *node, const struct node_sending *send
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         bool is_same_group = group->id == sending->group;
-        /* Another group is blocked by this transfer only if no transfer slot is idle. */
+        /* Another group waits for this transfer only if the node cannot start a further
+         * transfer. */
         bool is_waiting =
             is_same_group ? group->snapshot.is_wanted : is_wanted(group) && find_idle(node) == NULL;
         if (!is_waiting) continue;
@@ -519,15 +529,15 @@ static const char *why_unneeded(const struct node_group *group, const struct nod
     }
     const struct raft_peer_status *peer = find_status(status, sending->peer);
     if (peer == NULL) return "the peer is no longer a member";
-    /* The transfer continues in the state RAFT_PROBE, in which a new leader does not know yet
-     * whether the peer needs a snapshot. */
+    /* Only RAFT_REPLICATE shows that the peer needs no snapshot. In RAFT_PROBE, a new leader does
+     * not know yet, so the transfer continues. */
     if (peer->state == RAFT_REPLICATE) return "the peer no longer needs a snapshot";
     return NULL;
 }
 
-/* Returns true if the transfer makes the table grow into the last reserve of disk space. A node
- * without space for a temporary copy sends from a read transaction, so that replicas can always be
- * moved off it, but flushes cannot reuse pages meanwhile. */
+/* Returns true if the transfer has made the table's file grow while the disk is nearly full. A node
+ * without space for a temporary copy sends the snapshot from an open read transaction, which keeps
+ * LMDB from reusing pages. That is allowed so that replicas can always be moved off a full node. */
 static bool fills_disk(const struct node_group *group, const struct node_sending *sending)
 {
     struct node *node = group->node;
@@ -546,7 +556,8 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
     bool is_all = is_cut && sending->acked == sending->info.chunks_count;
     const char *unneeded = why_unneeded(group, sending, &status);
     if (peer_of(node, sending->peer) == NULL) unneeded = "the peer is no longer a member";
-    /* A diverged or damaged replica must not be copied. */
+    /* No snapshot is sent from a node that is stopping, has a damaged table, or whose state differs
+     * from the other replicas'. */
     bool is_ending = node->is_draining || node->digests.is_diverged || group->repair.is_damaged;
     if (is_ending)
         unneeded =
@@ -610,8 +621,9 @@ static void maybe_spool(struct node *node, struct node_sending *sending)
 {
     if (sending->job.is_in_flight || sending->flushes_count < SNAPSHOT_UNSPOOLED_FLUSHES_MAX)
         return;
-    sending->flushes_count--;             /* check the free space again after the next flush */
-    TL_ASSERT(sending->snapshot != NULL); /* (1) */
+    /* If there is no space for a temporary copy now, check again after the next flush. */
+    sending->flushes_count--;
+    TL_ASSERT(sending->snapshot != NULL); /* invariant 1 above */
     if (sending->job.is_spooled) return;
     if (!node_snapshot_has_spool_space(node_find_group(node, sending->group))) return;
     sending->job.is_spooled = true;
@@ -638,9 +650,9 @@ static void step(struct node *node, struct node_sending *sending)
     }
 }
 
-/* Only this function updates log.keep_from. Between two calls the log may keep too many entries,
- * but never too few, because transfers begin only in this function, and then need fewer and fewer
- * entries. */
+/* Advances and starts outgoing transfers, and updates the first entry that each group's log must
+ * keep for them. Between two calls a log may keep too many entries, but never too few, because
+ * transfers begin only in this function, and then need fewer and fewer entries. */
 void node_send_step(struct node *node)
 {
     for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {
@@ -673,7 +685,7 @@ static uint64_t sending_deadline(const struct node *node, const struct node_send
     if (sending->state != SENDING_OFFERING && sending->state != SENDING_CHUNKS) return NODE_NEVER;
     uint64_t deadline_ns = sending->progress_ns + SNAPSHOT_PROGRESS_NS;
     if (sending->job.is_in_flight) return deadline_ns;
-    /* While the peer is disconnected, no offer or chunk is due. */
+    /* While the receiver is disconnected, nothing can be sent, so sending sets no deadline. */
     bool is_up = is_reached((struct node *)node, sending->peer);
     uint64_t lost_ns = sending->reached_ns + SNAPSHOT_LOST_NS;
     if (!is_up && lost_ns > node->now_ns) deadline_ns = TL_MIN(deadline_ns, lost_ns);

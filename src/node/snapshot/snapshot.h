@@ -41,12 +41,16 @@
 
 #include "../replica/replica.h"
 
-#define SNAPSHOT_RETRY_NS 1000000000ull /* the delay after a failed attempt */
-#define SNAPSHOT_RETRY_SHIFT_MAX 4u     /* the maximum number of doublings of the retry delay */
+/* The initial delay before a failed snapshot transfer is retried. */
+#define SNAPSHOT_RETRY_NS 1000000000ull
+/* The maximum number of times that the delay between failed transfers is doubled. */
+#define SNAPSHOT_RETRY_SHIFT_MAX 4u
 /* The interval between searches for a peer that needs a snapshot. */
 #define SNAPSHOT_CHECK_NS 50000000ull
-#define SNAPSHOT_OFFER_NS 2000000000ull /* the delay before repeating an offer that got no reply */
-/* The delay before repeating an offer that got the reply BUSY. */
+/* The delay before the sender offers a snapshot again if the receiver has not replied. */
+#define SNAPSHOT_OFFER_NS 2000000000ull
+/* The delay before the sender offers a snapshot again if the receiver has replied that it is
+ * busy. */
 #define SNAPSHOT_BUSY_NS 100000000ull
 /* The time without any reply after which the sender offers the snapshot again. */
 #define SNAPSHOT_REPLY_NS 10000000000ull
@@ -63,19 +67,20 @@
 /* The maximum time for which the log is kept while a peer catches up after a snapshot. */
 #define SNAPSHOT_CATCH_UP_NS 120000000000ull
 
-/* The base time limit for cutting a snapshot (reading the table and dividing it into chunks). The
- * time to send the table at SEND_RATE_MIN is added. */
+/* The base time limit for creating a snapshot (reading the table and dividing it into chunks). The
+ * time to send the table at the minimum send rate is added. */
 #define SNAPSHOT_CUT_NS 30000000000ull
 
-/* A table up to this size is sent directly from its read transaction. A larger table is spooled to
- * a temporary file at the start, because spooling it later would interrupt the transfer. */
+/* A table up to this size is sent directly from its read transaction. A larger table is copied to a
+ * temporary file first, because copying it later would interrupt the transfer. */
 #define SNAPSHOT_UNSPOOLED_BYTES_MAX (64u * 1024u * 1024u)
-/* A snapshot is spooled to a temporary file after this many flushes of its table. LMDB keeps the
- * pages of the last two transactions anyway; from the second flush on, an open read transaction
- * makes the file grow with each flush. */
+/* A snapshot that is sent from a read transaction is copied to a temporary file after this many
+ * flushes of its table. LMDB keeps the pages of the last two transactions anyway; from the second
+ * flush on, an open read transaction makes the table's file grow with each flush. */
 #define SNAPSHOT_UNSPOOLED_FLUSHES_MAX 2u
 
-#define SNAPSHOT_REPAIR_NS 3000000000ull /* the time for which a repair request stays valid */
+/* The time for which a damaged replica's request for a snapshot stays valid. */
+#define SNAPSHOT_REPAIR_NS 3000000000ull
 
 /* ---- backup.c ---- */
 void node_backups_step(struct node *node);
@@ -86,7 +91,8 @@ bool node_backup_is_using(const struct node_group *group);
 void node_backups_close(struct node *node);
 
 /* ---- defrag.c ---- */
-/* Advances a transfer in the state RECEIVING_COPYING. */
+/* Advances a defragmentation: starts copying the table once it has been flushed, or cancels the
+ * copy if the replica has stopped. */
 void node_defrag_step(struct node *node, struct node_receiving *receiving);
 /* Records and logs the outcome of a defragmentation. `reason` says why it has failed, or is NULL if
  * it has succeeded. */
@@ -106,11 +112,11 @@ bool node_scrub_is_using(const struct node_group *group);
 
 /* ---- install.c ---- */
 void node_receive_step(struct node *node);
-/* Replaces the group's table with the new one, after the log has durably recorded the switch and
- * the Raft core has been notified. */
+/* Replaces the group's table with the table of a snapshot. It is called after the log has durably
+ * recorded the replacement and the Raft core has been notified. */
 void node_install_done(struct node_group *group);
 /* Closes and deletes a replaced table that has no readers left. The event loop calls this once per
- * turn, after views_collect(). */
+ * iteration, after views_collect(). */
 void node_install_retire(struct node *node);
 void node_install_retired(struct node *node, enum tl_err err, const struct tl_fault *fault);
 void node_install_close(struct node *node);
@@ -119,10 +125,11 @@ void node_install_close(struct node *node);
 /* Passes the job to the snapshot thread, which owns the job's contents until it completes. */
 void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
                         enum snapshot_job_kind kind);
-/* Returns the time limit for cutting a snapshot of a table of this size. */
+/* Returns the time limit for reading a table of this size and dividing it into snapshot chunks. */
 uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes);
-/* Prepares a SNAPSHOT_JOB_CUT or SNAPSHOT_JOB_COPY for the group's table; the caller sets
- * is_spooled. Returns false if the table has no free reader slot. */
+/* Prepares a job that reads the group's table, to create a snapshot or a compact copy. The caller
+ * sets job->is_spooled, which selects writing to a temporary file. Returns false if the table
+ * already has the maximum number of readers. */
 TL_MUST_CHECK bool node_snapshot_prepare_cut(const struct node_group *group,
                                              struct node_snapshot_job *job);
 /* Returns true if a temporary copy of the table fits on the disk without making this node refuse
@@ -138,8 +145,8 @@ TL_MUST_CHECK enum tl_err node_receive_on_chunk(struct node *node, raft_id peer,
                                                 struct bytes payload);
 /* Returns the incoming transfer that will replace the group's table, or NULL. */
 struct node_receiving *node_receive_find(struct node *node, raft_group group);
-/* Prepares a free transfer slot for the group; the caller sets its state and info. Returns NULL if
- * no slot is free. */
+/* Reserves and initializes one of the node's slots for incoming snapshots; the caller sets the
+ * slot's state and info. Returns NULL if no slot is free. */
 struct node_receiving *node_receive_take(const struct node_group *group, raft_id peer);
 /* Returns whether a snapshot at this index could replace the group's table. */
 bool node_receive_is_wanted(const struct node_group *group, raft_index index);
@@ -157,8 +164,8 @@ void node_receive_close(struct node *node);
 bool node_receive_is_waiting(const struct node *node, const struct node_receiving *receiving);
 
 /* ---- send.c ---- */
-/* Advances the outgoing transfers, and starts new ones. The event loop calls this at the start of
- * each turn. */
+/* Advances the outgoing snapshot transfers, and starts new ones. The event loop calls this at the
+ * start of each iteration. */
 void node_send_step(struct node *node);
 uint64_t node_send_deadline(const struct node *node);
 void node_send_done(struct node *node, struct node_sending *sending, enum tl_err err,
@@ -168,10 +175,12 @@ TL_MUST_CHECK enum tl_err node_send_on_reply(struct node *node, raft_id peer, st
  * snapshot now. */
 bool node_send_accept_repair(struct node_group *group, const struct repair_request *request);
 void node_send_link_lost(struct node *node, raft_id peer);
-/* Cancels the retry delays of a peer that has just connected, and so may have restarted. */
+/* Cancels the delays before snapshots are sent again to a peer that has just connected, and so may
+ * have restarted. */
 void node_send_link_up(struct node_peer *peer);
 void node_send_record_commit(struct node *node, uint64_t spent_us);
-/* Counts a flush of the group's table, which may cause an outgoing snapshot to be spooled. */
+/* Counts a flush of the group's table. After several flushes, a snapshot that is being sent is
+ * copied to a temporary file, so that its read transaction can end. */
 void node_send_record_flush(const struct node_group *group);
 /* Returns true if a snapshot of the group is being sent, or if the log is being kept for a peer
  * that has received a snapshot. */
