@@ -52,7 +52,7 @@ def judge_fakes(voters, outgoing=(), learners=(), peer=None, status=None):
         document = {"cluster_id": "c", "mode": "unsharded", "groups": [{**group, "group": g} for g in (0, 1)],
                     "members": [{"address": n.address, "store_id": f"s{i}"} for i, n in enumerate(nodes)]}
         if path == "/v1/status":
-            document.update({"address": node.address, "store_id": f"s{number}", "ready": True},
+            document.update({"address": node.address, "store_id": f"s{number}", "ready": True, "disk": {"space": "ok"}},
                             **(status or {} if number == 1 else {}))
         return document
 

@@ -168,14 +168,14 @@ def requests(cluster, _):
     r = cli("transfer", other.address, "--dry-run")
     assert r.returncode == 0 and r.stdout.count(f"{other.address} would lead") == 2, r
     r = cli("transfer", other.address)
-    assert r.returncode == 0 and r.stdout.count(f"{other.address} leads, before it "
+    assert r.returncode == 0 and r.stdout.count(f"{other.address} leads, previously "
                                                 f"{leader.address}.") == 2, r
     r = cli("transfer", "--group", "1", other.address)
     assert r.returncode == 0 and r.stdout == f"Group 1: {other.address} leads already.\n", r
     assert cli("transfer", "127.0.0.1:1").returncode == 1
     assert cli("move").returncode == 2
     r = cli("transfer")
-    assert r.returncode == 0 and r.stdout.count("before it " + other.address) == 2, r
+    assert r.returncode == 0 and r.stdout.count("previously " + other.address) == 2, r
     print("handover: API and command line: done, refused, asked only")
 
 

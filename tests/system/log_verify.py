@@ -170,7 +170,7 @@ def a_flipped_byte_is_named(cluster):
     logged = len(victim.log_text())
     victim.start()
     assert victim.wait() == 4
-    named = rf"event=(start|storage)_failed .*data.mdb.* group=1 index={index} "
+    named = rf"event=(start|storage)_failed .*data.mdb.* group=1 index={index}\b"
     assert re.search(named, victim.log_text()[logged:])
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
     assert code == 5 and f"{victim.address} does not respond" in out, (code, out)
