@@ -80,7 +80,7 @@ static void check_role(const struct raft *raft)
     if (raft->role != RAFT_FOLLOWER) TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE); /* S1 */
 }
 
-/* Asserts the invariants that hold between any two inputs. */
+/* Asserts the invariants that hold between any two calls into the Raft core. */
 static void raft_check(struct raft *raft)
 {
     check_monotone(raft); /* T1, C1, C2, L1 */
@@ -202,8 +202,8 @@ struct raft_message raft_message_make(const struct raft *raft, enum raft_message
         .type = type, .group = raft->group, .from = raft->self, .to = to, .term = raft->term};
 }
 
-/* Adds a message to the output, and takes ownership of its entries. If the host has ignored
- * raft_must_output() and the buffer is full, the message is dropped, as a network may drop it. */
+/* Queues a message for sending, and takes ownership of its entries. If the caller has ignored
+ * raft_must_output() and the queue is full, the message is dropped, as a network may drop it. */
 void raft_send(struct raft *raft, const struct raft_message *message)
 {
     TL_ASSERT(message->from == raft->self);
@@ -218,9 +218,9 @@ void raft_send(struct raft *raft, const struct raft_message *message)
     raft->messages[raft->messages_count++] = taken;
 }
 
-/* Committed and durable entries may be evicted, applied or not: a host whose table is slow reads
- * them from its log. The newest of them stays, because the chain hash of the next entry is checked
- * against its hash. */
+/* Allows committed and durable entries to be dropped from memory, even if not yet applied: they can
+ * be read from disk again. The newest of them stays, because its hash is needed to check the next
+ * entry's chain hash. */
 void raft_update_evictable(struct raft *raft)
 {
     raft_index stable = TL_MIN(raft->commit, raft->ops.durable);
@@ -445,7 +445,8 @@ void raft_append_done(struct raft *raft, uint64_t sequence)
     if (raft->role == RAFT_LEADER) {
         raft_maybe_commit(raft);
     } else if (!raft->is_leader_lost) {
-        /* The leader's messages may have waited as long as the disk did (LogCabin #200). */
+        /* Restart the election timer after a log write, because a slow disk may also have delayed
+         * the leader's messages (LogCabin #200). */
         raft_reset_election_timer(raft);
     }
     raft_check(raft);
@@ -456,7 +457,7 @@ void raft_applied(struct raft *raft, raft_index index)
     raft_check(raft);
     TL_ASSERT(index >= raft->applied);
     TL_ASSERT(index <= TL_MIN(raft->commit, raft->ops.durable)); /* C2 */
-    /* The install replaces the applied state. */
+    /* No entry may be applied while a snapshot is replacing the applied state. */
     TL_ASSERT(raft->install.state != RAFT_INSTALL_ISSUED);
     raft->applied = index;
     raft_update_evictable(raft);
@@ -489,11 +490,12 @@ void raft_peer_lost(struct raft *raft, raft_id peer_id)
     raft_check(raft);
     struct raft_peer *peer = raft_peer_find(raft, peer_id);
     if (raft->role == RAFT_LEADER && peer != NULL && peer->state == RAFT_REPLICATE) {
-        raft_peer_to_probe(peer, peer->match + 1); /* the appends in flight are lost */
+        /* The appends in flight were lost with the connection. */
+        raft_peer_to_probe(peer, peer->match + 1);
     }
     if (raft->role == RAFT_FOLLOWER && raft->leader == peer_id && peer_id != RAFT_ID_NONE) {
-        /* All followers detect the loss at the same moment, so this needs jitter too (cockroach
-         * #128642). */
+        /* Campaign soon, but after a random delay, because all followers lose their connection to
+         * the leader at the same moment (cockroach #128642). */
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         raft->is_leader_lost = true;
         raft->election_deadline_ns =
@@ -524,7 +526,8 @@ static uint64_t deadline_of(const struct raft *raft)
     return deadline_ns;
 }
 
-/* Sets the indexes of the output, none of which falls (O1). */
+/* Copies the commit, apply and read positions into the output, and asserts that none decreases
+ * (invariant O1). */
 static void output_progress(const struct raft *raft, struct raft_output *output)
 {
     raft_index applicable = TL_MIN(raft->commit, raft->ops.durable);
@@ -554,7 +557,7 @@ const struct raft_output *raft_output(struct raft *raft)
 
     output->messages = raft->messages;
     output->messages_count = raft->messages_count;
-    raft->messages_count = 0; /* the host clears the messages */
+    raft->messages_count = 0; /* the caller of raft_output() releases the messages */
     output_progress(raft, output);
     output->verify_index = raft->verify.is_requested ? 0 : raft->verify.index;
     raft->verify.is_requested = true;

@@ -12,9 +12,9 @@
 
 #include "raft_internal.h"
 
-/* Sets the hint of a rejection to the largest index that may match the leader's log: at most the
- * append's index, with a term of at most the append's log_term. This skips a whole term per round
- * trip (thesis 3.5). Committed entries always match. */
+/* Tells the leader, in the rejection of an append, the largest index that may match its log: at
+ * most the append's index, with a term of at most the append's log_term. This skips a whole term
+ * per round trip (thesis 3.5). Committed entries always match. */
 static void set_hint(const struct raft *raft, const struct raft_message *append,
                      struct raft_message *reply)
 {
@@ -50,7 +50,8 @@ static void report_chain_mismatch(struct raft *raft, const struct raft_message *
     reply.reject = RAFT_REJECT_CHAIN_MISMATCH;
     reply.hint_index = index;
     if (index <= raft->log.base.index || index > raft->ops.durable) {
-        raft_send(raft, &reply); /* the entry is not on disk, so it cannot be checked */
+        /* Report the mismatch at once: the entry is not on disk, so it cannot be checked. */
+        raft_send(raft, &reply);
     } else if (raft->verify.index == 0) {
         raft->verify.index = index;
         raft->verify.is_requested = false;
@@ -59,10 +60,10 @@ static void report_chain_mismatch(struct raft *raft, const struct raft_message *
     }
 }
 
-/* Sets is_chain_broken if a mismatch persists for an election timeout. When the leader has
- * committed the next entry, a quorum has accepted it, so it is this log that differs: no entry can
- * be appended to it any more, and the applied state may be wrong. The leader checks its own record
- * when the mismatch is reported, and has an election timeout to find that its memory is damaged. */
+/* Declares this node's log broken if a committed entry of the leader has failed the hash check for
+ * an election timeout. A quorum has accepted that entry, so it is this log that differs: no entry
+ * can be appended to it any more, and the applied state may be wrong. The delay lets the leader
+ * check its own entry on disk, and find out if its memory is damaged. */
 static void check_own_chain(struct raft *raft, const struct raft_message *append, raft_index index)
 {
     TL_ASSERT(index <= raft->log.last);
@@ -125,7 +126,7 @@ static bool take_entries(struct raft *raft, const struct raft_message *append,
             verdict = raft_log_capacity(&raft->log) > 0 ? APPEND : LOG_FULL;
         }
         if (verdict == LOG_FULL) {
-            break; /* the leader sends the rest again */
+            break; /* the leader will resend the entries that do not fit */
         }
         if (verdict == APPEND) {
             raft_append_entry(raft, buf_acquire(entry));
@@ -161,7 +162,7 @@ void raft_step_append(struct raft *raft, const struct raft_message *append)
     raft_hear_leader(raft, append->from);
     raft->leader_commit = TL_MAX(raft->leader_commit, append->commit);
     if (raft->install.state != RAFT_INSTALL_NONE) {
-        return; /* the snapshot decides what the log keeps; the leader sends the entries again */
+        return; /* accept no entries while installing a snapshot; the leader will resend them */
     }
 
     const struct raft_log *log = &raft->log;
@@ -172,7 +173,8 @@ void raft_step_append(struct raft *raft, const struct raft_message *append)
         return;
     }
     if (is_known && !is_equal) {
-        report_chain_mismatch(raft, append, append->index); /* another term at a committed index */
+        /* The leader has a different term at a committed index. */
+        report_chain_mismatch(raft, append, append->index);
         return;
     }
     uint32_t taken_count = 0;
@@ -242,9 +244,9 @@ void raft_step_heartbeat(struct raft *raft, const struct raft_message *heartbeat
 {
     TL_ASSERT(heartbeat->term == raft->term);
     raft_hear_leader(raft, heartbeat->from);
-    /* A leader that runs an earlier version sends 0 in heartbeat->index. */
+    /* Record the leader's commit index. An earlier version sends 0 in heartbeat->index. */
     raft->leader_commit = TL_MAX(raft->leader_commit, TL_MAX(heartbeat->index, heartbeat->commit));
-    /* The leader's commit index may be above what it shares with this log. */
+    /* Commit only as far as this log is known to match the leader's. */
     raft_index commit = TL_MIN(heartbeat->commit, raft_common_index(raft));
     if (commit > raft->commit) {
         raft_commit_to(raft, commit);

@@ -66,7 +66,7 @@ static raft_index half_quorum_index(const raft_id *ids, uint32_t ids_count,
         for (; at > 0 && sorted[at - 1] < index; at--) sorted[at] = sorted[at - 1];
         sorted[at] = index;
     }
-    return sorted[ids_count / 2]; /* ids_count / 2 + 1 voters have reached this index */
+    return sorted[ids_count / 2]; /* the highest index that a majority has reached */
 }
 
 raft_index raft_conf_quorum_index(const struct raft_conf *conf,

@@ -79,8 +79,8 @@ static void set_leader(struct raft *raft, raft_id leader)
     }
 }
 
-/* A new term begins without a vote. Within a term the vote is never cleared, not even when the node
- * steps down: a node that cleared it voted twice (CCF #8094). */
+/* Sets the term, and clears the vote if the term is new. Within a term the vote is never cleared,
+ * not even when the node steps down, because the node could then vote twice (CCF #8094). */
 static void set_term(struct raft *raft, raft_term term)
 {
     TL_ASSERT(term >= raft->term);
@@ -245,8 +245,8 @@ void raft_campaign(struct raft *raft)
     raft_count_votes(raft);
 }
 
-/* The leader itself asks for this election, so the pre-vote, which protects a live leader, is
- * skipped. */
+/* Starts an election at once when the leader hands over leadership. The pre-vote, which protects a
+ * live leader, is skipped. */
 void raft_step_timeout_now(struct raft *raft, const struct raft_message *message)
 {
     TL_ASSERT(message->term == raft->term);
@@ -282,8 +282,8 @@ static void step_prevote(struct raft *raft, const struct raft_message *request)
     raft_send(raft, &reply);
 }
 
-/* Every node that is asked votes: a learner may be a voter of a configuration that it has not seen
- * yet, and its vote would be missing in that quorum (etcd #10998). */
+/* Handles a vote request. Even a learner votes: it may be a voter of a configuration that it has
+ * not seen yet, and its vote would be missing in that quorum (etcd #10998). */
 static void step_vote(struct raft *raft, const struct raft_message *request)
 {
     if (request->term > raft->term) {
@@ -333,7 +333,7 @@ void raft_step_vote_reply(struct raft *raft, const struct raft_message *message)
     struct raft_peer *peer = raft_peer_find(raft, message->from);
     TL_ASSERT(peer != NULL);
     if (!replies_to_campaign(raft, message) || peer->tally != RAFT_TALLY_NONE) {
-        return; /* only the first reply of a peer counts */
+        return; /* ignore replies to an earlier campaign, and a peer's repeated replies */
     }
     peer->tally = message->granted ? RAFT_TALLY_GRANTED : RAFT_TALLY_REFUSED;
     raft_count_votes(raft);

@@ -25,24 +25,29 @@
 #define RAFT_LOG_RESERVE_ENTRIES 8192u
 #define RAFT_COMMIT_HINT_LAG 4096u
 
-#define RAFT_AFTER_MESSAGES_MAX 512u /* limit of the messages that wait for a log write */
-#define RAFT_OP_POINTERS_MAX 32768u  /* limit of the entries in all ops in flight */
+/* Limit of the messages that wait for a log write to become durable. */
+#define RAFT_AFTER_MESSAGES_MAX 512u
+#define RAFT_OP_POINTERS_MAX 32768u /* limit of the entries in all unfinished log writes */
 
-/* The most messages that one input adds to the output, not counting those that a completed op
- * releases. */
+/* The most messages that one call into the Raft core queues for sending, not counting those that
+ * had waited for a log write. */
 #define RAFT_STEP_MESSAGES_MAX (2u * RAFT_PEERS_MAX)
 
-#define RAFT_COMMIT_NOTIFY_NS 2000000ull /* delay before a commit index is sent without an append */
-#define RAFT_READ_WIDEN_NS 5000000ull    /* delay before an unconfirmed read round asks all peers */
-#define RAFT_READ_RETRY_NS 100000000ull  /* delay before a follower repeats its read request */
+/* How long a leader waits for an append to carry a new commit index before it sends a heartbeat. */
+#define RAFT_COMMIT_NOTIFY_NS 2000000ull
+/* How long a leader waits for a quorum to confirm a linearizable read before it asks all peers. */
+#define RAFT_READ_WIDEN_NS 5000000ull
+#define RAFT_READ_RETRY_NS 100000000ull /* delay before a follower repeats its read request */
 #define RAFT_READ_TRIES_MAX 16u /* number of recent read requests whose replies are accepted */
-/* Age of a local log commit at which the node transfers leadership and stops campaigning. */
+/* How long a local log write may take before the node transfers leadership and stops
+ * campaigning. */
 #define RAFT_DISK_STALLED_NS 500000000ull
-/* Age of a local log commit at which the leader steps down if the transfer has failed. */
+/* How long a local log write may take before a leader that could not transfer leadership steps
+ * down. */
 #define RAFT_DISK_SILENT_NS 1000000000ull
-/* Age of a peer's log commit below which its disk counts as healthy. */
+/* A peer's disk counts as healthy if its oldest unfinished log write is younger than this. */
 #define RAFT_DISK_HEALTHY_NS 100000000ull
-/* Maximum age of a report for the peer's disk to count as healthy. */
+/* A peer's disk counts as healthy only if the peer has reported on it within this time. */
 #define RAFT_DISK_REPORT_NS 200000000ull
 /* Minimum interval between two leadership transfers because of a slow disk. */
 #define RAFT_DISK_ACT_NS 10000000000ull
@@ -56,10 +61,10 @@ struct raft_log {
     struct buf **ring;     /* RAFT_LOG_RING_ENTRIES slots, entry i in slot i modulo that; owned */
     raft_index first;      /* index of the oldest entry in memory; last + 1 if there is none */
     raft_index last;
-    raft_index evictable; /* entries first ... evictable may be evicted */
+    raft_index evictable; /* the newest entry that may be dropped from memory */
     uint64_t evictable_bytes;
     uint64_t bytes;           /* total size of the entries in memory */
-    uint64_t cache_bytes_max; /* limit of evictable_bytes; constant */
+    uint64_t cache_bytes_max; /* size limit of the entries kept in memory only as a cache */
 };
 
 void raft_log_init(struct raft_log *log, const struct raft_base *base, struct buf *const *entries,
@@ -69,15 +74,16 @@ void raft_log_deinit(struct raft_log *log);
 /* Returns the entry, or NULL if it is not in memory. */
 struct buf *raft_log_entry(const struct raft_log *log, raft_index index);
 
-/* Returns whether the term and hash of `index` are known: the entry is in memory or is the base. */
+/* Returns whether the term and hash of entry `index` are known: the entry is in memory, or is the
+ * newest one that compaction has deleted. */
 bool raft_log_has(const struct raft_log *log, raft_index index);
 /* These functions return an entry's term and chain hash. raft_log_has() must be true. */
 raft_term raft_log_term(const struct raft_log *log, raft_index index);
 struct hash128 raft_log_hash(const struct raft_log *log, raft_index index);
 uint64_t raft_log_last_time_us(const struct raft_log *log);
 
-/* Returns how many entries may be appended without using RAFT_LOG_RESERVE_ENTRIES. The slots of
- * evictable entries count as free. */
+/* Returns how many more entries fit into the in-memory log, leaving RAFT_LOG_RESERVE_ENTRIES slots
+ * free. Entries that are only cached count as free space. */
 raft_index raft_log_capacity(const struct raft_log *log);
 
 /* Appends an entry, whose index must be last + 1, and takes ownership of it. */
@@ -86,44 +92,48 @@ void raft_log_append(struct raft_log *log, struct buf *entry);
 /* Drops entries >= from. */
 void raft_log_truncate(struct raft_log *log, raft_index from);
 
-/* Makes the log begin after `base`. Keeps the later entries if `keeps_suffix`, and otherwise drops
- * all. */
+/* Makes the log begin after `base`, the last entry of a snapshot. Keeps the later entries if
+ * `keeps_suffix`, and otherwise drops all. */
 void raft_log_install(struct raft_log *log, const struct raft_base *base, bool keeps_suffix);
 
-/* Marks the entries <= index as evictable, and evicts all but the newest cache_bytes_max of
- * them. */
+/* Allows the entries <= index to be dropped from memory, and drops the oldest of them until the
+ * rest fit the cache's size limit. */
 void raft_log_set_evictable(struct raft_log *log, raft_index index);
 
-/* ---- append ops (raft_op.c) ---- */
+/* ---- append ops, which are writes to the log on disk (raft_op.c) ---- */
 
 struct raft_op {
     struct raft_append_op op;
-    uint32_t pointers_count; /* slots used in the pointer ring, including skipped slots */
-    uint32_t after_count;    /* number of messages in raft_ops.after that wait for this op */
-    raft_index last;         /* the last index of the log on disk after this op */
-    raft_index valid_last;   /* the last index at which disk and memory agree once the op is done */
+    /* Slots that this write uses in the ring of entry pointers, including skipped slots. */
+    uint32_t pointers_count;
+    uint32_t after_count;  /* number of messages to send when this write is durable */
+    raft_index last;       /* the last index of the log on disk after this write */
+    raft_index valid_last; /* the last index at which disk and memory agree after this write */
 };
 
 struct raft_ops {
     struct raft_op in_flight[RAFT_OPS_IN_FLIGHT_MAX]; /* FIFO ring */
     uint32_t first;
     uint32_t count;
-    uint64_t sequence; /* the sequence of the newest op */
+    uint64_t sequence; /* the sequence number of the newest log write */
 
-    struct buf **pointers; /* FIFO ring of entry references, contiguous per op; owned */
+    /* FIFO ring of the entries being written, contiguous for each write; owned. */
+    struct buf **pointers;
     uint32_t pointers_begin;
     uint32_t pointers_used;
 
-    /* FIFO ring of messages that wait for the ops in flight, in order, and then for the next op. */
+    /* FIFO ring of the messages that wait for a log write to become durable, in the order of the
+     * writes. */
     struct raft_message *after;
     uint32_t after_first;
     uint32_t after_count;
-    uint32_t after_next_count; /* number of messages in `after` that wait for the next op */
+    uint32_t after_next_count; /* number of messages that wait for a log write not yet started */
 
-    raft_index issued_last;             /* last index that an op holds or the disk has */
-    raft_index truncate_from;           /* the truncation for the next op; 0 if none */
-    struct raft_hard_state hard_issued; /* the newest hard state that an op has carried */
-    raft_term durable_term;             /* the term that is durable on disk */
+    raft_index issued_last;   /* the last index that is on disk or being written */
+    raft_index truncate_from; /* first index that the next log write deletes; 0 if none */
+    /* The newest term, vote and commit index handed to the log writer. */
+    struct raft_hard_state hard_issued;
+    raft_term durable_term; /* the term that is durable on disk */
     raft_id durable_vote;
     raft_index durable; /* the last index at which disk and memory agree */
 };
@@ -132,7 +142,7 @@ struct raft_ops {
 
 enum raft_install_state {
     RAFT_INSTALL_NONE = 0,
-    RAFT_INSTALL_WANTED, /* waiting until all earlier changes have been issued as ops */
+    RAFT_INSTALL_WANTED, /* a snapshot waits until all earlier log writes have been started */
     RAFT_INSTALL_ISSUED,
 };
 
@@ -145,7 +155,8 @@ struct raft_inflight {
     uint64_t bytes;
 };
 
-/* Another member. All but `id` and `tally` are leader state, reset when the node is elected. */
+/* The state kept for another member of the group. Most fields are used only by a leader, and are
+ * reset when this node is elected. */
 struct raft_peer {
     raft_id id;
     enum raft_tally tally; /* the peer's vote in the current election or pre-vote */
@@ -153,42 +164,49 @@ struct raft_peer {
     enum raft_progress_state state;
     raft_index match;
     raft_index next;
-    bool is_paused;        /* in PROBE, true while the probe is in flight */
-    uint64_t probe_ns;     /* in PROBE, when the probe was sent */
-    raft_index probe_last; /* in PROBE, the probe's last index */
-    uint64_t probe_bytes;  /* in PROBE, the size of the probe's entries */
-    /* In NEEDS_SNAPSHOT, true if the peer has reported that it lacks the base entry. */
+    /* True while a probe (a single append that tests where the logs match) awaits its reply. */
+    bool is_paused;
+    uint64_t probe_ns;     /* when the last probing append was sent */
+    raft_index probe_last; /* the last index of the probing append */
+    uint64_t probe_bytes;  /* the size of the entries in the probing append */
+    /* True if the peer has confirmed that it lacks entries that compaction has deleted here. */
     bool is_snapshot_due;
-    bool is_snapshot_asked; /* in NEEDS_SNAPSHOT, true if the host was asked for a snapshot */
+    bool is_snapshot_asked; /* true if the core has asked its caller to send the peer a snapshot */
     bool is_append_due;     /* true if an append must be sent even without entries */
-    bool is_chain_broken;   /* true if the peer has replied with CHAIN_MISMATCH */
+    bool is_chain_broken;   /* true if the peer has reported that the log hashes differ */
     raft_index match_at_heartbeat;
     /* Time of the peer's last message; initially when this leader began to track the peer. */
     uint64_t heard_ns;
-    bool has_sent_message;      /* true if this leader has received a message from the peer */
-    raft_index round_index;     /* the index that ends the current catch-up round (thesis 4.2.1) */
-    uint64_t round_ns;          /* when the current catch-up round began */
-    uint64_t round_took_ns;     /* duration of the previous catch-up round */
-    raft_index commit_sent;     /* the highest commit index that this leader has sent to the peer */
+    bool has_sent_message; /* true if this leader has received a message from the peer */
+    /* The index that the peer must reach to end its catch-up round (Raft thesis 4.2.1). */
+    raft_index round_index;
+    uint64_t round_ns;      /* when the peer's current round of catching up with the log began */
+    uint64_t round_took_ns; /* duration of the peer's previous round of catching up with the log */
+    raft_index commit_sent; /* the highest commit index that this leader has sent to the peer */
     raft_term timeout_now_term; /* the term of the last TIMEOUT_NOW sent to the peer */
 
     uint64_t sequence_sent;
     uint64_t sequence_acked;
-    uint64_t read_gathering; /* token of the peer's read that waits for the next round; 0 if none */
-    uint64_t read_asking;    /* token of the peer's read in the round in flight; 0 if none */
+    /* Id of the peer's read request that waits for the next leadership check; 0 if none. */
+    uint64_t read_gathering;
+    /* Id of the peer's read request that the current leadership check covers; 0 if none. */
+    uint64_t read_asking;
 
     /* The next four fields are kept when this node's role changes. */
-    /* Age of the peer's oldest unfinished log commit, as reported at disk_heard_ns. */
+    /* Age of the peer's oldest unfinished log write, according to its last report. */
     uint64_t disk_age_ns;
     uint64_t disk_heard_ns;     /* when the peer last reported on its disk; 0 if never */
     uint64_t disk_unhealthy_ns; /* when the peer last reported an unhealthy disk; 0 if never */
-    bool is_unfit;              /* true if the host considers the peer unfit to lead */
+    /* True if the core's caller has excluded the peer from automatic leadership transfers. */
+    bool is_unfit;
 
-    uint64_t backlog_bytes; /* size of the messages to the peer that wait at the host */
-    uint64_t backlog_ns;    /* when there was last a backlog; 0 if never */
-    uint64_t output_bytes;  /* size of the entries sent to the peer in this output */
+    uint64_t backlog_bytes; /* size of the messages that are queued for the peer but not yet sent */
+    uint64_t backlog_ns;    /* when unsent messages were last queued for the peer; 0 if never */
+    /* Size of the entries sent to the peer in the current raft_output() call. */
+    uint64_t output_bytes;
 
-    /* First index of the pending raft_log_read, or 0; kept when the role changes. */
+    /* First index of the entries being read from disk for this peer, or 0; kept when the role
+     * changes. */
     raft_index log_read_first;
 
     struct raft_inflight inflight[RAFT_INFLIGHT_MESSAGES_MAX]; /* FIFO ring */
@@ -200,24 +218,28 @@ struct raft_peer {
 /* ---- reads (raft_read.c) ---- */
 
 struct raft_reads {
-    uint64_t wanted; /* the newest round that raft_read() has returned */
-    uint64_t asked;  /* the newest round that the request in flight covers; valid if is_asking */
-    uint64_t done;   /* newest round that is ready */
+    uint64_t wanted; /* number of the newest batch of linearizable reads */
+    /* The newest batch of reads whose read index has been requested; valid if is_asking. */
+    uint64_t asked;
+    uint64_t done; /* the newest batch of reads whose read index is known */
     raft_index index;
     bool is_asking;
 
     /* Fields that a follower uses. */
     uint64_t asked_ns;
     bool is_retry_due;
-    uint64_t context;       /* token of the last read request; never used twice (etcd #20418) */
-    uint64_t context_first; /* the oldest token whose reply is still accepted */
-    /* `asked` of each recent request, indexed by its token modulo the array size. */
+    uint64_t context;       /* id of the last read request; never used twice (etcd #20418) */
+    uint64_t context_first; /* id of the oldest read request whose reply is still accepted */
+    /* The newest batch of reads that each recent read request covers, indexed by request id modulo
+     * the array size. */
     uint64_t tries[RAFT_READ_TRIES_MAX];
 
     /* Fields that a leader uses. */
-    bool is_round; /* true while a quorum round is in flight, for this node's or peers' reads */
+    /* True while the leader waits for a quorum to confirm its leadership for reads. */
+    bool is_round;
     bool is_widened;
-    uint64_t round_sequence; /* the sequence that a quorum must echo to confirm the round */
+    /* The sequence number that a quorum must echo to confirm the pending reads. */
+    uint64_t round_sequence;
     uint64_t round_ns;
     raft_index round_index;
     uint64_t sequence; /* a counter sent with every append and heartbeat, which the replies echo */
@@ -237,18 +259,19 @@ struct raft {
     uint64_t uncommitted_bytes_max;
 
     struct raft_conf conf; /* the active configuration: the newest in the log, committed or not */
-    /* Index of conf's entry; 0 if it precedes the entries that the core was given. */
+    /* Log index of the active configuration; 0 if the configuration came from a snapshot or from
+     * the state at startup. */
     raft_index conf_index;
     struct raft_conf conf_committed; /* the newest configuration at or below the commit index */
     raft_index conf_committed_index;
-    uint64_t conf_committed_ns; /* when `conf` was committed */
+    uint64_t conf_committed_ns; /* when the active configuration was committed */
     /* Index of the joint configuration in which this leader has tried a leadership transfer. */
     raft_index conf_handed_over_index;
     struct prng prng;
     uint64_t now_ns;
     bool is_started; /* true after the first raft_advance() */
 
-    /* The current state in memory. `ops` tracks which part of it is durable. */
+    /* The current Raft state in memory, which may be ahead of the disk. */
     raft_term term;
     raft_id vote;
     raft_index commit;
@@ -266,21 +289,22 @@ struct raft {
     /* The index up to which appends of this term have shown that the log matches the leader's. */
     raft_index verified;
     uint64_t election_deadline_ns;
-    /* True if raft_peer_lost() set the election deadline, which local writes then do not
-     * postpone. */
+    /* True if the connection to the leader was lost and an early election is scheduled, which
+     * completed log writes must not postpone. */
     bool is_leader_lost;
     bool has_own_vote; /* true once this node's vote or pre-vote for itself counts */
     bool is_chain_broken;
-    /* The index after which a leader has committed an entry that does not fit this log's hash
-     * chain. */
+    /* The last index at which this log seemed to match before the leader's next committed entry
+     * failed the hash check. */
     raft_index differs_index;
-    uint64_t differs_since_ns; /* when the mismatch at differs_index was first seen; 0 if none */
+    /* When a committed entry of the leader first failed the hash check; 0 if none has. */
+    uint64_t differs_since_ns;
 
-    /* The other members of `conf` and `conf_committed`. A removed node has to receive the change,
-     * too. */
+    /* The number of other members in the active and the committed configuration. A removed node
+     * stays a peer for a while, because it has to receive the change, too. */
     uint32_t peers_count;
     struct raft_peer peers[RAFT_PEERS_MAX];
-    bool has_departing;        /* true if some peer is not a member of `conf` */
+    bool has_departing;        /* true if some peer is no longer in the active configuration */
     uint64_t heartbeat_ns;     /* on the leader, when the next heartbeat is due */
     uint64_t commit_notify_ns; /* on the leader, when to send the commit index; 0 if not due */
 
@@ -292,7 +316,7 @@ struct raft {
         uint64_t deadline_ns;
         uint64_t next_ns; /* the earliest time for the next TIMEOUT_NOW */
     } transfer;
-    uint64_t disk_began_ns; /* when the oldest unfinished local log commit began; 0 if none */
+    uint64_t disk_began_ns; /* when the oldest unfinished local log write began; 0 if none */
     /* When a slow disk last made this node transfer leadership; 0 if never. */
     uint64_t disk_acted_ns;
 
@@ -303,19 +327,21 @@ struct raft {
 
     struct raft_reads reads;
 
-    /* The pending check of a local entry on disk (output.verify_index). `index` is 0 if there is
-     * none. */
+    /* The pending request that the caller check a log entry on disk for damage, after a hash
+     * mismatch. `index` is 0 if there is none. */
     struct {
         raft_index index;
         bool is_requested;
         raft_term term;
-        /* The reply to send after the check; its `to` is RAFT_ID_NONE if no peer waits. */
+        /* The rejection to send once the entry on disk is found intact; addressed to RAFT_ID_NONE
+         * if no peer waits. */
         struct raft_message reply;
     } verify;
 
     uint32_t messages_count;
-    struct raft_message *messages; /* the next output's messages; RAFT_OUTPUT_MESSAGES_MAX slots */
-    bool is_output_short;          /* true if the last output could not hold all appends */
+    struct raft_message *messages; /* the messages to send next; RAFT_OUTPUT_MESSAGES_MAX slots */
+    /* True if the last raft_output() left appends unsent, and must be called again at once. */
+    bool is_output_short;
     struct raft_output output;
 
     uint64_t elections_started_count;
@@ -346,8 +372,8 @@ struct raft_message raft_message_make(const struct raft *raft, enum raft_message
                                       raft_id to);
 void raft_send(struct raft *raft, const struct raft_message *message);
 void raft_commit_to(struct raft *raft, raft_index index);
-/* Returns TL_OK if this node may propose an entry of this size now, or the error of
- * raft_propose(). */
+/* Returns TL_OK if this node may propose an entry of this size now, and otherwise TL_ERR_NOT_LEADER
+ * or TL_ERR_FULL. */
 enum tl_err raft_may_propose(const struct raft *raft, uint32_t bytes);
 void raft_update_evictable(struct raft *raft);
 void raft_truncate(struct raft *raft, raft_index from);
@@ -365,27 +391,31 @@ raft_index raft_quorum_index(const struct raft *raft, raft_index (*match)(const 
 /* Appends an entry to the log, and takes ownership of it. A configuration entry takes effect at
  * once. */
 void raft_append_entry(struct raft *raft, struct buf *entry);
-/* Seals and appends an entry as the leader, and returns its index. */
+/* Sets a new entry's index, term, time and chain hash, appends it to the leader's log, and returns
+ * its index. */
 raft_index raft_append_own(struct raft *raft, struct buf *entry, uint64_t time_us);
 /* Updates the configurations after a snapshot with `conf` has been installed. */
 void raft_membership_on_install(struct raft *raft, const struct raft_conf *conf);
 void raft_membership_on_truncate(struct raft *raft, raft_index from);
 void raft_membership_on_commit(struct raft *raft, raft_index commit_before);
-/* Runs at the end of a turn: leaves a joint configuration, drops removed peers, and steps down if
- * this leader was removed. */
+/* Advances a membership change: leaves a joint configuration, drops removed peers, and steps down
+ * if this leader was removed. */
 void raft_membership_step(struct raft *raft);
 /* Returns false if the entry contains a configuration that does not decode. */
 bool raft_is_entry_valid(const struct buf *entry);
 void raft_check_membership(const struct raft *raft);
 
 /* raft_snapshot.c */
-void raft_install_done(struct raft *raft);  /* called when the install's op is durable */
-void raft_ask_snapshots(struct raft *raft); /* adds the snapshot requests to the output */
+/* Switches the state in memory to a received snapshot, once the snapshot is durable. */
+void raft_install_done(struct raft *raft);
+/* Asks the core's caller to send snapshots to the peers that need one. */
+void raft_ask_snapshots(struct raft *raft);
 
 /* raft_transfer.c */
 bool raft_is_disk_stalled(const struct raft *raft);
 void raft_transfer_advance(struct raft *raft);
-void raft_transfer_step(struct raft *raft); /* called at the end of a turn */
+/* Sends TIMEOUT_NOW to the target of a leadership transfer once it has the whole log. */
+void raft_transfer_step(struct raft *raft);
 uint64_t raft_transfer_deadline_ns(const struct raft *raft);
 
 /* raft_op.c */
@@ -396,7 +426,8 @@ void raft_ops_on_truncate(struct raft *raft, raft_index from);
 void raft_ops_on_install(struct raft *raft);
 /* Sends `message` once all changes made so far are durable. */
 void raft_send_after(struct raft *raft, const struct raft_message *message);
-/* Returns the next op, or NULL if there is nothing to write or too much is in flight. */
+/* Returns the next write for the log on disk, or NULL if there is nothing to write or too many
+ * writes are unfinished. */
 const struct raft_append_op *raft_ops_issue(struct raft *raft);
 bool raft_ops_can_issue(const struct raft *raft);
 void raft_ops_done(struct raft *raft, uint64_t sequence);
@@ -442,13 +473,15 @@ void raft_peer_to_probe(struct raft_peer *peer, raft_index next);
 void raft_maybe_commit(struct raft *raft);
 void raft_send_heartbeat(struct raft *raft, struct raft_peer *peer);
 void raft_advance_leader(struct raft *raft);
-/* Adds this turn's appends and log reads to the output. */
+/* Queues the appends that each peer may receive now, and requests disk reads for entries that are
+ * not in memory. */
 void raft_replicate(struct raft *raft);
 uint64_t raft_quorum_deadline_ns(const struct raft *raft);
 
 /* raft_read.c */
 void raft_reads_init(struct raft *raft, uint64_t seed);
-void raft_reads_drop(struct raft *raft); /* called when the term, role or leader changes */
+/* Abandons the read index requests in flight when the term, role or leader changes. */
+void raft_reads_drop(struct raft *raft);
 void raft_reads_advance(struct raft *raft);
 void raft_reads_begin(struct raft *raft);
 void raft_reads_ask(struct raft *raft);

@@ -105,7 +105,7 @@ static void update_peers(struct raft *raft)
         raft->has_departing |= !raft_conf_is_member(confs[0], raft->peers[i].id);
     }
     bool is_target_peer = raft_peer_find(raft, raft->transfer.target) != NULL;
-    /* The target must stay a peer to get its TIMEOUT_NOW. */
+    /* The target of a leadership transfer must stay a peer to get its TIMEOUT_NOW. */
     TL_ASSERT(raft->transfer.target == RAFT_ID_NONE || is_target_peer);
 }
 
@@ -159,7 +159,7 @@ raft_index raft_append_own(struct raft *raft, struct buf *entry, uint64_t time_u
     if (is_conf(entry)) {
         TL_ASSERT(raft->conf_index <= raft->commit);                      /* M2 */
         TL_ASSERT(raft_log_term(&raft->log, raft->commit) == raft->term); /* M2 */
-        /* The log must not grow during a transfer. */
+        /* The log must not grow during a leadership transfer. */
         TL_ASSERT(raft->transfer.target == RAFT_ID_NONE);
     }
     struct entry_header header = {
@@ -176,8 +176,9 @@ raft_index raft_append_own(struct raft *raft, struct buf *entry, uint64_t time_u
 void raft_membership_on_install(struct raft *raft, const struct raft_conf *conf)
 {
     TL_ASSERT(raft->commit >= raft->log.base.index);
-    /* The commit index may have passed the base while the install waited. A newer committed
-     * configuration then stays; its entry need not be in memory any more. */
+    /* The commit index may have passed the snapshot's index while the snapshot waited to be
+     * installed. A newer committed configuration then stays; its entry need not be in memory any
+     * more. */
     if (raft->conf_committed_index <= raft->log.base.index) {
         raft->conf_committed = *conf;
         raft->conf_committed_index = 0;
@@ -249,7 +250,8 @@ static bool can_take_over(struct raft *raft, const struct raft_conf *target)
     for (uint32_t i = 0; i < target->voters_count; i++) {
         raft_id id = target->voters[i];
         bool is_new = !is_in(raft->conf.voters, raft->conf.voters_count, id);
-        /* A leader that has become a learner leads until the end of the turn, and has the log. */
+        /* New voters must have caught up, except for this leader, which has the whole log even if
+         * it has just become a learner. */
         if (is_new && id != raft->self && !raft_peer_is_caught_up(raft, raft_peer_find(raft, id))) {
             return false;
         }
@@ -310,7 +312,7 @@ static void leave_joint(struct raft *raft)
     next.outgoing_count = 0;
     memset(next.outgoing, 0, sizeof next.outgoing);
     (void)raft_append_own(raft, conf_entry_create(&next), 0);
-    raft_maybe_commit(raft); /* a smaller quorum may have all entries already */
+    raft_maybe_commit(raft); /* the new, smaller quorum may have all entries already */
 }
 
 /* Steps down once the configuration without this leader is committed. The leader first sends the
@@ -331,7 +333,8 @@ static bool hand_over_first(struct raft *raft)
     if (raft->conf_handed_over_index != raft->conf_index &&
         !raft_conf_is_incoming(&raft->conf, raft->self)) {
         raft->conf_handed_over_index = raft->conf_index;
-        (void)!raft_transfer(raft, RAFT_ID_NONE); /* without a target this leader continues */
+        /* If no voter can take over, this node keeps leading. */
+        (void)!raft_transfer(raft, RAFT_ID_NONE);
     }
     return raft->transfer.target != RAFT_ID_NONE;
 }

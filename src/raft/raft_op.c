@@ -100,7 +100,8 @@ void raft_ops_on_truncate(struct raft *raft, raft_index from)
 {
     struct raft_ops *ops = &raft->ops;
     raft_ops_check(raft);
-    TL_ASSERT(raft->install.state != RAFT_INSTALL_ISSUED); /* (5): no op could truncate after it */
+    /* Invariant 5: no truncation may follow a snapshot that is being installed. */
+    TL_ASSERT(raft->install.state != RAFT_INSTALL_ISSUED);
     for (uint32_t i = 0; i < ops->count; i++) {
         struct raft_op *op = op_at(ops, i);
         op->valid_last = TL_MIN(op->valid_last, from - 1);
@@ -121,7 +122,7 @@ void raft_ops_on_install(struct raft *raft)
 }
 
 /* Returns whether a newer acknowledgement or vote supersedes an older message that waits for the
- * same op. */
+ * same log write. */
 static bool replaces(const struct raft_message *newer, const struct raft_message *older)
 {
     return newer->type == older->type && newer->to == older->to && newer->term >= older->term;
@@ -137,7 +138,8 @@ static bool raft_send_after_merge(struct raft_ops *ops, const struct raft_messag
         }
         struct raft_message merged = *message;
         if (merged.type == RAFT_APPEND_REPLY && merged.term == older->term) {
-            /* Appends may be reordered, but within a term verified entries stay verified. */
+            /* Keep the higher acknowledged index: appends may be reordered, but within a term an
+             * entry that matched the leader's still does. */
             merged.index = TL_MAX(merged.index, older->index);
             merged.sequence = TL_MAX(merged.sequence, older->sequence);
         } else if (merged.type == RAFT_VOTE_REPLY && merged.term == older->term) {
@@ -168,7 +170,8 @@ void raft_send_after(struct raft *raft, const struct raft_message *message)
         return;
     }
     if (ops->after_count == RAFT_AFTER_MESSAGES_MAX) {
-        raft->messages_dropped_count++; /* as a network may drop it; the peer asks again */
+        /* The queue is full; drop the message as a network may, and the peer asks again. */
+        raft->messages_dropped_count++;
         return;
     }
     ops->after_count++;
@@ -176,8 +179,8 @@ void raft_send_after(struct raft *raft, const struct raft_message *message)
     *after_at(ops, ops->after_count - 1) = *message;
 }
 
-/* Allocates `count` contiguous slots of the pointer ring, or returns NULL. *out_taken includes the
- * slots skipped at the ring's end. */
+/* Allocates `count` contiguous slots in the ring of entry pointers, or returns NULL. *out_taken
+ * includes the slots skipped at the ring's end. */
 static struct buf **take_pointers(struct raft_ops *ops, uint32_t count, uint32_t *out_taken)
 {
     uint32_t end = (ops->pointers_begin + ops->pointers_used) % RAFT_OP_POINTERS_MAX;
@@ -190,8 +193,8 @@ static struct buf **take_pointers(struct raft_ops *ops, uint32_t count, uint32_t
     return &ops->pointers[(end + skipped) % RAFT_OP_POINTERS_MAX];
 }
 
-/* Returns whether a snapshot's install op can be issued. That op follows all earlier changes, and
- * contains nothing else. */
+/* Returns whether the log write that installs a snapshot can start. That write follows all earlier
+ * changes, and contains nothing else. */
 static bool is_install_due(const struct raft *raft)
 {
     return raft->install.state == RAFT_INSTALL_WANTED && !raft_ops_is_dirty(raft);
@@ -205,19 +208,19 @@ static uint32_t next_entries_count(const struct raft *raft)
 
 bool raft_ops_can_issue(const struct raft *raft)
 {
-    /* Twice the slots are needed, because in the worst case as many are skipped at the ring's end
-     * as are used. */
+    /* A log write needs twice its maximum number of entry pointers free, because in the worst case
+     * as many slots are skipped at the ring's end as are used. */
     return raft->install.state != RAFT_INSTALL_ISSUED &&
            (raft_ops_is_dirty(raft) || is_install_due(raft)) &&
            raft->ops.count < RAFT_OPS_IN_FLIGHT_MAX &&
            raft->ops.pointers_used + 2 * RAFT_OP_ENTRIES_MAX <= RAFT_OP_POINTERS_MAX;
 }
 
-/* Returns whether the next op must write the hard state. The commit index need not be durable. It
- * is written, never alone, whenever it has advanced far enough, so that fewer entries have to be in
- * memory after a restart. It is always written with a configuration entry, because the host takes
- * the members' addresses from the applied state. A restarted node that did not know that this state
- * is committed could not reach the members, and so could not commit. */
+/* Returns whether the next log write must include term, vote and commit index. The commit index
+ * need not be durable. It is written, never alone, whenever it has advanced far enough, so that
+ * fewer entries have to be in memory after a restart. It is always written with a configuration
+ * entry, because the members' addresses come from the applied state. A restarted node that did not
+ * know that this state is committed could not reach the members, and so could not commit. */
 static bool has_hard_state(const struct raft *raft, raft_index last)
 {
     const struct raft_hard_state *issued = &raft->ops.hard_issued;
@@ -227,9 +230,9 @@ static bool has_hard_state(const struct raft *raft, raft_index last)
            raft->commit > issued->commit + lag_max;
 }
 
-/* Returns the commit index to write. It stays below the base of a waiting install: the log store
- * does not install a snapshot at or below its stored commit index, and an op of a new term could
- * raise that index first. The install itself then sets it to the base. */
+/* Returns the commit index to write to disk. It stays below the index of a snapshot that waits to
+ * be installed, because the log store refuses a snapshot at or below its stored commit index.
+ * Installing the snapshot then raises the stored index. */
 static raft_index writable_commit(const struct raft *raft, raft_index last)
 {
     raft_index commit = TL_MIN(raft->commit, last);
@@ -273,7 +276,7 @@ const struct raft_append_op *raft_ops_issue(struct raft *raft)
     ops->truncate_from = 0;
     if (is_install) {
         TL_ASSERT(entries_count == 0);
-        /* Term and vote are already issued, and the commit index is optional. */
+        /* Earlier log writes contain the term and vote, and the commit index is optional. */
         op->op.has_hard_state = false;
         op->op.install = &raft->install.install;
         raft->install.state = RAFT_INSTALL_ISSUED;
@@ -292,12 +295,12 @@ const struct raft_append_op *raft_ops_issue(struct raft *raft)
     return &op->op;
 }
 
-/* Sends a message whose op is done. */
+/* Sends a message whose log write has become durable, unless it is an outdated vote request. */
 static void release_message(struct raft *raft, struct raft_message *message)
 {
     if (message->type == RAFT_VOTE &&
         (raft->role != RAFT_CANDIDATE || message->term != raft->term)) {
-        return; /* the election that this request belongs to is over */
+        return; /* the election that this vote request belongs to is over */
     }
     raft_send(raft, message);
 }

@@ -38,9 +38,9 @@ static void raft_reads_check(const struct raft *raft)
     TL_ASSERT(reads->round_ns <= raft->now_ns);            /* (4) */
 }
 
-/* Chooses a random first read token. A leader may still reply to a request from before this node's
- * restart, and that read index is too old for current reads. The token has its own generator, so
- * that it does not disturb the jitter sequence that the scenario tests replay. */
+/* Chooses a random id for the first read request. A leader may still reply to a request from before
+ * this node's restart, and that read index is too old for current reads. The id has its own
+ * generator, so that it does not disturb the jitter sequence that the scenario tests replay. */
 void raft_reads_init(struct raft *raft, uint64_t seed)
 {
     struct prng prng;
@@ -60,8 +60,9 @@ uint64_t raft_read(struct raft *raft)
     return reads->wanted;
 }
 
-/* The open rounds are asked for again, together with reads that join them from now on. Replies to
- * older requests do not count any more, because they would be too old for those reads. */
+/* Abandons the read index requests in flight; the waiting reads are requested again, together with
+ * newer reads. Replies to the old requests are ignored, because they would be too old for the newer
+ * reads. */
 void raft_reads_drop(struct raft *raft)
 {
     raft->reads.is_asking = false;
@@ -72,7 +73,7 @@ void raft_reads_drop(struct raft *raft)
 
 /* ---- leader ---- */
 
-/* Marks this node's read rounds up to `round` as ready to be served at `index`. */
+/* Marks this node's batches of reads up to number `round` as ready to be served at `index`. */
 static void finish_own(struct raft *raft, uint64_t round, raft_index index)
 {
     struct raft_reads *reads = &raft->reads;
@@ -188,12 +189,14 @@ void raft_step_read(struct raft *raft, const struct raft_message *message)
     struct raft_peer *peer = raft_peer_find(raft, message->from);
     TL_ASSERT(peer != NULL);
     if (raft->role != RAFT_LEADER) {
-        raft->messages_dropped_count++; /* the peer will ask the new leader */
+        /* Not the leader; the peer will repeat its read request to the new one. */
+        raft->messages_dropped_count++;
         return;
     }
     peer->heard_ns = raft->now_ns;
     peer->has_sent_message = true;
-    peer->read_gathering = message->context; /* the newest request covers the older ones */
+    /* A peer's newest read request covers its older ones. */
+    peer->read_gathering = message->context;
 }
 
 void raft_step_read_reply(struct raft *raft, const struct raft_message *message)
@@ -206,8 +209,8 @@ void raft_step_read_reply(struct raft *raft, const struct raft_message *message)
     if (commit > raft->commit) {
         raft_commit_to(raft, commit);
     }
-    /* The reply to any recent request counts, for the rounds that the request covered. If only the
-     * last request counted, a quorum that is slower than the retry interval would never reply in
+    /* Accept the reply to any recent read request, for the reads that it covered. If only the last
+     * request counted, a quorum that is slower than the retry interval would never reply in
      * time. */
     bool is_remembered = message->context >= reads->context_first &&
                          message->context <= reads->context &&
@@ -231,7 +234,8 @@ void raft_reads_begin(struct raft *raft)
     raft_reads_check(raft);
 }
 
-/* Returns the most recently active voter that the read round has not asked yet, or NULL. */
+/* Returns the most recently active voter not yet asked to confirm this node's leadership for the
+ * pending reads, or NULL. */
 static struct raft_peer *next_to_ask(struct raft *raft)
 {
     TL_ASSERT(raft->reads.is_round);
@@ -248,8 +252,8 @@ static struct raft_peer *next_to_ask(struct raft *raft)
     return best;
 }
 
-/* Sends heartbeats until the read round has asked a quorum. Peers that got an append in this turn
- * count as asked. */
+/* Sends heartbeats until a quorum has been asked to confirm this node's leadership for the pending
+ * reads. Peers that were just sent an append count as asked. */
 void raft_reads_ask(struct raft *raft)
 {
     if (!raft->reads.is_round) {
@@ -270,18 +274,18 @@ void raft_reads_advance(struct raft *raft)
     raft_reads_check(raft);
     if (raft->role != RAFT_LEADER) {
         if (reads->is_asking && raft->now_ns - reads->asked_ns >= RAFT_READ_RETRY_NS) {
-            reads->is_retry_due = true; /* the request is repeated at the end of the turn */
+            reads->is_retry_due = true; /* the next raft_output() repeats the read request */
         }
         return;
     }
-    /* After a configuration change, the peers that have already echoed may form a quorum. A leader
-     * that has become the only voter would receive no further echo. */
+    /* After a configuration change, the peers that have already confirmed the pending reads may
+     * form a quorum. A leader that has become the only voter would receive no further reply. */
     raft_reads_confirm(raft);
     if (!reads->is_round || reads->is_widened ||
         raft->now_ns - reads->round_ns < RAFT_READ_WIDEN_NS) {
         return;
     }
-    reads->is_widened = true; /* from now on the regular heartbeats ask again */
+    reads->is_widened = true; /* ask all peers once; later retries use the regular heartbeats */
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         struct raft_peer *peer = &raft->peers[i];
         if (peer->sequence_acked < reads->round_sequence) {

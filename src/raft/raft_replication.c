@@ -22,14 +22,14 @@
 
 #include <stdlib.h>
 
-/* A probe of at most this size is resent after half a heartbeat interval; a larger probe only after
- * an election timeout. */
+/* A probe (a single append that tests where a follower's log matches) of at most this size is
+ * resent after half a heartbeat interval; a larger one only after an election timeout. */
 #define PROBE_SMALL_BYTES (64u * 1024u)
 
 static void raft_peer_check(const struct raft *raft, const struct raft_peer *peer)
 {
     if (raft->role != RAFT_LEADER) {
-        return; /* the state is left over from the last time that this node led */
+        return; /* only a leader keeps its peers' replication state up to date */
     }
     TL_ASSERT(peer->match < peer->next);         /* P1 */
     TL_ASSERT(peer->next <= raft->log.last + 1); /* P1 */
@@ -47,7 +47,7 @@ static void raft_peer_check(const struct raft *raft, const struct raft_peer *pee
     TL_ASSERT(peer->heard_ns <= raft->now_ns);                /* P4 */
 }
 
-/* ---- the window ---- */
+/* ---- the window of unacknowledged appends ---- */
 
 static void inflight_clear(struct raft_peer *peer)
 {
@@ -101,7 +101,8 @@ void raft_peer_to_probe(struct raft_peer *peer, raft_index next)
     inflight_clear(peer);
 }
 
-/* Pauses the peer until `last` is acknowledged or may be lost (may_probe_be_lost()). */
+/* Stops sending appends to the peer until it acknowledges index `last`, or the probing append is
+ * presumed lost. */
 static void pause_probe(const struct raft *raft, struct raft_peer *peer, raft_index last,
                         uint64_t bytes)
 {
@@ -112,7 +113,7 @@ static void pause_probe(const struct raft *raft, struct raft_peer *peer, raft_in
     peer->probe_bytes = bytes;
 }
 
-/* Returns whether an unacknowledged probe may be lost, now that the peer has replied to a
+/* Returns whether an unacknowledged probing append may be lost, now that the peer has replied to a
  * heartbeat. Heartbeats overtake data that waits for a slow link, so the leader waits for a large
  * probe until long after its last byte was sent. Resending it early would delay the later
  * messages. */
@@ -168,8 +169,9 @@ void raft_peer_begin(const struct raft *raft, struct raft_peer *peer)
     raft_peer_check(raft, peer);
 }
 
-/* A learner that needs an election timeout for the entries appended during its last round of
- * catching up would, as a voter, delay commitment for as long (thesis 4.2.1). */
+/* Returns whether the peer follows the log closely enough to become a voter. A learner that needs
+ * an election timeout for the entries appended during its last round of catching up would, as a
+ * voter, delay commitment for as long (thesis 4.2.1). */
 bool raft_peer_is_caught_up(const struct raft *raft, const struct raft_peer *peer)
 {
     uint64_t timeout_ns = raft->election_timeout_ns;
@@ -212,7 +214,7 @@ static raft_index match_of(const void *context, raft_id id)
     return raft->ops.durable;
 }
 
-/* Peers that may not know the commit index get a heartbeat with it, unless an append carries it
+/* Schedules a heartbeat that tells the peers the new commit index, unless an append carries it
  * within RAFT_COMMIT_NOTIFY_NS. */
 static void schedule_commit_notify(struct raft *raft)
 {
@@ -251,7 +253,8 @@ static void hear_peer(struct raft *raft, struct raft_peer *peer, uint64_t sequen
     }
 }
 
-/* Returns the index after the largest index of this log that can match the follower's hint. */
+/* Returns the next index to send to a follower that has rejected an append: one after the largest
+ * index that can match the index and term that the follower suggests. */
 static raft_index next_by_hint(const struct raft *raft, const struct raft_message *reply)
 {
     raft_index index = TL_MIN(reply->hint_index, raft->log.last);
@@ -268,12 +271,12 @@ static void step_mismatch(struct raft *raft, struct raft_peer *peer,
                           const struct raft_message *reply)
 {
     if (peer->state == RAFT_NEEDS_SNAPSHOT) {
-        /* The base may have advanced since the rejected append was sent. */
+        /* Compaction may have deleted more entries since the rejected append was sent. */
         raft_index next = TL_MIN(next_by_hint(raft, reply), reply->index);
         peer->is_snapshot_due = next <= raft->log.base.index;
         return;
     }
-    /* A late reply belongs to an append that newer acknowledgements have overtaken. */
+    /* Ignore the rejection of an append that newer acknowledgements have overtaken. */
     bool is_late = peer->state == RAFT_REPLICATE ? reply->index <= peer->match
                                                  : reply->index + 1 != peer->next;
     if (is_late) {
@@ -291,21 +294,24 @@ static bool is_chain_broken_at(const void *context, raft_id id)
     return false;
 }
 
-/* Handles a CHAIN_MISMATCH reply. The peer has checked its own entry and found it intact. A single
- * peer may still be wrong, but when a quorum reports the mismatch, this leader's log differs. */
+/* Handles a peer's report that its log hash differs from this leader's, although its own entry is
+ * intact. A single peer may still be wrong, but when a quorum reports the mismatch, this leader's
+ * log is the one that differs. */
 static void step_chain_mismatch(struct raft *raft, struct raft_peer *peer,
                                 const struct raft_message *reply)
 {
     raft->chain_mismatches_count++;
     peer->is_chain_broken = true;
     raft_peer_to_probe(peer, TL_MAX(peer->match + 1, TL_MIN(reply->index + 1, raft->log.last + 1)));
-    pause_probe(raft, peer, RAFT_NUMBER_MAX, 0); /* until the next heartbeat */
+    /* Send no appends to the peer until the next heartbeat. */
+    pause_probe(raft, peer, RAFT_NUMBER_MAX, 0);
     if (raft_has_quorum(raft, is_chain_broken_at)) {
         raft->is_chain_broken = true;
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         return;
     }
-    /* Checking an entry also checks the entry before it. */
+    /* Have this leader's entry after the mismatch checked on disk, which also checks the entry
+     * before it. */
     raft_index index = reply->hint_index + 1;
     if (raft->verify.index == 0 && index > raft->log.base.index && index <= raft->ops.durable) {
         raft->verify.index = index;
@@ -331,7 +337,8 @@ static void step_ack(struct raft *raft, struct raft_peer *peer, raft_index match
         raft_maybe_commit(raft);
     }
     if (peer->state == RAFT_PROBE && peer->is_paused && match >= peer->probe_last) {
-        /* The peer has accepted the whole probe, so its log matches and has free capacity. */
+        /* The peer has accepted the whole probing append, so its log matches and has free
+         * capacity. */
         peer_to_replicate(peer);
     } else if (peer->state == RAFT_NEEDS_SNAPSHOT && match >= raft->log.base.index) {
         raft_peer_to_probe(peer, peer->match + 1);
@@ -365,8 +372,8 @@ void raft_step_append_reply(struct raft *raft, const struct raft_message *reply)
     raft_peer_check(raft, peer);
 }
 
-/* The peer is active, so unacknowledged appends may be lost. Without this a probe or a full window
- * would wait for ever (etcd #14633), and lost appends would not be sent again. */
+/* Handles a heartbeat reply, and resumes sending to a peer whose appends seem lost. Otherwise a
+ * leader would wait for ever for their acknowledgements (etcd #14633). */
 void raft_step_heartbeat_reply(struct raft *raft, const struct raft_message *reply)
 {
     struct raft_peer *peer = raft_peer_find(raft, reply->from);
@@ -469,15 +476,16 @@ static void send_from_memory(struct raft *raft, struct raft_peer *peer)
                 fitting_count(raft, entries, count));
 }
 
-/* Handles a peer whose next entry is not in memory. Asks the host to read the entry from the log,
- * one read at a time, or moves the peer to NEEDS_SNAPSHOT if the entry is deleted. */
+/* Handles a peer whose next entry is not in memory. Requests a read from the log on disk, one at a
+ * time, or moves the peer to NEEDS_SNAPSHOT if compaction has deleted the entry. */
 static void read_log_or_need_snapshot(struct raft *raft, struct raft_peer *peer)
 {
     if (peer->next <= raft->log.base.index) {
         peer->state = RAFT_NEEDS_SNAPSHOT;
         peer->is_snapshot_due = false;
         peer->is_snapshot_asked = false;
-        peer->is_append_due = true; /* to ask whether the peer has the base */
+        /* An empty append asks whether the peer has the newest compacted entry. */
+        peer->is_append_due = true;
         inflight_clear(peer);
         return;
     }
@@ -527,8 +535,8 @@ void raft_replicate(struct raft *raft)
         peer->output_bytes = 0;
         while (may_send(raft, peer)) {
             if (has_backlog(peer)) {
-                /* The host may be able to send this output at once, so request another turn, in
-                 * which it reports the real backlog. */
+                /* The caller may be able to send the queued messages at once, so ask it to call
+                 * again after it has reported how much is really unsent. */
                 bool is_reported = peer->backlog_bytes >= RAFT_BACKLOG_BYTES_MAX;
                 raft->is_output_short = raft->is_output_short || !is_reported;
                 break;
@@ -562,7 +570,7 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
 {
     struct raft_peer *peer = raft_peer_find(raft, peer_id);
     if (peer == NULL || peer->log_read_first == 0) {
-        return; /* the peer was removed meanwhile, and perhaps added again */
+        return; /* the peer was removed during the disk read, and perhaps added again */
     }
     raft_index first = peer->log_read_first;
     peer->log_read_first = 0;
@@ -573,17 +581,19 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
     }
     if (entries_count == 0) {
         raft_peer_to_probe(peer, first);
-        /* The base will have advanced by the next heartbeat. */
+        /* Compaction has deleted the entries. Retry at the next heartbeat, when the core will have
+         * been told so. */
         pause_probe(raft, peer, RAFT_NUMBER_MAX, 0);
         return;
     }
     bool has_previous = entry_index(entries[0]) == first - 1;
     TL_ASSERT(entries_count > has_previous);
     if (!has_previous && entry_index(entries[0]) != first) {
-        return; /* the read is from before the peer was removed and added again */
+        return; /* the disk read began before the peer was removed and added again */
     }
     if (!has_previous && !raft_log_has(&raft->log, first - 1)) {
-        return; /* the entry before it was the base, which has advanced meanwhile */
+        /* The previous entry's term is unknown, because the log was compacted during the read. */
+        return;
     }
     raft_term previous_term =
         has_previous ? entry_term(entries[0]) : raft_log_term(&raft->log, first - 1);

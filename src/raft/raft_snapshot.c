@@ -59,7 +59,7 @@ void raft_snapshot_sent(struct raft *raft, raft_id peer_id, raft_index index)
     }
     TL_ASSERT(index <= raft->applied); /* the snapshot is of this node's applied state */
     if (index < raft->log.base.index) {
-        /* The base has advanced, so a newer snapshot is needed. */
+        /* The log was compacted beyond the snapshot just sent, so a newer one is needed. */
         raft_snapshot_failed(raft, peer_id);
     } else {
         raft_peer_to_probe(peer, TL_MAX(index, peer->match) + 1);
@@ -70,7 +70,8 @@ void raft_snapshot_failed(struct raft *raft, raft_id peer_id)
 {
     struct raft_peer *peer = find_snapshot_peer(raft, peer_id);
     if (peer != NULL) {
-        peer->is_snapshot_due = false; /* until the peer reports again that it lacks the base */
+        /* Retry only when the peer reports again that it lacks compacted entries. */
+        peer->is_snapshot_due = false;
         peer->is_snapshot_asked = false;
     }
 }
@@ -147,10 +148,9 @@ void raft_install_done(struct raft *raft)
     raft_membership_on_install(raft, &install->conf);
     raft_update_evictable(raft);
 
-    /* The leader of the term of the snapshot's last entry has written that entry, so this node
-     * acknowledges it without a request. The leader of a later term has to ask: the snapshot may
-     * have been committed in a still later term, which neither node knows, and the leader may have
-     * another entry at its index. */
+    /* Acknowledge the snapshot unasked only if the current leader wrote its last entry. The leader
+     * of a later term has to ask: the snapshot may have been committed in a still later term, which
+     * neither node knows, and the leader may have another entry at its index. */
     bool is_author = raft->term == base->term;
     if (raft->leader != RAFT_ID_NONE && is_author) {
         struct raft_message reply = raft_message_make(raft, RAFT_APPEND_REPLY, raft->leader);

@@ -196,7 +196,8 @@ uint64_t raft_transfer_deadline_ns(const struct raft *raft)
     TL_ASSERT(raft->role == RAFT_LEADER);
     uint64_t deadline_ns = UINT64_MAX;
     if (raft->transfer.target != RAFT_ID_NONE) {
-        /* A TIMEOUT_NOW that is overdue waits for the target's acknowledgement, not for a timer. */
+        /* An overdue TIMEOUT_NOW needs no timer: it is sent when the transfer's target acknowledges
+         * the last entry. */
         deadline_ns =
             TL_MIN(raft->transfer.deadline_ns, later_than(raft->transfer.next_ns, raft->now_ns));
     }
