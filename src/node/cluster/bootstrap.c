@@ -35,12 +35,13 @@
 
 #define BOOTSTRAP_WAIT_NS 3000000000ull
 
-/* Returns the genesis with which this node would form a cluster, as far as its options determine
- * it. */
+/* Returns the genesis (the first log entry, which lists the members) with which this node would
+ * form a cluster. Only the fields that the options determine are set. */
 static struct genesis genesis_of_options(const struct node *node)
 {
     const struct node_options *options = &node->options;
-    TL_ASSERT(options->view_count <= RAFT_MEMBERS_MAX); /* checked by check_view() */
+    /* Longer address lists are refused at startup. */
+    TL_ASSERT(options->view_count <= RAFT_MEMBERS_MAX);
     struct genesis genesis = {
         .groups_count = 1 + options->data_groups_count,
         .members_count = options->view_count,
@@ -83,7 +84,7 @@ static const char *check_view(struct node *node)
     if (has_few && !node->bootstrap.is_joining) {
         return "each of several shards needs two addresses of the view";
     }
-    /* The genesis must fit into the group's state, which every flush writes. */
+    /* The initial member list must fit into the state record that every flush of a group writes. */
     size_t genesis_bytes_max = text_bytes + 64 + (size_t)options->view_count * 64;
     if (genesis_bytes_max > GROUP_STATE_CONF_BYTES_MAX) return "the view's addresses are too long";
     return NULL;
@@ -97,10 +98,9 @@ static bool is_in_view(const struct node *node, const struct member *member)
     return false;
 }
 
-/* Makes a node that has set a damaged store aside join its cluster again, also through the members
- * that the old store knew. Such a node never forms a cluster, or else damage on all nodes would end
- * in a new, empty cluster. Its messages have no view hash, so no other node forms a cluster with it
- * either. */
+/* Prepares a node that has moved its damaged data aside to rejoin its cluster, also through the
+ * members that it knew before. Such a node never takes part in forming a cluster, or else damage on
+ * all nodes would end in a new, empty cluster. */
 static void begin_rejoining(struct node *node)
 {
     struct data_dir_members former;
@@ -131,11 +131,11 @@ enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct t
     return TL_OK;
 }
 
-/* ---- writing and accepting a genesis ---- */
+/* ---- writing and accepting a genesis (a cluster's first log entry) ---- */
 
-/* Writes entry 1 of every group that the genesis places on this store. The entries are in one
- * commit, so the store has all of them or none. A newer placement is not used for this, because the
- * other members may need this node's votes. */
+/* Writes log entry 1 of every Raft group that this store belonged to when the cluster was formed,
+ * in one atomic commit. Later membership changes are ignored here, because the other members may
+ * need this node's votes. */
 static void write_genesis(struct node *node, const struct genesis *genesis)
 {
     static const struct raft_hard_state hard_state = {.term = 1, .vote = 0, .commit = 1};
@@ -210,8 +210,8 @@ static void draw_id(struct node *node, struct store_id *out_id)
     } while (store_id_is_zero(out_id));
 }
 
-/* Forms the cluster if this node is the first address of the view, and all other addresses have
- * replied that they have no cluster and the same view. */
+/* Forms the cluster if this node is the first address in --view, and all other addresses have
+ * replied that they have no cluster and the same --view. */
 static void maybe_form(struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
@@ -228,10 +228,11 @@ static void maybe_form(struct node *node)
     for (uint32_t i = 1; i < node->options.view_count; i++) {
         genesis.formats = TL_MIN(genesis.formats, node->bootstrap.view[i].formats);
     }
-    /* If this clock is wrong, the leaders slowly correct the log time (log_time.h). */
+    /* The log time starts at this node's clock. If that clock is wrong, the leaders slowly correct
+     * the log time (log_time.h). */
     genesis.time_us = TL_MIN(node->io.clock_us(node->io.context), GENESIS_TIME_MAX_US);
     draw_id(node, &genesis.cluster_id);
-    /* The genesis is invalid only if two store ids clash. */
+    /* The initial member list (genesis) is invalid only if two members' store ids clash. */
     if (genesis_is_valid(&genesis)) write_genesis(node, &genesis);
 }
 
@@ -242,8 +243,8 @@ static bool lists_this_store(const struct node *node, const struct placement *pl
            strcmp(found->member.address, node->options.address) == 0;
 }
 
-/* Sets *out_one to the first address of the view that has a cluster, and *out_other to the first
- * that has a different cluster. Each is NULL if there is no such address. */
+/* Sets *out_one to the first configured address whose node belongs to a cluster, and *out_other to
+ * the first whose node belongs to a different cluster. Each is NULL if there is no such address. */
 static void find_clusters(const struct node *node, const struct bootstrap_address **out_one,
                           const struct bootstrap_address **out_other)
 {
@@ -274,7 +275,7 @@ static bool take_placement(struct node *node, const struct bootstrap_message *me
 {
     TL_ASSERT(node->groups_count == 0);
     if (node->bootstrap.is_writing || node->is_draining || has_two_clusters(node)) {
-        return true; /* ignore the placement for now; it will be sent again */
+        return true; /* ignore the received member list for now; it will be sent again */
     }
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
@@ -287,7 +288,7 @@ static bool take_placement(struct node *node, const struct bootstrap_message *me
         return false;
     }
     const struct genesis genesis = placement->genesis;
-    if (placement->epoch > 0) { /* connect to the current members, not to those of the genesis */
+    if (placement->epoch > 0) { /* if the members may have changed since the cluster was formed */
         free(node->membership.hint);
         node->membership.hint = TL_TAKE(&placement);
     }
@@ -319,7 +320,8 @@ static void maybe_join_through(struct node *node, const struct bootstrap_message
 
 /* ---- requests and replies ---- */
 
-/* Returns whether the node may ask the only cluster of the view to add this store. */
+/* Returns whether this node may ask to be added: all configured addresses have replied or timed
+ * out, and they do not belong to different clusters. */
 static bool may_join(const struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
@@ -427,7 +429,9 @@ struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
         }
         status = join_status_for(node, &message);
     } else if (message.placement.count > 0 && !take_placement(node, &message)) {
-        maybe_join_through(node, &message); /* the reply tells the sender this store's id */
+        /* The received member list is invalid or lacks this store, but may have an earlier store
+         * with this node's address. */
+        maybe_join_through(node, &message);
     }
     return node_bootstrap_make_reply(node, &message, status);
 }
@@ -466,15 +470,15 @@ static void on_member_reply(struct node *node, const struct bootstrap_message *m
 {
     TL_ASSERT(node->groups_count > 0);
     if (!is_of_this_cluster(node, message)) return;
-    (void)node_member_learn_placement(
-        node, message->placement); /* ignores an empty or outdated placement */
+    /* A placement (member list) in the message is used only if it is newer than the known one. */
+    (void)node_member_learn_placement(node, message->placement);
     if (message->status == JOIN_STATUS_REMOVED || message->status == JOIN_STATUS_OTHER_ADDRESS) {
         node_member_removed(node, node_join_status_text(message->status));
     }
 }
 
-/* Returns whether the reply came from a node that can help this node. A DNS name with several
- * addresses may lead to this node itself, or to other nodes that have no cluster either. */
+/* Returns whether a bootstrap reply came from another node and, if this node wants to join, from a
+ * member of a cluster. A DNS name with several addresses may also lead to this node itself. */
 static bool is_useful_reply(const struct node *node, const struct bootstrap_message *message)
 {
     if (store_id_equal(&message->store_id, &node->store.id)) return false;
@@ -529,7 +533,8 @@ static const char *reply_text(const struct bootstrap_address *address)
     return "?";
 }
 
-/* Writes an error text and returns true if the view has nodes of two different clusters. */
+/* Writes an error text and returns true if the configured addresses belong to two different
+ * clusters. */
 static bool describe_two_clusters(const struct node *node, char *out_text, size_t text_bytes)
 {
     const struct bootstrap_address *one;
@@ -577,7 +582,8 @@ void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t te
         (void)text_format(out_text, text_bytes, "waiting for %s to form the cluster", first);
     } else {
         struct genesis genesis = genesis_of_options(node);
-        genesis.cluster_id = node->store.id; /* any nonzero id will do for this check */
+        /* Validation needs a nonzero cluster id; any value will do. */
+        genesis.cluster_id = node->store.id;
         if (genesis_is_valid(&genesis)) return;
         (void)text_format(out_text, text_bytes, "two addresses of the view are one store");
     }

@@ -13,8 +13,8 @@ static void begin_message(const struct node *node, struct bootstrap_message *out
     TL_ASSERT(!store_id_is_zero(&node->store.id));
     *out_message = (struct bootstrap_message){.store_id = node->store.id,
                                               .view_hash = node->bootstrap.view_hash};
-    /* The address fits, because the data directory's identity file has the same length limit and
-     * the options were checked against it. */
+    /* The address is never truncated, because it was checked at startup against the data
+     * directory's identity file, which has the same length limit. */
     text_format(out_message->address, sizeof out_message->address, "%s", node->options.address);
     text_format(out_message->peer_address, sizeof out_message->peer_address, "%s",
                 node->options.peer_address);

@@ -39,8 +39,8 @@ enum change_state {
 #define CHANGE_NO_QUORUM "shard_without_quorum"
 #define CHANGE_ELECTION_NS 1000000000ull /* how long a change waits for a shard's quorum */
 #define CHANGE_RETRY_NS 200000000ull     /* delay before a change is tried again */
-/* The interval at which a FOLLOWING change is checked. Reports and new placements wake such a
- * change, but new configurations do not. */
+/* The interval at which a written membership or shard change is checked for completion. Polling is
+ * needed because a new Raft configuration does not trigger the check. */
 #define CHANGE_CHECK_NS 50000000ull
 
 static void change_check(const struct node_change *change)
@@ -68,9 +68,8 @@ static void change_check(const struct node_change *change)
 
 REQUEST_LIST_DEFINE(change_list, node_change);
 
-/* Begins a loop over the changes, which walk_next() continues; both return NULL at the end. The
- * loop is safe if on_done cancels the next change, because forget() then advances
- * node->changes.next. */
+/* Begins a loop over the pending membership and shard changes, which walk_next() continues; both
+ * return NULL at the end. A callback may cancel any change during the loop. */
 static struct node_change *walk_first(struct node *node)
 {
     struct node_change *change = node->changes.list.first;
@@ -108,7 +107,7 @@ static void refuse(struct node_change *change, const char *code, const char *rea
     change->report.refusal = reason;
 }
 
-/* ---- awaited changes ---- */
+/* ---- changes whose caller waits for completion ---- */
 
 static void check_again(struct node *node, uint64_t time_ns)
 {
@@ -116,8 +115,8 @@ static void check_again(struct node *node, uint64_t time_ns)
     node->changes.check_ns = TL_MIN(node->changes.check_ns, time_ns);
 }
 
-/* Returns whether the store is a voter in all groups of which every member has a replica. Tablets
- * are checked separately, from the reports of their leaders. */
+/* Returns whether the store is a voter in every Raft group that spans all members. The data groups
+ * of a sharded cluster (tablets) are not checked here. */
 static bool votes_in_all_groups(const struct node *node, raft_id id)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -142,8 +141,8 @@ static bool is_added(const struct node_change *change)
     return peer != NULL && node_peer_is_up(node, peer) && votes_in_all_groups(node, id);
 }
 
-/* Returns whether no member has the change's address any more. If this store is the one being
- * removed, it is enough that it is listed as leaving, because it will get no later placement. */
+/* Returns whether a removal is complete: no member has the address to be removed any more. A node
+ * that removes itself only has to be listed as leaving, because it gets no later member list. */
 static bool is_gone(const struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_REMOVE);
@@ -186,7 +185,8 @@ static bool is_complete(const struct node_change *change)
     return true;
 }
 
-/* Ends a change whose placement is as requested, or moves an awaited change to FOLLOWING. */
+/* Ends a change that is already in the stored placement (the list of members and replicas). If the
+ * caller asked to wait, starts waiting until the Raft groups have carried out the change. */
 static void end_or_follow(struct node_change *change)
 {
     TL_ASSERT(change->report.refusal == NULL);
@@ -223,8 +223,8 @@ static bool schedule_retry(struct node_change *change)
     return true;
 }
 
-/* Schedules a retry because the new node has not replied. Returns false if the caller does not
- * wait, or the deadline is too near. */
+/* Schedules a retry because the node to be added has not replied. Returns false if the operator did
+ * not ask to wait, or the deadline is too near. */
 static bool retry_for_reply(struct node_change *change)
 {
     return change->await_until_ns != 0 && schedule_retry(change);
@@ -271,7 +271,7 @@ static void refuse_by_verdict(struct node_change *change, enum placement_verdict
 static void refuse_by_plan(struct node_change *change, struct plan_result result)
 {
     static const struct {
-        const char *code; /* NULL if the verdict is not a refusal */
+        const char *code; /* error code; NULL if the planner accepts the change */
         const char *reason;
     } refusals[] = {
         [PLAN_CHANGED] = {NULL, NULL},
@@ -308,7 +308,7 @@ static bool is_able(const void *context, raft_id id)
     return peer != NULL && peer->is_up[PEER_CLASS_RAFT];
 }
 
-/* Fills the change's report from the current placement, for a change that modifies nothing. */
+/* Fills in the result of a request that changes nothing, from the current members and replicas. */
 static void describe_now(struct node_change *change)
 {
     const struct placement *placement = change->node->placement;
@@ -320,10 +320,9 @@ static void describe_now(struct node_change *change)
     };
 }
 
-/* Returns whether the voter with the change's address is reachable. Removing an unreachable store
- * never reduces the number of reachable nodes, so it is not refused for loss of the quorum. The
- * store may be one of several that were added and never started; the placement then lists more
- * voters than actually vote. */
+/* Returns whether the voter whose address the change names is reachable. Only the removal of a
+ * reachable voter can be refused for loss of the quorum; an unreachable voter may have been added
+ * and never started. */
 static bool is_holder_able(const struct node_change *change)
 {
     const struct placement_member *holder =
@@ -358,8 +357,8 @@ static bool is_same_tablet(const struct tablet *a, const struct tablet *b)
            memcmp(a->replicas, b->replicas, a->replicas_count * sizeof a->replicas[0]) == 0;
 }
 
-/* Returns the set of tablets whose replicas change. If the placement was already as requested,
- * returns all tablets with a quorum, because any of them may still be executing that change. */
+/* Returns a bit mask of the tablets (data groups) whose replicas differ in `next`. For a repeated
+ * request, returns all tablets with a quorum, because any of them may still be moving replicas. */
 static uint32_t find_tablets(const struct node_change *change, const struct placement *next)
 {
     const struct node *node = change->node;
@@ -410,7 +409,8 @@ static enum placement_verdict keep_member(struct node_change *change, struct pla
     return verdict;
 }
 
-/* Applies an addition, a removal or a canceled removal to `next`, and adjusts the shards. */
+/* Applies the addition, removal or canceled removal of a member to the placement `next`, and
+ * adjusts its shards. */
 static enum placement_verdict plan_members(struct node_change *change, struct placement *next,
                                            const struct member *joiner,
                                            const struct plan_outlook *outlook)
@@ -488,8 +488,8 @@ static void check_space(struct node_change *change, const struct placement *next
     }
 }
 
-/* Applies the change to `next` and fills the change's report, including the reason for a
- * refusal. */
+/* Applies the operator's change to the placement `next`, and fills in change->report, including the
+ * reason for a refusal. */
 static enum placement_verdict plan_change(struct node_change *change, struct placement *next,
                                           const struct member *joiner)
 {
@@ -516,8 +516,8 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
     return verdict;
 }
 
-/* Refuses a removal while the member has tentative writes. Returns true if a retry was scheduled
- * instead of a refusal, because of such writes or because a shard has no quorum. */
+/* Refuses to remove a member that has tentative (not yet replicated) writes. Returns true if a
+ * retry was scheduled instead, because of such writes or because a shard has no quorum. */
 static bool retry_if_blocked(struct node_change *change)
 {
     bool has_to_send = has_tentative_writes(change);
@@ -529,8 +529,8 @@ static bool retry_if_blocked(struct node_change *change)
            (lacks_quorum(change) && retry_for_quorum(change));
 }
 
-/* Refuses or writes the change. The node must have the newest placement, and `joiner` must contain
- * the store id of a node to be added. */
+/* Refuses the operator's change, or writes the new placement. This node must have the newest
+ * placement. `joiner` is the node to be added, with its store id, or NULL for other changes. */
 static void decide(struct node_change *change, const struct member *joiner)
 {
     TL_ASSERT(change->state == CHANGE_READING || change->state == CHANGE_ASKING);
@@ -549,14 +549,14 @@ static void decide(struct node_change *change, const struct member *joiner)
     } else if (verdict == PLACEMENT_SAME && report->refusal == NULL) {
         end_or_follow(change);
     } else {
-        /* The removal may have happened already. */
+        /* An unknown address counts as removed, because the request may be a repetition. */
         report->is_complete = verdict == PLACEMENT_UNKNOWN && change->kind == NODE_CHANGE_REMOVE;
         finish(change, TL_OK);
     }
     free(next);
 }
 
-/* ---- the steps ---- */
+/* ---- reading the placement, asking the new node, and writing the result ---- */
 
 static void begin_asking(struct node_change *change)
 {
@@ -566,8 +566,8 @@ static void begin_asking(struct node_change *change)
     node->io.ask(node->io.context, change->peer_address, node_bootstrap_make_probe(node));
 }
 
-/* Returns whether a store with the address is up, including a store that is about to replace
- * another. */
+/* Returns whether a member with the address is up, including a new member that is about to replace
+ * an old member with the same address. */
 static bool is_address_up(const struct node *node, const char *address)
 {
     for (uint32_t i = 0; i < node->peers_count; i++) {
@@ -613,7 +613,7 @@ static void on_read(struct node_read *read, enum tl_err err)
         return;
     }
     const struct placement_member *holder = placement_holder(node->placement, change->address);
-    /* clear the report of an earlier attempt */
+    /* The change may be a retry, so clear the result of the earlier attempt. */
     change->report = (struct node_change_report){.epoch = 0};
     if (change->kind != NODE_CHANGE_ADD) {
         decide(change, NULL);
@@ -636,7 +636,7 @@ static enum tl_err read_placement(struct node_change *change)
     };
     bool is_ready = false;
     enum tl_err err = node_read(change->node, &change->read, &is_ready);
-    TL_ASSERT(err != TL_OK || !is_ready); /* a linearizable read always waits for a read round */
+    TL_ASSERT(err != TL_OK || !is_ready); /* a linearizable read is never ready at once */
     return err;
 }
 
@@ -707,7 +707,7 @@ void node_change_on_bootstrap_reply(struct node *node, const char *peer_address,
     }
 }
 
-/* ---- entry points and the step of each turn ---- */
+/* ---- entry points and periodic work ---- */
 
 static void step(struct node_change *change)
 {
@@ -772,8 +772,8 @@ void node_change_cancel(struct node *node, struct node_change *change)
     forget(node, change);
 }
 
-/* Ends all changes when the node is closed. Reads and writes have already ended, so the remaining
- * changes wait for a node's reply, for a retry or for the groups. */
+/* Ends all pending membership and shard changes when the node is closed. The node's reads and
+ * writes must have ended already. */
 void node_changes_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);

@@ -1,5 +1,4 @@
-/* cluster.h - a node's bootstrap, the placement and the configurations derived from it,
- * readiness. */
+/* cluster.h - forming and joining a cluster, changes of its members and replicas, and readiness. */
 
 #ifndef TL_NODE_CLUSTER_H
 #define TL_NODE_CLUSTER_H
@@ -8,16 +7,15 @@
 #include "trilith/node/placement_plan.h"
 
 #define MEMBER_RETRY_NS 50000000ull /* delay before a failed membership step is retried */
-/* The time without a message after which a store may be replaced by a new store with its
- * address. */
+/* How long a member must be silent before a new member with the same address may replace it. */
 #define MEMBER_SEAT_SILENT_NS 10000000000ull
-/* The interval of bootstrap messages from a member without a leader, or to an unconnected
- * member. */
+/* The interval at which a member without a leader asks for the member list, and at which the leader
+ * sends that list to unconnected members. */
 #define MEMBER_ASK_INTERVAL_NS 1000000000ull
 
 /* ---- bootstrap.c ---- */
-/* Checks the view and prepares the bootstrap of a node without a cluster. `refusal` is the reason
- * why the options are invalid for such a node, or NULL if they are valid. */
+/* Checks the configured member addresses, and prepares a node without a cluster to form or join
+ * one. If `refusal` is not NULL, fails with that text as the reason. */
 TL_MUST_CHECK enum tl_err node_bootstrap_init(struct node *node, const char *refusal,
                                               struct tl_fault *out_fault);
 void node_bootstrap_step(struct node *node);
@@ -26,14 +24,14 @@ void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t te
 uint64_t node_bootstrap_deadline(const struct node *node);
 
 /* ---- change.c ---- */
-/* Passes a bootstrap reply to the changes that wait for it. `message` is NULL if no valid reply has
- * arrived. */
+/* Passes a node's reply to the pending requests to add that node. `message` is NULL if no valid
+ * reply has arrived. */
 void node_change_on_bootstrap_reply(struct node *node, const char *peer_address,
                                     const struct bootstrap_message *message);
-/* Checks the awaited changes for completion, and retries waiting changes, when that is due. */
+/* Checks pending membership and shard changes for completion, and retries those that are due. */
 void node_changes_step(struct node *node);
-/* Ends the awaited removals, because this store is not a member any more and gets no further
- * messages. */
+/* Ends the removal requests that wait for completion. Called when this node has itself been
+ * removed, because it then gets no further messages. */
 void node_changes_on_removed(struct node *node);
 void node_changes_close(struct node *node);
 
@@ -46,26 +44,26 @@ uint64_t node_member_deadline(const struct node *node);
 void node_member_removed(struct node *node, const char *reason);
 
 /* ---- members.c ---- */
-/* Sets the initial placement from the genesis. Called at bootstrap, and at recovery before the
- * placement's row is read. */
+/* Sets the initial placement (members and replicas) from the genesis, the cluster's first log
+ * entry. Called at bootstrap, and at recovery before the stored placement is read. */
 void node_member_begin(struct node *node, const struct genesis *genesis);
-/* Reads the placement's row from group 0. Returns TL_ERR_NOT_FOUND if there is no row yet, or an
- * error of kv_table_get() with details in *out_fault. */
+/* Loads the placement (members and replicas) from the table of group 0. Returns TL_ERR_NOT_FOUND if
+ * none is stored yet, or an error of kv_table_get() with details in *out_fault. */
 TL_MUST_CHECK enum tl_err node_member_load(struct node *node, struct tl_fault *out_fault);
-/* Reads the placement's row again if group 0 has applied entries or a snapshot since the last
- * read. */
+/* Reloads the placement (members and replicas) if group 0, which stores it, has applied entries or
+ * a snapshot since the last load. */
 void node_member_refresh(struct node *node);
-/* Handles an encoded placement from another node. Returns true if it is newer than the known
- * placement. */
+/* Handles an encoded placement (members and replicas) from another node. Returns true if it is
+ * newer than the placement that this node knew. */
 bool node_member_learn_placement(struct node *node, struct bytes encoded);
-/* Returns the newest placement that this node knows, applied or not. The node must have a
- * cluster. */
+/* Returns the newest placement (members and replicas) that this node knows, whether applied from
+ * the log or received from another node. The node must belong to a cluster. */
 const struct placement *node_member_newest(const struct node *node);
 /* Writes `placement` in place of the applied placement. on_done gets KV_CONDITION_FAILED if the
  * stored placement has changed meanwhile. Returns the errors of node_write(). */
 TL_MUST_CHECK enum tl_err node_member_write(struct node *node, struct node_write *write,
                                             const struct placement *placement);
-/* The input for the functions of placement_plan.h, with the context of its callbacks. */
+/* The members' health and free space, as input for the functions that plan where replicas go. */
 struct member_outlook {
     struct plan_outlook plan;
     const struct node *node;
@@ -76,14 +74,15 @@ void node_member_get_outlook(const struct node *node, raft_id joiner,
                              struct member_outlook *out_outlook);
 /* Returns a copy of the applied placement, which the caller frees. */
 struct placement *node_placement_copy(const struct node *node);
-/* Writes a placement change that the node itself has decided. Takes ownership of `placement`. */
+/* Proposes a new placement (members and replicas) that this node, not an operator, has decided on.
+ * Takes ownership of `placement`. */
 void node_member_write_next(struct node *node, struct placement *placement);
 
 /* ---- joiner.c ---- */
 /* Adds a store that has asked to become a member, if possible. Returns the status for the reply. */
 enum join_status node_joiner_admit(struct node *node, const struct member *member);
-/* Handles the reply of a joining store that was called back. `message` is NULL if no valid reply
- * has arrived. */
+/* Handles the reply to the message that checks whether a joining node is reachable at its address.
+ * `message` is NULL if no valid reply has arrived. */
 void node_joiner_replied(struct node *node, const char *peer_address,
                          const struct bootstrap_message *message);
 
@@ -104,12 +103,13 @@ const char *node_join_status_text(enum join_status status);
 struct buf *node_bootstrap_make_probe(const struct node *node);
 
 /* ---- readiness.c ---- */
-/* Records and logs when a starting node becomes ready. Called once per turn. */
+/* Records and logs when a starting node becomes ready. Called once per event loop iteration. */
 void node_readiness_step(struct node *node);
 uint64_t node_readiness_deadline(const struct node *node);
 /* Handles a bootstrap message from a member of another cluster. */
 void node_readiness_on_foreign_message(struct node *node, const struct bootstrap_message *message);
-/* Writes a sentence that names the addresses of the view that are not members; "" if all are. */
+/* Writes a sentence that lists the addresses in --view that are not members; "" if all are
+ * members. */
 void node_describe_non_members(const struct node *node, char *out_text, size_t text_bytes);
 
 /* ---- replicas.c ---- */

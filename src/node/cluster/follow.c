@@ -16,13 +16,13 @@
 
 #define MEMBER_PENDING_NS 100000000ull /* interval of checks while a change is in progress */
 
-/* ---- following the placement ---- */
+/* ---- adapting the Raft configurations to the placement ---- */
 
-/* This node's knowledge of all groups during one step. */
+/* The configurations of the Raft groups, collected for one run of node_member_step(). */
 struct knowledge {
     struct raft_status group; /* the status of the group that is being examined */
     struct raft_conf confs[NODE_GROUPS_MAX];
-    /* pointers into confs; NULL if not known to be committed */
+    /* each group's configuration; NULL if it is not known to be committed */
     const struct raft_conf *known[NODE_GROUPS_MAX];
 };
 
@@ -50,7 +50,7 @@ static struct knowledge *knowledge_gather(const struct node *node)
 static bool is_caught_up(const void *context, raft_id id)
 {
     const struct raft_status *status = context;
-    TL_ASSERT(status->role == RAFT_LEADER); /* only a leader knows its peers */
+    TL_ASSERT(status->role == RAFT_LEADER); /* only a leader tracks the progress of its followers */
     for (uint32_t i = 0; i < status->peers_count; i++) {
         if (status->peers[i].id == id) return status->peers[i].is_caught_up;
     }
@@ -79,7 +79,7 @@ static void propose(struct node_group *group, const struct raft_conf *target)
              target->learners_count);
 }
 
-/* Returns whether the configuration is the one that the placement wants. */
+/* Returns whether the Raft configuration has the voters and learners that the placement lists. */
 static bool is_settled(const struct placement *placement, const struct raft_conf *conf)
 {
     if (conf->outgoing_count > 0) return false;
@@ -119,7 +119,8 @@ static void follow(struct node_group *group, struct knowledge *knowledge)
     if (placement_follow(node->placement, &outlook, &target)) propose(group, &target);
 }
 
-/* Proposes the next configuration of a tablet, derived from its replicas in the placement. */
+/* Proposes the next Raft configuration of a tablet (a data group), if this node leads it and the
+ * placement lists other replicas for it. */
 static void follow_tablet(struct node_group *group)
 {
     TL_ASSERT(group->id >= 1 && group->id <= TABLETS_COUNT);
@@ -184,8 +185,8 @@ static bool is_left_out(const void *context, raft_group tablet,
     return is_final && !names(&report, raft_id_of_replica(replica->store, replica->joined));
 }
 
-/* Returns the next placement that this node should write, which the caller owns, or NULL if no
- * change is due. */
+/* Returns the placement (members and replicas) with the next step of a removal or replacement
+ * applied, or NULL if no step is due. The caller frees the result. */
 static struct placement *next_placement(struct node *node, const struct knowledge *knowledge)
 {
     TL_ASSERT(!node->membership.is_writing);
@@ -215,14 +216,15 @@ static struct placement *next_placement(struct node *node, const struct knowledg
         struct member_outlook outlook;
         node_member_get_outlook(node, RAFT_ID_NONE, &outlook);
         if (placement_plan_members(next, &outlook.plan).verdict != PLAN_NO_QUORUM) return next;
-        *next = *node->placement; /* a tablet has no quorum, so undo the change and retry later */
+        /* A data group has no quorum, so undo the membership change and retry later. */
+        *next = *node->placement;
         node_member_wake_in(node, MEMBER_PENDING_NS);
     }
     free(next);
     return NULL;
 }
 
-/* Sends the placement to members that are not connected, because they may not know the others'
+/* Sends the member list to members that are not connected, because they may not know the others'
  * addresses, or that they are members. */
 static void tell_unconnected(struct node *node)
 {
@@ -275,8 +277,8 @@ static bool is_peer_address(const struct node *node, const char *peer_address)
     return false;
 }
 
-/* Sends a bootstrap message to the nodes that the options name, because all members that this node
- * knows may have been removed while it was down. */
+/* Sends a bootstrap message to the non-members named on the command line, because all members that
+ * this node knows may have been removed while it was down. */
 static void ask_named(struct node *node)
 {
     for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
@@ -314,7 +316,7 @@ static void ask_members(struct node *node)
     ask_named(node);
 }
 
-/* ---- steps of the node ---- */
+/* ---- entry points ---- */
 
 void node_member_removed(struct node *node, const char *reason)
 {
@@ -359,7 +361,8 @@ void node_member_step(struct node *node)
     } else if (!node->is_failed && is_lost(knowledge)) {
         ask_members(node);
     } else if (!is_connected(node, knowledge->group.leader)) {
-        /* If this node is not a voter any more, this check repeats indefinitely. */
+        /* Poll while the leader is not connected; on a node that is no longer a voter, this may
+         * continue indefinitely. */
         node_member_wake_in(node, MEMBER_PENDING_NS);
     }
     free(knowledge);

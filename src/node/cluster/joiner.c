@@ -18,17 +18,17 @@
 #include <stdlib.h>
 
 #define CALL_INTERVAL_NS 1000000000ull
-#define CALL_KEPT_NS 5000000000ull /* the time for which the result of a callback is valid */
+#define CALL_KEPT_NS 5000000000ull /* how long a check of a joining node's address stays valid */
 
-/* ---- calling the store back ---- */
+/* ---- checking that a joining node is reachable ---- */
 
 static bool is_free(const struct node_joiner *joiner)
 {
     return store_id_is_zero(&joiner->store_id);
 }
 
-/* Returns the slot of the joining store, reusing the slot with the oldest result if the store has
- * none. Returns NULL if all slots wait for a reply. */
+/* Returns the slot that tracks the reachability check of a joining node. A new node reuses the slot
+ * with the oldest result. Returns NULL if all slots wait for a reply. */
 static struct node_joiner *take_slot(struct node *node, const struct member *member)
 {
     struct node_joiner *oldest = NULL;
@@ -42,7 +42,9 @@ static struct node_joiner *take_slot(struct node *node, const struct member *mem
         if (!slot->is_called && is_older) oldest = slot;
     }
     if (oldest == NULL) return NULL;
-    TL_ASSERT(!oldest->is_called); /* a late reply would be mistaken for the new store's reply */
+    /* A slot that waits for a reply is not reused, because the reply would count for the wrong
+     * node. */
+    TL_ASSERT(!oldest->is_called);
     *oldest = (struct node_joiner){.store_id = member->store_id};
     memcpy(oldest->peer_address, member->peer_address, sizeof oldest->peer_address);
     return oldest;
@@ -53,7 +55,7 @@ static struct node_joiner *take_slot(struct node *node, const struct member *mem
  * if the store does not support the cluster's format version. */
 static enum join_status call_back(struct node *node, const struct member *member)
 {
-    /* bootstrap_message_decode() rejects a zero id */
+    /* The id comes from a decoded bootstrap message, and the decoder rejects a zero id. */
     TL_ASSERT(!store_id_is_zero(&member->store_id));
     struct node_joiner *joiner = take_slot(node, member);
     if (joiner == NULL) return JOIN_STATUS_WAIT;
@@ -90,13 +92,13 @@ void node_joiner_replied(struct node *node, const char *peer_address,
     }
 }
 
-/* ---- the decision ---- */
+/* ---- deciding whether to admit a joining node ---- */
 
 static enum join_status status_of(enum placement_verdict verdict)
 {
     switch (verdict) {
     case PLACEMENT_CHANGED:
-    case PLACEMENT_SAME: /* already added, but the store has not received the placement yet */
+    case PLACEMENT_SAME: /* the joining node is already a member, but does not know that yet */
         return JOIN_STATUS_WAIT;
     case PLACEMENT_REMOVED:
         return JOIN_STATUS_REMOVED;
@@ -119,8 +121,8 @@ static bool is_of_two(const struct node *node, const raft_id *voters, uint32_t v
            (node_store_of(node, voters[0]) == id || node_store_of(node, voters[1]) == id);
 }
 
-/* Returns whether the store is one of only two voters of some group, which then cannot commit
- * without it. This reads the configurations, because the placement may be newer than they are. */
+/* Returns whether the store is one of only two voters of some Raft group, which then cannot commit
+ * without it. Uses the actual Raft configurations, which may lag behind the member list. */
 static bool is_half_of_a_group(const struct node *node, raft_id id)
 {
     for (uint32_t i = 0; i < node->groups_count; i++) {

@@ -80,7 +80,7 @@ void node_member_begin(struct node *node, const struct genesis *genesis)
     refresh_peers(node);
 }
 
-/* Makes `placement` the applied placement, and takes ownership of it. */
+/* Makes `placement` the node's current list of members and replicas, and takes ownership of it. */
 static void set_placement(struct node *node, struct placement *placement, uint64_t revision)
 {
     TL_ASSERT(placement != node->placement);
@@ -228,7 +228,7 @@ enum tl_err node_member_write(struct node *node, struct node_write *write,
     return err;
 }
 
-/* ---- the input of plans (struct plan_outlook) ---- */
+/* ---- the members' health and free space, as input for planning where replicas go ---- */
 
 #define PLAN_SILENT_NS 1000000000ull /* a member that is silent for this time gets no replicas */
 
@@ -249,8 +249,8 @@ static bool has_quorum(const void *context, raft_group tablet)
     return node_tablet_report(outlook->node, tablet, &report) && report.can_lose >= 0;
 }
 
-/* Returns whether the replica contains the tablet's data. A replica that was added by a plan that
- * is not written yet is empty. */
+/* Returns whether the replica contains the tablet's data. A replica that is only planned, and not
+ * in the stored placement yet, is empty. */
 static bool is_filled(const void *context, raft_group tablet, const struct tablet_replica *replica)
 {
     const struct node *node = ((const struct member_outlook *)context)->node;
@@ -279,13 +279,13 @@ void node_member_get_outlook(const struct node *node, raft_id joiner,
     };
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT && node_is_sharded(node); tablet++) {
         struct report_group report;
-        (void)node_tablet_report(node, tablet, &report); /* an outdated size is good enough */
+        /* The result is ignored, because an outdated tablet size is good enough for planning. */
+        (void)node_tablet_report(node, tablet, &report);
         out_outlook->plan.tablet_bytes[tablet - 1] = report.bytes;
     }
 }
 
-/* Counts the replicas that the store has still to receive, in tablets whose move is not
- * complete. */
+/* Returns the number of new replicas on the store that still wait for their data. */
 static uint32_t count_awaited(const struct node *node, raft_id store)
 {
     uint32_t count = 0;
@@ -327,7 +327,9 @@ static void on_placement_written(struct node_write *write, enum tl_err err,
 {
     struct node *node = TL_CONTAINER_OF(write, struct node, membership.write);
     TL_ASSERT(node->membership.is_writing);
-    (void)err; /* ignored: the next step is derived from the applied placement */
+    /* A failed write needs no handling, because the next attempt starts from the stored
+     * placement. */
+    (void)err;
     (void)result;
     node->membership.is_writing = false;
     node_member_wake_in(node, MEMBER_RETRY_NS);

@@ -19,12 +19,12 @@
 #include <stdlib.h>
 
 #define CAUGHT_UP_AGE_MS 1000u /* a replica is caught up if its state is not older than this */
-/* A starting node waits this long for the leaders of group 0 and of its guest replicas, because
- * their first messages may arrive later than those of the other leaders. */
+/* How long a starting node waits for the leaders of group 0 and of other shards' groups that it
+ * replicates. Their first messages may arrive later than those of its own shard's leaders. */
 #define LEADER_WAIT_NS 1000000000ull
-/* Members send a bootstrap message to each unconnected member once per MEMBER_ASK_INTERVAL_NS. A
- * new one-node cluster waits long enough to receive such a message from a cluster that lists its
- * address, and remembers the message for several intervals. */
+/* How long a new one-node cluster waits for a message from another cluster that lists its address
+ * as a member, and how long it remembers such a message. Such messages are sent once per
+ * MEMBER_ASK_INTERVAL_NS. */
 #define CLAIM_WAIT_NS (MEMBER_ASK_INTERVAL_NS * 3 / 2)
 #define CLAIM_KEPT_NS (MEMBER_ASK_INTERVAL_NS * 5)
 
@@ -36,10 +36,10 @@ static uint64_t bit_of(raft_group group)
 
 /* ---- replicas ---- */
 
-/* The sets of groups of which the placement wants a replica on this node. */
+/* Bit masks of the Raft groups that should have a replica on this node. */
 struct wanted {
     uint64_t all;
-    uint64_t own; /* `all` without group 0 and without tablets of other shards (guests) */
+    uint64_t own; /* only the data groups of this node's own shard */
 };
 
 /* Returns whether this node's replica votes in a committed configuration that is not joint. In a
@@ -81,7 +81,8 @@ static void survey_group(const struct node_group *group, const struct placement_
     }
 }
 
-/* Fills the sets of groups in *readiness, and returns the groups wanted on this node. */
+/* Records in *readiness which groups are damaged, leaderless, catching up or without this node's
+ * vote. Returns the groups that should have a replica on this node. */
 static struct wanted survey(const struct node *node, struct node_readiness *readiness)
 {
     struct wanted wanted = {.all = 0};
@@ -103,7 +104,7 @@ static bool has_predecessor(const struct node *node)
     return false;
 }
 
-/* ---- the decision ---- */
+/* ---- deciding whether the node is ready ---- */
 
 static const char *find_process_obstacle(const struct node *node)
 {
@@ -141,7 +142,8 @@ static void set_reason(struct node_readiness *readiness, const char *reason)
     (void)text_format(readiness->reason, sizeof readiness->reason, "%s", reason);
 }
 
-/* Sets a reason that describes the lowest group in the set `groups`. */
+/* Sets the text that explains why the node is not ready, for the lowest group in the bit mask
+ * `groups`. */
 static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
 {
     TL_ASSERT(groups != 0);
@@ -156,8 +158,8 @@ static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
                       lack);
 }
 
-/* Sets the reason if a starting node still has to wait. Returns true if the node waits only for the
- * leaders of optional groups. */
+/* Sets readiness->reason if a starting node is not ready yet. Returns true if the node lacks only
+ * leaders of groups outside its own shard, for which it waits a limited time. */
 static bool assess_start(const struct node *node, struct wanted wanted,
                          struct node_readiness *readiness)
 {
@@ -184,8 +186,8 @@ static bool assess_start(const struct node *node, struct wanted wanted,
     return false;
 }
 
-/* Fills *out_readiness. Returns true if a starting node waits only for the leaders of optional
- * groups. */
+/* Decides whether the node is ready, and fills *out_readiness. Returns true if a starting node
+ * lacks only leaders of groups outside its own shard. */
 static bool assess(const struct node *node, struct node_readiness *out_readiness)
 {
     *out_readiness = (struct node_readiness){.group = UINT32_MAX};
@@ -223,7 +225,7 @@ void node_describe_non_members(const struct node *node, char *out_text, size_t t
 {
     TL_ASSERT(text_bytes > 0);
     out_text[0] = '\0';
-    if (!node->readiness.has_started) return; /* a starting node's placement may be outdated */
+    if (!node->readiness.has_started) return; /* a starting node's member list may be outdated */
     size_t at = 0;
     uint32_t count = TL_MIN(node->options.view_count, node->bootstrap.view_count);
     for (uint32_t i = 0; i < count; i++) {
@@ -252,7 +254,7 @@ void node_readiness_on_foreign_message(struct node *node, const struct bootstrap
     memcpy(node->readiness.claimed_by, message->address, sizeof message->address);
 }
 
-/* ---- steps of the node ---- */
+/* ---- periodic work ---- */
 
 void node_readiness_step(struct node *node)
 {

@@ -36,8 +36,8 @@ void node_replicas_wake(struct node *node)
     node->replica_job.check_ns = node->now_ns;
 }
 
-/* Asserts the invariants of the replica job. They do not hold between the completion of a step and
- * its handling. */
+/* Asserts the invariants of the job that creates or destroys a replica. Must not be called between
+ * the end of a background step and the handling of its result. */
 static void replica_job_check(const struct node_replica_job *replica_job)
 {
     const struct node_snapshot_job *job = &replica_job->job;
@@ -187,8 +187,8 @@ static bool is_in_use(struct node_group *group)
     if (node_backup_is_using(group) || node_scrub_is_using(group)) return true;
     if (raft_role_of(group->raft) == RAFT_LEADER || has_job_in_flight(node, group->id)) return true;
     if (group->writes.proposed.first != NULL || has_log_query(node, group->id)) return true;
-    /* Replaced tables are deleted one after another, so none is left if no deletion is in
-     * flight. */
+    /* Tables that snapshots have replaced are deleted one after another, so no such table is left
+     * if no deletion is in flight. */
     return node->snapshots.retiring.is_in_flight || views_has_readers(group->storage.views);
 }
 
@@ -232,13 +232,13 @@ static void table_deleted(struct node *node, enum tl_err err, const struct tl_fa
     replica_job->state = REPLICA_JOB_NONE;
     node_replicas_wake(node);
     if (err == TL_OK) return;
-    /* The log env does not list the table, so the next start tries to delete it again. */
+    /* The log store no longer lists the table, so the next start tries to delete it again. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",
              replica_job->job.dir, node_snapshot_reason(err, fault));
 }
 
-/* Mutes the replicas that have to be destroyed, and starts to destroy one that is not in use.
- * Returns whether a destruction has started. */
+/* Stops the messages of all replicas that have to be destroyed, and starts to destroy one that is
+ * not in use. Returns whether a destruction has started. */
 static bool destroy_one(struct node *node)
 {
     TL_ASSERT(node->replica_job.state == REPLICA_JOB_NONE);
@@ -260,7 +260,7 @@ static bool destroy_one(struct node *node)
     return false;
 }
 
-/* ---- steps of the node ---- */
+/* ---- entry points ---- */
 
 void node_replica_written(struct node *node, const struct log_op *op)
 {

@@ -1,9 +1,9 @@
-/* clocks.c - the time that a node uses for the entries that it proposes, and to check causal
- * tokens. Neither use depends on a single node's clock. */
+/* clocks.c - combines the voters' clocks into the time that is used to timestamp new log entries
+ * and to check the timestamps that clients send (causal tokens). */
 
 #include "peers.h"
 
-/* The maximum distance of a leader's time from the voters' median. */
+/* The maximum difference between a leader's timestamps and the median of the voters' clocks. */
 #define NODE_CLOCK_APART_US 1000000ull
 
 /* Sorts the clocks of the voters and of this node into out_clocks, and returns their number. This
@@ -60,8 +60,9 @@ uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_u
     return group->log.time.at_ns + log_time_wait_ns(&group->log.time, time_us);
 }
 
-/* With an even number of clocks the upper median is used, because accepting an invalid token is
- * harmless, while refusing a valid token is not. */
+/* Returns true if a client's causal token (a log timestamp) lies too far in the future. With an
+ * even number of clocks the upper median is used, because accepting an invalid token is harmless,
+ * while refusing a valid token is not. */
 bool node_group_token_is_ahead(const struct node_group *group, uint64_t causal_token_us)
 {
     TL_ASSERT(group->raft != NULL);

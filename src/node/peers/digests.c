@@ -1,4 +1,4 @@
-/* digests.c - compares digests of the groups' states between the members.
+/* digests.c - compares digests (hashes) of the groups' applied states between the members.
  *
  * Equal logs give equal states, unless a node has a fault in its memory, its compiler or this
  * program. The log's hash chain cannot detect that, because it covers the log and not the state. So
@@ -26,7 +26,8 @@
 
 #include "peers.h"
 
-/* The digests of the other members are kept, because their states have not changed. */
+/* Discards this replica's hashes of its applied state. The other members' hashes are kept, because
+ * their states have not changed. */
 void node_group_reset_digests(struct node_group *group)
 {
     TL_ASSERT(group->node->self != RAFT_ID_NONE);
@@ -34,7 +35,7 @@ void node_group_reset_digests(struct node_group *group)
     group->digests.index = 0;
 }
 
-/* ---- rings ---- */
+/* ---- ring buffers of state hashes ---- */
 
 static struct digest_point *slot_of(struct node_digest_ring *ring, const struct node_group *group,
                                     raft_index index)
@@ -51,8 +52,8 @@ static const struct digest_point *find_point(const struct node_digest_ring *ring
     return point->index == index ? point : NULL;
 }
 
-/* Returns the ring buffer of the member's digests. A new member gets a free ring, or the ring of a
- * removed member. */
+/* Returns the ring buffer of the state hashes that the member has reported. A new member gets a
+ * free buffer, or that of a removed member. */
 static struct node_digest_ring *ring_of(struct node_group *group, raft_id id)
 {
     TL_ASSERT(id != RAFT_ID_NONE);
@@ -64,7 +65,7 @@ static struct node_digest_ring *ring_of(struct node_group *group, raft_id id)
         bool is_free = ring->id == RAFT_ID_NONE || node_find_peer(group->node, ring->id) == NULL;
         if (unused == NULL && is_free && i > 0) unused = ring;
     }
-    TL_ASSERT(unused != NULL); /* there is a ring for each member, and `id` is a member */
+    TL_ASSERT(unused != NULL); /* there are enough ring buffers for all members */
     *unused = (struct node_digest_ring){.id = id};
     return unused;
 }
@@ -109,11 +110,12 @@ static void diverge(struct node_group *group, raft_index index)
              "group=%u index=%llu reason=\"the state differs from that of most replicas; this node "
              "no longer serves requests\"",
              group->id, (unsigned long long)index);
-    node->requests.has_new = true; /* run another pass, to transfer leadership */
+    node->requests.has_new = true; /* make the event loop run again, to transfer leadership */
 }
 
-/* Marks the data directory as diverged. This is the only file that the event loop thread writes;
- * blocking delays no client, because a diverged node serves none. */
+/* Records in the data directory that this node's state differs from the other replicas'. This is
+ * the only file that the event loop thread writes; blocking delays no client, because such a node
+ * serves none. */
 static void mark_directory(struct node *node)
 {
     TL_ASSERT(node->digests.is_diverged);
@@ -179,7 +181,8 @@ static void digests_check(const struct node_group *group)
     if (group->digests.diverged_at != 0) TL_ASSERT(group->node->digests.is_diverged); /* (2) */
 }
 
-/* Compares this replica's digest at `index` with a peer's, if both are known. */
+/* Compares the hash of this replica's state at log index `index` with a peer's, if both are
+ * known. */
 static void compare(struct node_group *group, struct node_digest_ring *ring, raft_index index)
 {
     TL_ASSERT(ring != &group->digests.rings[0]);
@@ -189,11 +192,12 @@ static void compare(struct node_group *group, struct node_digest_ring *ring, raf
     if (!hash_equal(own->digest, theirs->digest)) {
         record_difference(group, ring, own, theirs);
     } else if (index > ring->differs_at) {
-        ring->differs_at = 0; /* the digests match again, so the wrong state has been replaced */
+        /* The state hashes match again, so the wrong state has been replaced. */
+        ring->differs_at = 0;
     }
 }
 
-/* ---- points ---- */
+/* ---- recording and receiving state hashes ---- */
 
 void node_group_record_digest(struct node_group *group)
 {
@@ -219,7 +223,7 @@ static void take_report(struct node_group *group, raft_id peer, const struct dig
         const struct digest_point *point = &report->points[i];
         if (point->index % group->node->options.digest_interval != 0) continue;
         struct digest_point *slot = slot_of(ring, group, point->index);
-        if (slot->index > point->index) continue; /* an old digest, resent after a reconnect */
+        if (slot->index > point->index) continue; /* an old state hash, resent after a reconnect */
         *slot = *point;
         compare(group, ring, point->index);
     }
@@ -247,7 +251,7 @@ void node_digests_peer_up(struct node *node, raft_id peer)
     node->digests.has_new = true;
 }
 
-/* Fills `report` with the group's digests that have not been sent to the peer yet. */
+/* Fills `report` with the hashes of the group's state that have not been sent to the peer yet. */
 static void make_report(struct node_group *group, raft_id peer, struct digest_report *report)
 {
     report->group = group->id;

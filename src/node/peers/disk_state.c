@@ -30,8 +30,8 @@ static void send(struct node *node, raft_id peer, const struct disk_state *disk_
 {
     node->metrics.frames_sent_count++;
     struct buf *frame = disk_state_encode(disk_state);
-    /* If the connection breaks, the disk state is sent again on the next connection. It uses the
-     * same queue as votes, so that they cannot overtake it. */
+    /* A send error is ignored, because the frame is sent again on the next connection. The frame
+     * uses the same queue as votes, so that they cannot overtake it. */
     (void)node->io.send_urgent(node->io.context, peer, frame);
 }
 
@@ -69,9 +69,10 @@ static void promises_check(const struct node_peer *peer)
     }
 }
 
-/* Returns the promise record of the peer's incarnation, creating it if necessary, and makes it the
- * newest. If there are too many records, the oldest is deleted. Records cannot be merged, because a
- * disk state must not be compared with the promises of its own incarnation. */
+/* Returns the record of the terms and indexes that one process (incarnation) of the peer has
+ * acknowledged, creating it if necessary, and makes it the newest. If there are too many records,
+ * the oldest is deleted, not merged: a process must not be checked against its own
+ * acknowledgements. */
 static struct node_promises *promises_of(struct node_peer *peer, uint64_t incarnation)
 {
     struct node_promises *all = peer->promises;
@@ -94,8 +95,8 @@ static struct node_promises *promises_of(struct node_peer *peer, uint64_t incarn
     return &all[peer->promises_count - 1];
 }
 
-/* A message counts as a promise only if Raft sends it after the term and the acknowledged entries
- * are durable. */
+/* Records the term and the acknowledged index that a peer's Raft message proves to be on the peer's
+ * disk. Only messages that Raft sends after a durable write count. */
 void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
                             const struct raft_message *message)
 {
@@ -104,12 +105,13 @@ void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
     bool is_own_term = message->type == RAFT_VOTE || message->type == RAFT_APPEND;
     if (!is_ack && !is_vote && !is_own_term) return;
     TL_ASSERT(message->group < NODE_GROUPS_MAX);
-    /* Raft ignores such a message too. */
+    /* Ignore a message whose term or index is out of range, as the Raft core does. */
     if (TL_MAX(message->term, message->index) > RAFT_NUMBER_MAX) return;
     struct node_promises *promises = promises_of(peer, incarnation);
     raft_term *term = &promises->term[message->group];
     raft_index *index = &promises->index[message->group];
-    /* The peer's previous replica was destroyed, so its promises no longer apply. */
+    /* A new replica id means that the peer's previous replica was destroyed, so the terms and
+     * indexes that it acknowledged no longer apply. */
     if (promises->replica[message->group] != message->from) {
         promises->replica[message->group] = message->from;
         *term = *index = 0;
@@ -152,8 +154,8 @@ static bool breaks_promises(const struct node_peer *peer, const struct node_prom
     return false;
 }
 
-/* Marks the data directory so that it is never used again. This process may have stored a newer
- * term, which would keep the peers from recognizing the old copy after a restart. */
+/* Marks the data directory as an old copy, so that it is never used again. This process may have
+ * stored a newer term, which would keep the peers from recognizing the old copy after a restart. */
 static void mark_refused(struct node *node)
 {
     struct tl_fault fault;
@@ -170,8 +172,8 @@ bool node_disk_state_admits(const struct node *node, const struct node_peer *pee
     return incarnation != peer->refused_incarnation && incarnation == peer->verified_incarnation;
 }
 
-/* All replicas evict idempotency records according to the limit in the log entry. If the entry had
- * the limit of the node that received the request, a node with a low limit would refuse writes that
+/* Writes the largest idempotency record limit of all members into the entry; every replica evicts
+ * records by the limit in the entry. Otherwise a node with a low limit would refuse writes that
  * others accept, and would make the others evict records too early. */
 void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command)
 {
@@ -194,7 +196,8 @@ enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer, struct
     if (err != TL_OK) return err;
     *out_is_refused = disk_state.is_refused && disk_state.incarnation == node->incarnation;
     if (*out_is_refused) mark_refused(node);
-    if (disk_state.is_refused) return TL_OK; /* a refusal is not a disk state of the peer */
+    /* A refusal describes this node's disk, not the peer's. */
+    if (disk_state.is_refused) return TL_OK;
     bool is_old_copy = false;
     for (uint32_t i = 0; i < peer->promises_count; i++) {
         const struct node_promises *promises = &peer->promises[i];

@@ -30,15 +30,15 @@ void node_group_copy_mark(struct node_group *group)
     uint32_t formats = node_formats(node);
     if (group->state.group.formats >= formats || raft_role_of(group->raft) != RAFT_LEADER) return;
     raft_term term = raft_current_term(group->raft);
-    /* Until an entry of this term is applied, the log may hold an unapplied COMMAND_MARK of an
-     * earlier leader. */
+    /* Wait until an entry of this term is applied, because until then the log may hold an earlier
+     * leader's unapplied entry that raises the format version. */
     if (group->state.group.term != term) return;
     if (group->writes.marked_term == term && group->writes.marked_formats == formats) return;
     struct buf *entry = command_encode(&(struct command){.type = COMMAND_MARK, .by = formats});
     uint64_t time_us = node_group_time_us(group, node_clock_us(node));
     raft_index index;
     if (raft_propose(group->raft, entry, time_us, &index, &term) != TL_OK) {
-        buf_release(entry); /* a later pass tries again */
+        buf_release(entry); /* the next call proposes the entry again */
         return;
     }
     group->writes.marked_term = term;

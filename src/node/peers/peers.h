@@ -10,47 +10,48 @@
     "acknowledged; empty the directory to join again"
 
 /* ---- clocks.c ---- */
-/* Returns the wall-clock time that log time follows, in microseconds. This is the node's own clock,
- * limited to within a second of the median of the voters' clocks. */
+/* Returns the wall-clock time for new log entries, in microseconds: the node's own clock, limited
+ * to within a second of the median of the voters' clocks. */
 uint64_t node_clock_us(const struct node *node);
-/* Returns the log time for an entry that this leader proposes now: the time closest to wanted_us
- * within the bounds of log_time.h. */
+/* Returns the timestamp for an entry that this leader proposes now: the time closest to wanted_us
+ * that the limits in log_time.h allow. */
 uint64_t node_group_time_us(struct node_group *group, uint64_t wanted_us);
-/* Returns the earliest monotonic time at which this leader may give an entry the log time
+/* Returns the earliest monotonic time at which this leader may give an entry the timestamp
  * time_us. */
 uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_us);
-/* Returns true if the causal token is more than NODE_CAUSAL_TOKEN_AHEAD_US above every time that
- * this node knows: the voters' median clock, and the times of its applied and newest log entries.
- * Such a token may still belong to an entry that this node has not received yet. */
+/* Returns true if a client's causal token (the timestamp of an entry that it has seen) is more than
+ * NODE_CAUSAL_TOKEN_AHEAD_US ahead of both the voters' median clock and this replica's log. Such a
+ * token may still belong to an entry that this node has not received yet. */
 bool node_group_token_is_ahead(const struct node_group *group, uint64_t causal_token_us);
 
 /* ---- digests.c ---- */
-/* Discards this replica's own state digests, when it is opened or a snapshot replaces its state. */
+/* Discards the hashes of this replica's applied state. Called when the replica is opened or a
+ * snapshot replaces its state. */
 void node_group_reset_digests(struct node_group *group);
-/* Reads at startup whether the data directory is marked as diverged, and restores that state. */
+/* Reads at startup whether an earlier run found that this node's state differs from the other
+ * replicas'. If so, the node again serves no requests. */
 TL_MUST_CHECK enum tl_err node_recover_diverged(struct node *node, struct tl_fault *out_fault);
-/* Records the digest of the group's state at the applied index, and compares it with the peers'
- * digests. Like node_on_digests(), this may set node.digests.is_diverged; the caller must then fail
- * the waiting requests. */
+/* Records a hash of the group's applied state, and compares it with the peers' hashes. If a quorum
+ * disagrees, sets node.digests.is_diverged; the caller must then fail the waiting requests. */
 void node_group_record_digest(struct node_group *group);
 TL_MUST_CHECK enum tl_err node_on_digests(struct node *node, raft_id peer, struct bytes payload);
-/* Schedules all digests to be sent again to a peer that has reconnected, because some may have been
- * lost. */
+/* Schedules all hashes of the applied state to be sent again to a peer that has reconnected,
+ * because some may have been lost. */
 void node_digests_peer_up(struct node *node, raft_id peer);
 void node_digests_step(struct node *node);
-/* Returns true if the member has reported a different digest than this node's for some group,
- * unless this node itself has diverged. Such a member serves none of its groups and must not lead
- * any. */
+/* Returns true if the member has reported a different hash of some group's applied state than this
+ * node has, unless this node's own state is known to be wrong. Such a member serves none of its
+ * groups and must not lead any. */
 bool node_differs(const struct node *node, raft_id id);
 void node_group_describe_digests(const struct node_group *group,
                                  struct node_group_status *out_status);
 
 /* ---- disk_state.c ---- */
-/* Sends this node's disk state to a peer whose Raft connection has come up. Connections of other
- * classes are ignored. */
+/* Sends the terms and last log indexes that this node found on disk at startup to a peer whose Raft
+ * connection has come up. Connections of other classes are ignored. */
 void node_disk_state_peer_up(struct node *node, struct node_peer *peer, enum peer_class class);
 /* Returns true if Raft messages from this incarnation (process) of the peer are accepted, because
- * its disk state has passed the check. */
+ * its disk was checked and is not an old copy. */
 bool node_disk_state_admits(const struct node *node, const struct node_peer *peer,
                             uint64_t incarnation);
 /* Records what a Raft message from this incarnation of the peer promises to be on its disk: the
@@ -60,30 +61,30 @@ void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
 /* Writes the largest --idempotency-records of all members into a command with an idempotency
  * key. */
 void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command);
-/* Handles a disk state frame from a peer. Sets *out_is_refused if the peer has detected that this
- * node's disk is an old copy; the caller must then stop the node. */
+/* Checks the terms and last log indexes that a peer found on its disk at startup. If the frame
+ * instead says that this node's disk is an old copy, sets *out_is_refused; the caller must then
+ * stop the node. */
 TL_MUST_CHECK enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer,
                                              struct bytes payload, bool *out_is_refused);
 
 /* ---- reports.c ---- */
-/* Makes the next report to the peers due at once, because something important has changed. */
+/* Makes this node's next periodic status report to its peers due at once. */
 void node_reports_wake(struct node *node);
 void node_reports_step(struct node *node);
-/* Fills in the report on a tablet that this node leads. */
+/* Fills *out_report with the term, configuration and size of a data group that this node leads. */
 void node_group_report(const struct node_group *group, struct report_group *out_report);
 /* Gets the latest report of the tablet's leader, which may be this node. Returns false if there is
  * no recent report. */
 bool node_tablet_report(const struct node *node, raft_group tablet,
                         struct report_group *out_report);
-/* Returns a member through which this node can reach the tablet's leader. Returns RAFT_ID_NONE if
- * this node is in direct contact with the leader, has only just lost contact, or knows no such
+/* Returns a member that can forward requests to the group's leader. Returns RAFT_ID_NONE if this
+ * node is in direct contact with the leader, has only just lost contact, or knows no such
  * member. */
 raft_id node_group_find_relay(const struct node_group *group);
-/* Returns true if this node can reach a leader that has a quorum, directly or through a relay. The
- * group need not have a replica on this node. */
+/* Returns true if this node can reach a leader of the group that has a quorum, directly or through
+ * another member. The group need not have a replica on this node. */
 bool node_group_reaches_leader(const struct node_group *group);
-/* Returns true if this node has a usable replica of the group that serves client reads. This
- * implements node_serves(). */
+/* Returns true if this node has a replica of the group that may serve client reads. */
 bool node_group_serves(const struct node_group *group);
 /* Returns true if the tablet's voters are exactly the replicas in the placement. Replicas on
  * members that are down may be missing. */
@@ -108,15 +109,15 @@ bool node_has_applied(const struct node *node, uint64_t epoch);
 /* Returns whether the store has reported that its table of the group is damaged. */
 bool node_group_is_damaged_at(const struct node_group *group, raft_id store);
 /* Returns true if the peer is connected and has a replica of the group that is not known to be
- * damaged or diverged. The group must have a replica on this node. */
+ * damaged or to differ from this node's. The group must have a replica on this node. */
 bool node_group_is_healthy_at(const struct node_group *group, const struct node_peer *peer);
 bool node_group_has_healthy_peer(const struct node_group *group);
 
 /* ---- formats.c ---- */
 /* Returns the newest format version that the member supports, or 0 if it is not connected. */
 uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer);
-/* If this node leads the group, and the group's format version is below the cluster's, proposes a
- * COMMAND_MARK that raises it. */
+/* Proposes an entry that raises the group's format version to the cluster's, if it is lower and
+ * this node leads the group. */
 void node_group_copy_mark(struct node_group *group);
 
 /* ---- space.c ---- */
@@ -134,7 +135,7 @@ enum tl_err node_group_space_lack(const struct node_group *group, raft_id id);
 enum tl_err node_group_space(const struct node_group *group, bool may_grow);
 bool node_command_is_placement(raft_group group, const struct command *command);
 bool node_command_may_grow(raft_group group, const struct command *command);
-/* Returns a member's free space, as far as it is known. The result is borrowed. */
+/* Returns a member's last known free space. The caller must not free the result. */
 const struct node_space *node_space_of(struct node *node, raft_id id);
 /* Returns TL_OK if a quorum of the group has enough space for a write, and otherwise
  * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */

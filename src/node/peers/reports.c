@@ -76,7 +76,8 @@ static uint64_t find_damaged(const struct node *node)
 /* ---- the report of a tablet ---- */
 
 /* Returns the number of voters that may fail while the group keeps its quorum, or a negative number
- * if the quorum is lost. A damaged replica counts for the quorum, but not as a spare. */
+ * if the quorum is lost. A damaged replica counts for the quorum, but does not raise that
+ * number. */
 static int32_t count_spare(const struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER); /* only a leader tracks its peers */
@@ -139,7 +140,7 @@ bool node_tablet_report(const struct node *node, raft_group tablet, struct repor
            node_monotonic_ns(node) < group->report.received_ns + REPORT_FRESH_NS;
 }
 
-/* ---- leaders, and relays to them ---- */
+/* ---- reaching a leader directly or through another member ---- */
 
 static bool is_heard(const struct node *node, const struct node_peer *peer)
 {
@@ -166,14 +167,15 @@ raft_id node_group_find_relay(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (group->leader.id == node->self || !node_is_sharded(node)) return RAFT_ID_NONE;
-    /* If the leader has failed, every member has reported its loss within this time. Relaying
-     * earlier could send a write to a failed leader, and leave its outcome unknown. */
+    /* Wait until every member would have reported a failure of the leader. Forwarding through
+     * another member earlier could send a write to a failed leader, and leave its outcome
+     * unknown. */
     uint64_t silent_ns = node->options.election_timeout_ns + REPORT_LATE_NS;
     if (node->now_ns < group->report.received_ns + silent_ns) return RAFT_ID_NONE;
     if (has_leader_contact(group)) return RAFT_ID_NONE;
     for (uint32_t i = 0; i < node->peers_count; i++) {
-        /* The search starts at a different member for each tablet, to spread the load over
-         * relays. */
+        /* Start the search at a different member for each group, to spread the load of
+         * forwarding. */
         const struct node_peer *peer = &node->peers[(i + group->id) % node->peers_count];
         bool can_relay = (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_RELAY) != 0;
         if (can_relay && (peer->reached >> group->id & 1) != 0 && is_heard(node, peer)) {
@@ -250,7 +252,8 @@ bool node_tablet_is_filled(const struct node *node, raft_group tablet,
 {
     TL_ASSERT(node_is_sharded(node));
     struct report_group report;
-    (void)node_tablet_report(node, tablet, &report); /* an outdated report is good enough */
+    /* The result is ignored, because an outdated list of voters is good enough. */
+    (void)node_tablet_report(node, tablet, &report);
     raft_id id = raft_id_of_replica(replica->store, replica->joined);
     return report.voters_count == 0 || lists(&report, 0, report.voters_count, id);
 }
@@ -334,8 +337,8 @@ static void on_tablet_report(struct node *node, raft_id peer, const struct repor
     TL_ASSERT(peer != node->self);
     struct node_group *group = node_find_route(node, report->group);
     if (group == NULL || report->term < group->report.content.term) return;
-    /* The tablet's configuration has changed, so a change of the placement may be able to
-     * proceed. */
+    /* If the group's Raft configuration has changed, a pending membership or shard change may be
+     * able to proceed. */
     if (report->epoch != group->report.content.epoch ||
         report->is_joint != group->report.content.is_joint) {
         node_member_wake(node);

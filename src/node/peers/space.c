@@ -121,7 +121,8 @@ bool node_command_is_placement(raft_group group, const struct command *command)
     return group == 0 && bytes_equal(command->key, bytes_of(PLACEMENT_KEY));
 }
 
-/* Commands of group 0 never count as growing, because that group has only a few small rows. */
+/* Returns whether the command may need more disk space. Commands of group 0 never count, because
+ * that group has only a few small rows. */
 bool node_command_may_grow(raft_group group, const struct command *command)
 {
     if (group == 0) return false;
@@ -191,7 +192,8 @@ static bool list_full_members(struct node *node, char *out_text, size_t text_byt
     return at > 0;
 }
 
-/* The node logs one line for all of its groups, because they share the disks. */
+/* Logs changes in this node's free space, and when it starts or stops refusing writes. One line
+ * covers all groups, because they share the disks. */
 void node_space_step(struct node *node)
 {
     log_own_space(node);
