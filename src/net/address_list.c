@@ -50,7 +50,7 @@ static bool address_list_add(struct address_list *list, const struct addrinfo **
         memset(&address, 0, sizeof address);
         memcpy(&address, info->ai_addr, info->ai_addrlen);
         uint32_t place;
-        if (address_list_find(list, &address, &place)) continue; /* /etc/hosts may list it twice */
+        if (address_list_find(list, &address, &place)) continue; /* skip duplicates */
         list->at[list->count++] = address;
         *at = info->ai_next;
         return true;

@@ -121,7 +121,8 @@ static const union socket_address *connection_where(const struct connection *con
 
 void connection_worked(struct connection *connection)
 {
-    if (connection->endpoint != NULL) { /* opened by this node */
+    /* Only connections that this node opened have an endpoint. */
+    if (connection->endpoint != NULL) {
         endpoint_worked(connection->endpoint, connection_where(connection));
     }
 }
@@ -171,13 +172,13 @@ void connection_end(struct connection *connection, enum connection_end how)
     if (is_connect && how != END_DONE) {
         transport->pump->metrics.connect_failures_count++;
     }
-    connection_close(connection); /* its memory stays until its handles have closed */
+    connection_close(connection); /* the struct stays allocated until its handles have closed */
     if (link != NULL) {
         link_on_end(link, connection, how);
     } else if (probed != NULL) {
         peer_on_probe_end(probed, how);
     } else if (connection->purpose == CONNECTION_ASK) {
-        /* NULL reports that no reply has arrived. */
+        /* Tell the node, by passing NULL, that its bootstrap message got no reply. */
         (void)node_on_bootstrap_reply(transport->node, connection->address, NULL);
         pump_wake(transport->pump);
     } else if (connection->purpose == CONNECTION_INQUIRY) {
@@ -214,7 +215,8 @@ static void on_deadline(uv_timer_t *timer)
 
 void connection_set_deadline(struct connection *connection, uint64_t timeout_ms)
 {
-    uv_update_time(connection->transport->loop); /* otherwise a long turn shortens the timeout */
+    /* libuv's cached time may be old, which would shorten the timeout. */
+    uv_update_time(connection->transport->loop);
     int rc = uv_timer_start(&connection->deadline, on_deadline, timeout_ms, 0);
     TL_ASSERT(rc == 0);
 }
@@ -231,8 +233,8 @@ void connection_silence(struct connection *connection)
 
 /* ---- receiving ---- */
 
-/* After this many bytes nothing more is read from a connection in a turn, so that a peer that sends
- * megabytes does not delay the others. */
+/* The maximum number of bytes read from one connection per event loop iteration, so that a peer
+ * that sends megabytes does not delay the others. */
 #define READ_BYTES_MAX (128u * 1024u)
 
 void connection_reserve(struct connection *connection, size_t capacity)
@@ -250,7 +252,7 @@ static void on_alloc(uv_handle_t *handle, size_t suggested_bytes, uv_buf_t *out_
     size_t wanted = TL_MAX((size_t)CONNECTION_RECEIVE_BYTES, connection->received_needed);
     connection_reserve(connection, wanted);
     size_t free_bytes = connection->received_capacity - connection->received_count;
-    /* TLS copies the bytes that are read, so their amount is limited. */
+    /* Limit the size of a read with TLS, because the bytes are copied into the TLS session. */
     if (connection->tls != NULL) free_bytes = TL_MIN(free_bytes, (size_t)READ_BYTES_MAX);
     TL_ASSERT(free_bytes > 0);
     *out_buffer = uv_buf_init((char *)connection->received + connection->received_count,
@@ -300,13 +302,13 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
 
 /* Decodes the frame at the beginning of `left`. Returns TL_OK if the frame is complete and passes
  * its checksum, and TL_ERR_INVALID if it is malformed. Returns TL_ERR_NOT_FOUND if it is
- * incomplete; received_needed is then its length if the header has arrived. */
+ * incomplete, and then stores its full length, if known, in connection->received_needed. */
 static enum tl_err frame_take(struct connection *connection, struct bytes left,
                               struct frame_header *out_header)
 {
     connection->received_needed = 0;
     if (left.count >= sizeof(uint32_t) && get_u32(left.data) != FRAME_MAGIC) {
-        return TL_ERR_INVALID; /* this also catches a line of text that is shorter than a header */
+        return TL_ERR_INVALID; /* wrong magic number, detected without waiting for a whole header */
     }
     if (left.count < FRAME_HEADER_BYTES) {
         return TL_ERR_NOT_FOUND;
@@ -374,10 +376,9 @@ static void frames_handle(struct connection *connection)
     }
 }
 
-/* On a slow link the next heartbeat waits for the rest of the frame that is arriving. Such a frame
- * shows that its sender is alive, so the node is notified, as long as the bytes arrive at least at
- * the minimum rate (CONNECTION_PARTIAL_BYTES_PER_S). A peer that sends more slowly than that counts
- * as silent in the end. */
+/* Tells the node that the peer is alive while a frame from the peer is still arriving, because on a
+ * slow link heartbeats are delayed by that frame. Does so only while the bytes arrive at least at
+ * the minimum rate, CONNECTION_PARTIAL_BYTES_PER_S. */
 static void record_partial(struct connection *connection, size_t count)
 {
     bool is_partial = connection->received_count > 0 || connection->reassembly.count > 0;
@@ -418,7 +419,7 @@ static void take_read_share(struct connection *connection, size_t bytes)
 
 static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
 {
-    (void)buffer; /* it points into connection->received */
+    (void)buffer; /* libuv has read directly into connection->received */
     struct connection *connection = TL_CAST(connection, stream->data, CONNECTION_MAGIC);
     if (count < 0) {
         connection_end(connection, END_LOST);
@@ -446,7 +447,7 @@ void connection_resume_reads(struct connection *connection)
     if (!connection->is_read_held || connection->state != CONNECTION_UP) return;
     if (link_holds_back(connection)) return;
     connection->is_read_held = false;
-    /* Frames of a successor may have arrived with its hello. */
+    /* Handle frames that were already buffered when reading was paused. */
     if (start_reading(connection) && connection->received_count > 0) frames_handle(connection);
 }
 
@@ -459,12 +460,12 @@ void connection_resume_handshake(struct connection *connection)
 
 /* ---- connecting and accepting ---- */
 
-/* Sets the TCP options of a peer connection. They fail only on unsupported kernels. */
+/* Sets the TCP options of a peer connection. Setting them fails only on unsupported kernels. */
 static void tcp_set_options(struct connection *connection)
 {
     int rc = uv_tcp_nodelay(&connection->tcp, 1);
     TL_ASSERT(rc == 0);
-    /* A failure is ignored, because Raft's timeouts also detect a dead peer. */
+    /* A failure to enable keepalive is ignored, because Raft's timeouts also detect a dead peer. */
     (void)uv_tcp_keepalive(&connection->tcp, 1, KEEPALIVE_S);
     uv_os_fd_t fd;
     rc = uv_fileno((uv_handle_t *)&connection->tcp, &fd);
@@ -472,17 +473,18 @@ static void tcp_set_options(struct connection *connection)
     int interval_s = KEEPALIVE_S;
     unsigned user_timeout_ms = PUMP_USER_TIMEOUT_MS;
     unsigned unsent_bytes = CONNECTION_UNSENT_BYTES;
-    /* These options detect a dead connection earlier; without them Raft's timeouts still work. */
+    /* The next two socket options only speed up the detection of a dead connection, so errors are
+     * ignored. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
     (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &user_timeout_ms, sizeof user_timeout_ms);
-    /* Without this limit the kernel's buffer grows to megabytes. On a slow link that takes seconds
-     * to send, and urgent frames cannot overtake it. */
+    /* Limit the unsent bytes in the kernel's buffer. Otherwise it grows to megabytes, which take
+     * seconds to send on a slow link, and which urgent frames cannot overtake. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &unsent_bytes, sizeof unsent_bytes);
 }
 
-/* Returns the timeout of the handshake. A successor gets a long timeout, because the peer may
- * switch to it before the peer's hello arrives. Closing it then would lose the link, whereas
- * waiting costs nothing while the predecessor works. */
+/* Returns the timeout for the connection's handshake. A connection that replaces a working one gets
+ * a long timeout: the peer may already have switched to it, so closing it would disconnect the
+ * peer, whereas waiting costs nothing while the old connection works. */
 static uint64_t greeting_timeout_ms(const struct connection *connection)
 {
     if (connection->is_successor) return PUMP_SUCCESSION_TIMEOUT_MS;
@@ -518,7 +520,7 @@ static bool is_to_itself(struct connection *connection)
         return false;
     }
     const struct linger reset = {.l_onoff = 1, .l_linger = 0};
-    /* A failure only delays the release of the port. */
+    /* If SO_LINGER cannot be set, the port is merely released later. */
     (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
     return true;
 }
@@ -540,13 +542,13 @@ static void on_connect(uv_connect_t *request, int status)
     }
 }
 
-/* Starts to connect. Returns 0 if the attempt has begun, or a libuv error; the caller then closes
- * the handle if it is open. */
+/* Starts to connect to `where`. Returns 0 if the attempt has begun, or a libuv error, in which case
+ * the caller must close the TCP handle if it is open. */
 static int connect_to(struct connection *connection, const union socket_address *where)
 {
     connection->transport->pump->metrics.connects_count++;
     int rc = uv_tcp_init_ex(connection->transport->loop, &connection->tcp, where->any.sa_family);
-    if (rc != 0) { /* out of descriptors */
+    if (rc != 0) { /* no file descriptor is available for the socket */
         return rc;
     }
     connection->has_tcp = true;
@@ -581,7 +583,7 @@ static void on_address_closed(uv_handle_t *handle)
     bool is_closing = connection->state == CONNECTION_CLOSING;
     connection_unuse(connection);
     if (!is_closing) {
-        connect_next(connection); /* the timer keeps the connection allocated */
+        connect_next(connection); /* the connection is not freed yet, because its timer is open */
     }
 }
 
@@ -592,7 +594,7 @@ static bool is_unroutable(int reason)
     return reason == UV_ENETUNREACH || reason == UV_EADDRNOTAVAIL || reason == UV_EAFNOSUPPORT;
 }
 
-/* Continues with the next address, or ends the connection. */
+/* Handles a failed attempt to connect: tries the host's next address, or closes the connection. */
 static void connect_failed(struct connection *connection, int reason)
 {
     TL_ASSERT(connection->state == CONNECTION_CONNECTING);
@@ -603,7 +605,7 @@ static void connect_failed(struct connection *connection, int reason)
     if (connection->has_tcp) {
         connection->has_tcp = false;
         uv_close((uv_handle_t *)&connection->tcp, on_address_closed);
-    } else { /* the next address would need a descriptor, too */
+    } else { /* no socket could be created, so trying the next address would fail too */
         connection_end(connection, END_LOST);
     }
 }
@@ -616,7 +618,7 @@ void connection_on_looked_up(struct connection *connection)
         connection_end(connection, END_LOST);
         return;
     }
-    connection->addresses = endpoint->list; /* a copy, because a lookup may change the list */
+    connection->addresses = endpoint->list; /* copied, as a DNS lookup may change the list */
     connection->first = 0;
     (void)address_list_find(&endpoint->list, &endpoint->first, &connection->first);
     connection->state = CONNECTION_CONNECTING;
@@ -628,7 +630,8 @@ void connection_start(struct connection *connection)
     TL_ASSERT(connection->state == CONNECTION_RESOLVING);
     if (connection->purpose != CONNECTION_INQUIRY &&
         link_is_broken(connection->transport, connection->address)) {
-        /* Time out, as if all packets were lost. */
+        /* Simulate a partition: let the attempt to connect time out, as if all packets were
+         * lost. */
         connection_set_deadline(connection, PUMP_CONNECT_TIMEOUT_MS);
         return;
     }
@@ -648,7 +651,8 @@ static void name_stranger(struct connection *connection)
     int from_bytes = sizeof from;
     char host[64] = "?";
     if (uv_tcp_getpeername(&connection->tcp, (struct sockaddr *)&from, &from_bytes) == 0) {
-        (void)uv_ip_name((struct sockaddr *)&from, host, sizeof host); /* "?" if it fails */
+        /* `host` stays "?" on failure. */
+        (void)uv_ip_name((struct sockaddr *)&from, host, sizeof host);
     }
     (void)text_format(connection->address, sizeof connection->address, "%s", host);
 }
@@ -657,7 +661,7 @@ void connection_accept(struct transport *transport, uv_stream_t *listener)
 {
     struct connection *connection = connection_create(transport, CONNECTION_ACCEPTED, "");
     int rc = uv_tcp_init(transport->loop, &connection->tcp);
-    TL_ASSERT(rc == 0); /* opens no socket yet */
+    TL_ASSERT(rc == 0); /* uv_tcp_init() cannot fail, because it creates no socket */
     connection->has_tcp = true;
     connection->users_count++;
     connection->tcp.data = connection;

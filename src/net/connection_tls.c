@@ -1,9 +1,8 @@
-/* connection_tls.c - TLS below the frames of a connection.
+/* connection_tls.c - TLS for the connections between peers.
  *
- * The connecting side uses the first line of the secret file: TLS with that secret, or plaintext
- * for `open`. The accepting side detects TLS by the first byte. A failure never causes a fallback
- * to plaintext. Frames wait in their lanes until the handshake is complete.
- */
+ * The connecting side uses the first line of the secret file: TLS with that secret, or plaintext if
+ * the line is `open`. The accepting side detects TLS by the first byte. A failure never causes a
+ * fallback to plaintext. Frames wait in the send queues until the TLS handshake is complete. */
 
 #include "net_internal.h"
 
@@ -19,11 +18,12 @@ enum credentials_line connection_line(const struct connection *connection)
     return credentials_line_of(credentials, connection->tls);
 }
 
-/* Takes a step of the handshake, and sends its output. May end the connection. */
+/* Advances the TLS handshake, and sends its output. Closes the connection if the handshake
+ * fails. */
 static void handshake(struct connection *connection)
 {
     enum tls_state state = admission_handshake(&connection->transport->strangers, connection->tls);
-    connection_flush(connection); /* also sends the alert after a failure */
+    connection_flush(connection); /* after a failed handshake, this sends the TLS alert */
     if (state == TLS_FAILED && connection->state != CONNECTION_CLOSING) {
         connection_reject_secret(connection);
     }
@@ -36,7 +36,7 @@ void connection_tls_begin(struct connection *connection)
     if (connection->tls != NULL) handshake(connection);
 }
 
-/* Appends all plaintext of the session to the received bytes. */
+/* Decrypts all pending TLS input, and appends the plaintext to the connection's receive buffer. */
 static void decrypt(struct connection *connection)
 {
     struct tls *tls = connection->tls;

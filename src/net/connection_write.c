@@ -20,14 +20,14 @@
 
 #include "net_internal.h"
 
-/* The size of the parts of a large frame. A link of 20 Mbit/s takes 26 ms to send a part, and a
- * heartbeat may have to wait that long. */
+/* The size of the fragments in which a large frame is sent. A link of 20 Mbit/s takes 26 ms to send
+ * a fragment, and a heartbeat may have to wait that long. */
 #define PART_BYTES (64u * 1024u)
 _Static_assert(PART_BYTES <= FRAME_PART_BYTES_MAX, "the peer takes it");
 #define RECORDS_BYTES_MAX (PART_BYTES + FRAME_HEADER_BYTES)
 #define GATHER_PIECES_MAX 32u
-/* A flush begins no further piece after this many bytes, and the next turn continues: a fast socket
- * accepts megabytes at once, which take milliseconds to copy. */
+/* The number of bytes after which a connection stops sending until the next round. A fast socket
+ * would accept megabytes at once, which take milliseconds to copy. */
 #define FLUSH_BYTES_MAX (128u * 1024u)
 
 static struct buf *lane_at(const struct lane *lane, uint32_t i)
@@ -103,14 +103,14 @@ bool connection_queue(struct connection *connection, enum connection_lane name, 
     return true;
 }
 
-/* ---- pieces ---- */
+/* ---- choosing the frames and fragments to send next ---- */
 
 static size_t piece_left(const struct piece *piece)
 {
     return piece->head_bytes + piece->bytes - piece->sent;
 }
 
-/* The position in a lane at which gathering continues: frame i from `offset` on. */
+/* A position in a send queue: byte `offset` of the i-th queued frame. */
 struct lane_cursor {
     uint32_t i;
     size_t offset;
@@ -125,8 +125,9 @@ static void cursor_pass(struct lane_cursor *cursor, const struct lane *lane, siz
     }
 }
 
-/* Returns whether the frame is split into parts. Parts cost a copy and two checksums, so snapshot
- * chunks and inquiry replies, which delay no urgent frame, are sent whole. */
+/* Returns whether the frame is sent in fragments, between which urgent frames can be sent.
+ * Fragments cost a copy and two checksums, so connections without urgent frames, such as those for
+ * snapshots, send frames whole. */
 static bool goes_in_parts(const struct connection *connection, const struct buf *frame)
 {
     const struct link *link = connection->link;
@@ -149,8 +150,8 @@ static struct piece piece_make(const struct connection *connection, enum connect
     return piece;
 }
 
-/* Gathers the pieces to be sent next, until they have at least `bytes_max` bytes: first the piece
- * that was begun, then the urgent lane, then the other. */
+/* Collects the frames and fragments to send next, until they have at least `bytes_max` bytes, and
+ * returns their number. A partly sent one comes first, then urgent frames, then the others. */
 static uint32_t pieces_gather(const struct connection *connection, size_t bytes_max,
                               struct piece pieces[GATHER_PIECES_MAX])
 {
@@ -178,7 +179,8 @@ static uint32_t pieces_gather(const struct connection *connection, size_t bytes_
     return count;
 }
 
-/* Lists the ranges of the pieces' unsent bytes, and returns their number. */
+/* Fills `out_ranges` with the unsent byte ranges of the given frames and fragments. Returns the
+ * number of ranges, and sets *out_bytes to their total size. */
 static uint32_t pieces_ranges(const struct piece *pieces, uint32_t count, uv_buf_t *out_ranges,
                               size_t *out_bytes)
 {
@@ -201,7 +203,7 @@ static uint32_t pieces_ranges(const struct piece *pieces, uint32_t count, uv_buf
     return ranges_count;
 }
 
-/* Advances the lane after the kernel has accepted a whole piece. */
+/* Advances the send queue past a frame or fragment that has been sent completely. */
 static void piece_end(struct connection *connection, const struct piece *piece)
 {
     struct lane *lane = &connection->lanes[piece->lane];
@@ -211,13 +213,14 @@ static void piece_end(struct connection *connection, const struct piece *piece)
     connection->piece.bytes = 0;
     bool is_below = connection_backlog(connection) < NODE_BACKLOG_BYTES_MAX;
     if (is_below && backlog_before >= NODE_BACKLOG_BYTES_MAX) {
-        /* The node may have held back entries because of the backlog. */
+        /* Wake the node, which may have stopped sending log entries while the send queue was
+         * long. */
         pump_wake(connection->transport->pump);
     }
 }
 
-/* Marks the first `sent` bytes of the pieces as sent. Returns the number of the first piece that is
- * not completely sent, with which the connection continues. */
+/* Marks the first `sent` bytes of the given frames and fragments as sent. Returns the index of the
+ * first one that is not completely sent, or `count` if all are. */
 static uint32_t pieces_consume(struct connection *connection, const struct piece *pieces,
                                uint32_t count, size_t sent)
 {
@@ -240,7 +243,7 @@ static void on_written(uv_write_t *request, int status)
 {
     struct connection *connection = TL_CAST(connection, request->data, CONNECTION_MAGIC);
     if (connection->state == CONNECTION_CLOSING) {
-        return; /* the lanes are cleared when the handles have closed */
+        return; /* the send queues are cleared when the connection is freed */
     }
     if (status != 0) {
         connection_end(connection, END_LOST);
@@ -259,7 +262,7 @@ static void on_written(uv_write_t *request, int status)
     connection_flush(connection);
 }
 
-/* Lets libuv send the bytes when the socket accepts them. */
+/* Starts an asynchronous write of the byte ranges, which libuv sends when the socket has space. */
 static void write_later(struct connection *connection, const uv_buf_t *ranges, uint32_t count)
 {
     connection->write_request.data = connection;
@@ -272,8 +275,8 @@ static void write_later(struct connection *connection, const uv_buf_t *ranges, u
     connection->is_writing = true;
 }
 
-/* Sets *out_sent to the number of bytes that the socket accepts at once. Returns false if the
- * connection has ended. */
+/* Writes as many bytes as the socket accepts without blocking, and sets *out_sent to their number.
+ * Returns false, after closing the connection, if the write fails. */
 static bool write_now(struct connection *connection, const uv_buf_t *ranges, uint32_t count,
                       size_t *out_sent)
 {
@@ -284,7 +287,7 @@ static bool write_now(struct connection *connection, const uv_buf_t *ranges, uin
     return false;
 }
 
-/* Sends frames of about bytes_max bytes without TLS, and returns the number of their bytes. */
+/* Sends about `bytes_max` bytes of queued frames without TLS, and returns the number of bytes. */
 static size_t send_plain(struct connection *connection, size_t bytes_max)
 {
     struct piece pieces[GATHER_PIECES_MAX];
@@ -301,7 +304,7 @@ static size_t send_plain(struct connection *connection, size_t bytes_max)
     return bytes;
 }
 
-/* Sends the output of the TLS session, if there is any. */
+/* Sends the encrypted bytes that the TLS session has produced, if there are any. */
 static void send_records(struct connection *connection)
 {
     struct buf *records = tls_take_output(connection->tls);
@@ -318,7 +321,7 @@ static void send_records(struct connection *connection)
     write_later(connection, &range, 1);
 }
 
-/* Encrypts and sends the next frames, and returns the number of their bytes. */
+/* Encrypts and sends the next queued frames, and returns the number of plaintext bytes. */
 static size_t send_encrypted(struct connection *connection)
 {
     struct piece pieces[GATHER_PIECES_MAX];
@@ -336,7 +339,7 @@ static size_t send_encrypted(struct connection *connection)
         connection_end(connection, END_LOST);
         return 0;
     }
-    (void)pieces_consume(connection, pieces, count, bytes); /* records where to continue */
+    (void)pieces_consume(connection, pieces, count, bytes); /* dequeue the encrypted bytes */
     send_records(connection);
     return bytes;
 }
@@ -351,7 +354,8 @@ void connection_flush(struct connection *connection)
     connection_check(connection);
     if (connection->is_silenced) return;
     struct tls *tls = connection->tls;
-    if (tls != NULL && can_send(connection)) send_records(connection); /* handshake records */
+    /* Sends pending TLS handshake messages. */
+    if (tls != NULL && can_send(connection)) send_records(connection);
     if (tls != NULL && (tls_state(tls) == TLS_HANDSHAKING || tls_state(tls) == TLS_FAILED)) return;
     for (size_t flushed_bytes = 0; can_send(connection) && !is_queue_empty(connection);) {
         if (flushed_bytes >= FLUSH_BYTES_MAX) {

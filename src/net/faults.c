@@ -33,7 +33,7 @@ bool link_is_broken(struct transport *transport, const char *address)
     return transport->broken.count > 0 && broken_find(&transport->broken, address) != NULL;
 }
 
-/* ---- names ---- */
+/* ---- finding a node by its address or port ---- */
 
 struct search {
     const char *name;
@@ -64,8 +64,8 @@ static void search_in(struct search *search, const struct member *members, uint3
     }
 }
 
-/* Finds the node that `name` refers to. The broken links are searched too, because a node that was
- * removed can still have one. */
+/* Finds the node whose address or port is `name`. Also searches the nodes that fault injection has
+ * partitioned from this one, because they may no longer be members. */
 static enum fault_link find(const struct transport *transport, const char *name,
                             struct member *out_member)
 {
@@ -81,7 +81,7 @@ static enum fault_link find(const struct transport *transport, const char *name,
     return FAULT_LINK_CHANGED;
 }
 
-/* ---- links ---- */
+/* ---- simulated network partitions ---- */
 
 static bool is_with(const struct connection *connection, const struct member *member)
 {
@@ -108,8 +108,9 @@ enum fault_link fault_break_link(struct pump *pump, const char *name)
     return FAULT_LINK_CHANGED;
 }
 
-/* Connections that the peer has opened, and whose hello got no reply, do not belong to a link yet
- * and stay open until the peer closes them. */
+/* Ends the simulated partition from the node `name`, and closes the connections whose frames were
+ * being dropped. Incoming connections that never completed the handshake stay open until the peer
+ * closes them. */
 enum fault_link fault_fix_link(struct pump *pump, const char *name)
 {
     struct transport *transport = &pump->transport;
@@ -134,7 +135,7 @@ uint32_t fault_broken_links(const struct pump *pump, const struct member **out_m
     return pump->transport.broken.count;
 }
 
-/* ---- the process ---- */
+/* ---- simulated pauses, slow disks and crashes ---- */
 
 void fault_pause(struct pump *pump, uint32_t ms)
 {

@@ -1,5 +1,5 @@
-/* flusher.c - the thread that owns the tables' write transactions. It accesses frozen memtables,
- * and nothing else of the node. */
+/* flusher.c - the thread that writes frozen (immutable) memtables to the tables on disk. It owns
+ * the tables' write transactions, and accesses no other state of the node. */
 
 #include "net_internal.h"
 

@@ -24,7 +24,8 @@ static struct buf *make_hello(const struct transport *transport, const struct li
 static void send_hello(struct connection *connection, const struct link *link, bool is_successor)
 {
     struct buf *hello = make_hello(connection->transport, link, is_successor);
-    /* The hello uses the urgent lane, so that no other frame is sent before it. */
+    /* The hello, which identifies this node, is queued as urgent so that no other frame precedes
+     * it. */
     bool is_queued = connection_queue(connection, LANE_URGENT, hello);
     TL_ASSERT(is_queued); /* the queue of a new connection is empty */
 }
@@ -47,8 +48,8 @@ void handshake_begin(struct connection *connection)
     }
 }
 
-/* Returns the reason for refusing the hello, for the log. If the hello is acceptable, returns NULL
- * and sets *out_peer to the sender. */
+/* Validates the peer's hello, the message that identifies it. Returns the reason for refusing the
+ * connection, for the log, or returns NULL and sets *out_peer to the sender. */
 static const char *hello_refusal_reason(const struct connection *connection,
                                         const struct hello *hello, struct peer **out_peer)
 {
@@ -77,7 +78,8 @@ static const char *hello_refusal_reason(const struct connection *connection,
     return NULL;
 }
 
-/* Closes a connection that is not for this node. The reply does not reveal this node's ids. */
+/* Rejects a connection whose handshake has failed validation. If the other side has opened the
+ * connection, first sends it a refusal that does not reveal this node's ids. */
 static void refuse(struct connection *connection, const struct hello *hello, uint64_t *counter,
                    const char *reason)
 {
@@ -85,7 +87,7 @@ static void refuse(struct connection *connection, const struct hello *hello, uin
         const struct hello reply = {.class = hello->class, .is_refused = true};
         bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(&reply));
         TL_ASSERT(is_queued);         /* the queue of a new connection is empty */
-        connection_flush(connection); /* bytes that the socket does not accept at once are lost */
+        connection_flush(connection); /* best effort: the connection is closed next */
     }
     connection_reject(connection, counter, reason);
 }
@@ -169,7 +171,8 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
             return;
         }
         if (err == TL_OK && connection->purpose == CONNECTION_LINK) {
-            connection_end(connection, END_LOST); /* the link tries again later */
+            /* The peer has refused; this node reconnects later. */
+            connection_end(connection, END_LOST);
             return;
         }
     } else if (connection->state == CONNECTION_GREETING && type == FRAME_BOOTSTRAP) {

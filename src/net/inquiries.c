@@ -1,4 +1,5 @@
-/* inquiries.c - sends inquiries to other members, and replies to theirs. */
+/* inquiries.c - sends inquiries (single requests on a connection of their own) to other members,
+ * and replies to theirs. */
 
 #include "net_internal.h"
 
@@ -14,8 +15,8 @@ static void notify(const struct transport *transport, uint64_t id, enum inquiry_
     if (handlers->on_end != NULL) handlers->on_end(handlers->context, id, end, reply);
 }
 
-/* A member that has sent no hello yet is asked, too, because its link may have been broken since
- * this process started. */
+/* Sends a request to another member on a new connection. Does so even if the member has never
+ * completed a handshake, because it may have been partitioned since this process started. */
 void inquiries_send(struct pump *pump, raft_id member, const struct inquiry *inquiry, uint64_t id)
 {
     struct transport *transport = &pump->transport;
@@ -46,7 +47,7 @@ void inquiry_on_lost(const struct connection *connection)
 void inquiry_on_reply(struct connection *connection, struct bytes payload)
 {
     connection_worked(connection);
-    connection_close(connection); /* The payload stays valid until the handles have closed. */
+    connection_close(connection); /* `payload` stays valid, because the connection is freed later */
     notify(connection->transport, connection->inquiry_id, INQUIRY_REPLIED, payload);
 }
 
@@ -58,7 +59,9 @@ static bool is_from_member(struct transport *transport, const struct inquiry *in
            store_id_equal(&inquiry->to, &transport->self);
 }
 
-/* The connection stays in transport->strangers, so PUMP_STRANGERS_MAX bounds the unsent replies. */
+/* Validates a request from another member, and sends the reply. The connection still counts towards
+ * the limit for connections without a completed handshake, which bounds the memory for unsent
+ * replies. */
 void inquiry_on_frame(struct connection *connection, struct bytes payload)
 {
     struct transport *transport = connection->transport;

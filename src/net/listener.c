@@ -39,10 +39,10 @@ static uint16_t bound_port(int fd)
 
 static int set_options(int fd, const union socket_address *where, bool is_alone)
 {
-    int on = 1; /* a restarted node need not wait for connections in TIME_WAIT */
+    int on = 1; /* SO_REUSEADDR lets a restarted node bind despite connections in TIME_WAIT */
     if (setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0) return -1;
     if (where->any.sa_family != AF_INET6) return 0;
-    int is_v6_only = is_alone ? 0 : 1; /* overrides net.ipv6.bindv6only */
+    int is_v6_only = is_alone ? 0 : 1; /* a host's only socket also accepts IPv4 */
     return setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &is_v6_only, sizeof is_v6_only);
 }
 
@@ -54,21 +54,22 @@ static int listen_at(const union socket_address *where, bool is_alone)
     if (set_options(fd, where, is_alone) != 0 || bind(fd, &where->any, address_bytes(where)) != 0 ||
         listen(fd, LISTEN_BACKLOG) != 0) {
         int reason = errno;
-        (void)close(fd); /* no data can be lost, so an error is ignored */
+        (void)close(fd); /* the socket has carried no data, so an error is ignored */
         errno = reason;
         return -1;
     }
     return fd;
 }
 
-/* Returns whether this error allows skipping the address. A name may have addresses that this
- * machine does not have: /etc/hosts lists ::1 even if the machine has no IPv6. */
+/* Returns whether the errno value means that this machine does not have the address, which can then
+ * be skipped. For example, /etc/hosts lists ::1 even if the machine has no IPv6. */
 static bool is_address_unavailable(int reason)
 {
     return reason == EADDRNOTAVAIL || reason == EAFNOSUPPORT;
 }
 
-/* Listens at all addresses of the list that this machine has. Returns 0 or an errno value. */
+/* Opens a listening socket for each address in `list`, skipping addresses that this machine does
+ * not have. Returns 0 or an errno value. */
 static int listen_at_all(struct address_list *list, uint16_t port, struct listen_sockets *sockets)
 {
     int reason = 0;
@@ -132,7 +133,7 @@ void listen_sockets_describe(const struct listen_sockets *sockets, char out_text
         if (getsockname(sockets->fds[i], &address.any, &bytes) != 0) continue;
         bool is_v6 = address.any.sa_family == AF_INET6;
         const void *binary = is_v6 ? (const void *)&address.v6.sin6_addr : &address.v4.sin_addr;
-        /* After a failure, `host` stays "?". */
+        /* If inet_ntop() fails, `host` stays "?". */
         (void)inet_ntop(address.any.sa_family, binary, host, sizeof host);
         at += text_format(out_text + at, LISTEN_TEXT_BYTES - at, is_v6 ? "%s[%s]:%u" : "%s%s:%u",
                           at > 0 ? "," : "", host, (unsigned)bound_port(sockets->fds[i]));
@@ -169,7 +170,7 @@ bool listen_misses_others(const char *own_address, const struct member *members,
 {
     struct address own;
     enum tl_err err = address_parse(bytes_of(own_address), &own);
-    TL_ASSERT(err == TL_OK); /* the options were checked */
+    TL_ASSERT(err == TL_OK); /* the node's own address was validated at startup */
     if (is_literal(own.host) || !host_is_loopback(own.host)) return false;
     for (uint32_t i = 0; i < members_count; i++) {
         struct address other;

@@ -1,4 +1,5 @@
-/* log_relay.c - a pipe that buffers log lines, and the thread that reads it. */
+/* log_relay.c - passes log lines through a pipe to a thread that writes them to stderr, so that a
+ * blocked stderr does not block the node. */
 
 #include "trilith/net/log_relay.h"
 
@@ -15,7 +16,8 @@
 
 #define READ_BYTES 4096u
 #define FLUSH_S 1
-#define END_MARK '\0' /* a byte that no log line contains; it ends the relay thread */
+/* A byte that no log line contains; it tells the thread that writes the log to exit. */
+#define END_MARK '\0'
 
 static struct {
     int read_fd;
@@ -31,7 +33,7 @@ static void write_all(const char *data, size_t count)
         if (written > 0) {
             data += written;
             count -= (size_t)written;
-        } else if (errno == EAGAIN) { /* another process has made the stream non-blocking */
+        } else if (errno == EAGAIN) { /* another process has made stderr non-blocking */
             struct pollfd stream = {.fd = STDERR_FILENO, .events = POLLOUT};
             (void)poll(&stream, 1, -1);
         } else if (errno != EINTR) {
@@ -53,8 +55,8 @@ static void *relay_run(void *unused)
     }
 }
 
-/* Waits until the lines in the pipe are written, at most FLUSH_S. If the pipe is full, stderr does
- * not accept lines, and waiting would not help. */
+/* Waits at most FLUSH_S seconds until the buffered log lines are written to stderr. Returns at once
+ * if the pipe that buffers them is full, because stderr is then blocked. */
 static void relay_flush(void)
 {
     const char mark = END_MARK;

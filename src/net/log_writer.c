@@ -1,4 +1,4 @@
-/* log_writer.c - the thread that owns the log env's write transaction.
+/* log_writer.c - the thread that commits batches of writes to the Raft log on disk.
  *
  * Group commit: batches that arrive during the flush of a transaction are queued, and the next
  * transaction contains all of them. The writer never waits for further batches: on an idle system
@@ -11,8 +11,8 @@
 
 #include "trilith/store/log_store.h"
 
-/* Moves batches from `jobs` to `part` until the next would not fit, and returns their ops. The ops
- * of a single batch are used in place, those of several are copied into one array. */
+/* Moves as many jobs from `jobs` to `part` as fit in one commit, and returns their log operations
+ * as one array. A single job's operations are used in place; those of several are copied. */
 static struct log_op *gather(struct log_writer *writer, struct job_list *jobs,
                              struct job_list *part, uint32_t *out_ops_count)
 {
@@ -32,7 +32,8 @@ static struct log_op *gather(struct log_writer *writer, struct job_list *jobs,
     return part->first == part->last ? part->first->batch->ops : writer->ops;
 }
 
-/* Copies the results in the ops back to the batches that the ops came from. */
+/* Copies the results of a commit from the combined array of log operations back to the jobs that
+ * the operations came from. */
 static void scatter(const struct log_writer *writer, const struct job_list *part)
 {
     const struct log_op *from = writer->ops;
@@ -45,9 +46,9 @@ static void scatter(const struct log_writer *writer, const struct job_list *part
     }
 }
 
-/* Applies the injected disk delay, in short sleeps because the fault may be removed meanwhile. Jobs
- * that were dequeued together are delayed once, whatever the number of their transactions, because
- * the node exits when a commit takes 20 s. */
+/* Sleeps for the disk delay that fault injection has set, in short steps because the delay may be
+ * removed meanwhile. Jobs that were dequeued together share one delay, measured from `since_ns`,
+ * because the node exits when a commit takes 20 s. */
 static void apply_delay(const struct log_writer *writer, uint64_t since_ns)
 {
     const struct timespec slice = {.tv_nsec = 1000000};
@@ -80,8 +81,8 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
                 job->fault = fault;
             }
         }
-        /* After an error the store refuses all commits, so the remaining jobs fail in the same way.
-         * The node ends the process when it receives the first failure. */
+        /* Return the jobs to the event loop, even after an error. The log store then refuses all
+         * further commits, and the node ends the process when it receives the first failure. */
         completions_post(worker->completions, &part);
     }
 }

@@ -1,8 +1,8 @@
 /* net_internal.h - shared by the files of src/net: jobs, threads, connections, peers, the pump.
  *
- * Files:      pump.c      opening, stopping, closing
+ * Files:      pump.c      starts and stops the pump, which runs the node on an event loop
  *             turn.c      scheduling of the node's turns; the timer; completed jobs
- *             pump_io.c   the node's I/O table
+ *             pump_io.c   the callbacks through which the node does I/O
  *             thread.c    a thread that receives no signals
  *             worker.c    a thread with its queue, and the completions for the loop
  *             log_writer.c, flusher.c, background.c, snapshots.c   the work of each thread
@@ -49,17 +49,18 @@
 TL_MUST_CHECK enum tl_err thread_start(pthread_t *out_thread, const char *name,
                                        void *(*run)(void *context), void *context);
 
-/* ---- jobs, which the loop gives to a thread and gets back ---- */
+/* ---- jobs, which the event loop gives to a worker thread and gets back ---- */
 
 enum job_kind { JOB_LOG_COMMIT, JOB_FLUSH, JOB_LOG_READ, JOB_SNAPSHOT, JOB_WORKER_ENDED };
 
-/* A unit of work for a worker thread. Jobs are pooled in the pump, and only the loop thread
- * acquires and releases them. */
+/* A unit of work for a worker thread. Unused jobs are kept in a free list, and only the event
+ * loop's thread acquires and releases them. */
 struct job {
     struct job *next;
     enum job_kind kind;
     union {
-        /* Each pointer is borrowed from the node until the job's node_on_* call. */
+        /* The job's input, selected by `kind`; borrowed from the node until the node is told that
+         * the job is done. */
         struct node_log_batch *batch;
         struct node_flush_job *flush;
         struct node_log_read *read;
@@ -68,7 +69,7 @@ struct job {
     enum tl_err err;
     /* For JOB_LOG_COMMIT, the duration of the commit that contained the batch. */
     uint64_t duration_ns;
-    struct tl_fault fault; /* set when err is not TL_OK */
+    struct tl_fault fault; /* details of the error if the job has failed */
 };
 
 struct job_list {
@@ -78,34 +79,38 @@ struct job_list {
 void job_list_push(struct job_list *list, struct job *job);
 struct job *job_list_pop(struct job_list *list); /* returns NULL if the list is empty */
 
-/* Completed jobs for the loop: one list and one wake-up for all threads. */
+/* Jobs that the worker threads have completed and the event loop has yet to handle. All threads
+ * share one list and one wake-up handle. */
 struct completions {
     pthread_mutex_t lock;
-    struct job_list done; /* guarded by lock */
+    struct job_list done; /* the completed jobs; guarded by `lock` */
     uv_async_t async;
 };
-/* Called by worker threads. Moves all jobs from the list to the completions. */
+/* Moves all `jobs` to the list of completed jobs, and wakes the event loop. Called by worker
+ * threads. */
 void completions_post(struct completions *completions, struct job_list *jobs);
 void completions_post_one(struct completions *completions, struct job *job);
 struct job_list completions_take(struct completions *completions);
 
 struct worker {
     uint32_t magic;
-    /* Constant after start. */
+    /* The following fields are constant once the worker's thread has started. */
     const char *name;
     int niceness; /* the nice value of the worker's thread; 0 to leave it unchanged */
     struct completions *completions;
-    /* Executes and posts every job of the list; called on the worker's thread. */
+    /* The callback that executes all jobs of the list on the worker's thread, and returns them to
+     * the event loop. */
     void (*execute)(struct worker *worker, struct job_list *jobs);
     pthread_t thread;
-    /* Shared, guarded by lock. */
+    /* The following fields are shared by the worker and the event loop, and guarded by `lock`. */
     pthread_mutex_t lock;
     pthread_cond_t has_work;
     struct job_list queue;
     bool is_stopping;
-    /* Owned by the loop thread. */
+    /* true from the thread's creation until it is joined; used only by the event loop */
     bool is_started;
-    /* The JOB_WORKER_ENDED job, which the worker's thread owns and posts as its last completion. */
+    /* The job that the worker's thread sends to the event loop last, to report that it is
+     * ending. */
     struct job ended;
 };
 void worker_init(struct worker *worker, const char *name, struct completions *completions,
@@ -113,20 +118,20 @@ void worker_init(struct worker *worker, const char *name, struct completions *co
 void worker_deinit(struct worker *worker); /* the worker must be joined or never started */
 TL_MUST_CHECK enum tl_err worker_start(struct worker *worker);
 void worker_submit(struct worker *worker, struct job *job);
-/* Asks the thread to finish its queue and end. JOB_WORKER_ENDED is its last completion; after that
- * worker_join() returns without waiting. */
+/* Asks the worker's thread to finish its queued jobs and end. The thread reports its end with a
+ * JOB_WORKER_ENDED job, after which worker_join() returns without waiting. */
 void worker_stop(struct worker *worker);
 void worker_join(struct worker *worker);
 
-/* The maximum number of ops in one commit. It bounds the transaction when batches accumulate
- * because of a slow disk. */
+/* The maximum number of log operations in one commit. It bounds the size of the transaction when
+ * writes accumulate because of a slow disk. */
 #define LOG_WRITER_OPS_MAX 1024u
 _Static_assert(LOG_WRITER_OPS_MAX >= NODE_GROUPS_MAX, "a single batch always fits");
 
 struct log_writer {
     struct worker worker;
     struct log_store *store;   /* borrowed from the node; set before the thread starts */
-    _Atomic uint32_t delay_ms; /* injected delay of each commit; 0 if none */
+    _Atomic uint32_t delay_ms; /* artificial delay of each commit, for fault injection; 0 if none */
     struct log_op ops[LOG_WRITER_OPS_MAX];
 };
 void log_writer_execute(struct worker *worker, struct job_list *jobs);
@@ -139,16 +144,20 @@ void snapshots_execute(struct worker *worker, struct job_list *jobs);
 
 struct background {
     struct worker worker;
-    /* Owned; created before the thread starts, destroyed before node_close(). */
+    /* The background thread's reader of the Raft log. It is created before the thread starts, and
+     * destroyed before node_close(). */
     struct log_reader *reader;
 };
 void background_execute(struct worker *worker, struct job_list *jobs);
 
-/* ---- names (resolver.c, address_list.c) ---- */
+/* ---- resolving host names (resolver.c, address_list.c) ---- */
 
 #define ADDRESS_LIST_MAX 8u
-#define ENDPOINTS_MAX 64u /* members, nodes of the view, and a few nodes that are to be added */
-#define ENDPOINT_FRESH_NS 1000000000ull /* a name is not resolved again within this time */
+/* The maximum number of cached HOST:PORT addresses: enough for the members, the nodes of --view,
+ * and a few nodes that are being added. */
+#define ENDPOINTS_MAX 64u
+/* The time for which the result of a DNS lookup is used without starting a new lookup. */
+#define ENDPOINT_FRESH_NS 1000000000ull
 
 union socket_address {
     struct sockaddr any;
@@ -173,15 +182,15 @@ struct endpoint {
     struct address address;
     bool is_literal; /* true if the host is an IP address and needs no lookup */
     bool is_looking_up;
-    uint64_t looked_up_ns;      /* when the last lookup ended; 0 before the first */
-    struct address_list list;   /* the result of the last successful lookup */
-    union socket_address first; /* the address to try first, if the list contains it */
+    uint64_t looked_up_ns;      /* when the last DNS lookup ended; 0 before the first */
+    struct address_list list;   /* the addresses from the last successful DNS lookup */
+    union socket_address first; /* the address to try first, if DNS still returns it */
     uint32_t users_count;       /* number of connections that use this endpoint */
     uint64_t used_ns;
 };
 
 struct resolver {
-    struct mailbox *mailbox; /* completed lookups; shared with the lookup threads */
+    struct mailbox *mailbox; /* the queue in which DNS lookup threads leave their results */
     uv_async_t async;
     uint32_t endpoints_count;
     struct endpoint *endpoints[ENDPOINTS_MAX]; /* owned */
@@ -190,26 +199,26 @@ struct resolver {
 struct transport;
 void resolver_open(struct transport *transport);
 void resolver_close(struct transport *transport); /* all connections must be closed first */
-/* Returns the endpoint of a HOST:PORT, which the caller must release, and starts a lookup unless
- * one is running or has just ended. If is_looking_up is set, connections_on_looked_up() is called
- * later. Returns NULL if the text is not a HOST:PORT, or too many endpoints are in use. */
+/* Returns the cache entry for the HOST:PORT in `text`, which the caller must release. Starts a DNS
+ * lookup unless one is running or has just succeeded; connections_on_looked_up() is called when the
+ * lookup ends. Returns NULL if the text is malformed, or too many entries are in use. */
 struct endpoint *endpoint_acquire(struct resolver *resolver, const char *text);
 void endpoint_release(struct endpoint *endpoint);
-/* These functions report whether the expected node has replied at this address. The next attempt
- * begins with the same address after a success, and with the next address after a failure. */
+/* endpoint_worked() records that the expected node has replied at `address`, so that the next
+ * attempt to connect begins there. After endpoint_failed() it begins with the next address. */
 void endpoint_worked(struct endpoint *endpoint, const union socket_address *address);
 void endpoint_failed(struct endpoint *endpoint, const union socket_address *address);
-/* Continues the connections that wait for the endpoint's addresses. */
+/* Resumes the connections that have been waiting for the DNS lookup of `endpoint`. */
 void connections_on_looked_up(struct transport *transport, const struct endpoint *endpoint);
 
 /* ---- one TCP connection (connection.c, connection_write.c, handshake.c) ---- */
 
 enum connection_purpose {
-    CONNECTION_ACCEPTED, /* opened by another node, which is unknown until its hello arrives */
-    CONNECTION_LINK,     /* opened by this node, for a link */
-    CONNECTION_ASK,      /* opened by this node, to send a bootstrap message */
-    CONNECTION_PROBE,    /* opened by this node, to test whether the peer's process listens */
-    CONNECTION_INQUIRY,  /* opened by this node, for an inquiry */
+    CONNECTION_ACCEPTED, /* opened by another node, which has yet to identify itself */
+    CONNECTION_LINK,     /* opened by this node for its regular traffic with a peer */
+    CONNECTION_ASK,   /* opened by this node to send a message about forming or joining a cluster */
+    CONNECTION_PROBE, /* opened by this node, to test whether the peer's process listens */
+    CONNECTION_INQUIRY, /* opened by this node for one operator's request to another member */
 };
 
 /*
@@ -228,49 +237,50 @@ enum connection_state {
 
 enum connection_end {
     END_LOST,     /* closed, reset, timed out, unreachable */
-    END_REFUSED,  /* refused at every reachable address: no process listens */
+    END_REFUSED,  /* refused at every reachable address, so no process listens */
     END_REJECTED, /* closed by this node because of what the peer has sent */
-    END_DONE,     /* closed normally after its exchange */
+    END_DONE,     /* closed normally, because the connection has served its purpose */
 };
 
-/* The kernel accepts no further bytes while this many are not sent (TCP_NOTSENT_LOWAT). */
+/* The limit for unsent bytes in a socket's kernel buffer (TCP_NOTSENT_LOWAT). */
 #define CONNECTION_UNSENT_BYTES (64u * 1024u)
 #define CONNECTION_RECEIVE_BYTES (128u * 1024u)
-/* A larger receive buffer is freed when it is empty. */
+/* The largest receive buffer that a connection keeps; a larger one is freed when it is empty. */
 #define CONNECTION_RECEIVE_KEPT_BYTES (1024u * 1024u)
-/* Largest payload before the hello: bounds the memory that an unknown node can use. */
+/* The largest frame payload accepted before the handshake is complete. It bounds the memory that an
+ * unidentified node can use. */
 #define CONNECTION_STRANGER_BYTES_MAX (64u * 1024u)
 
-/* A frame that is still arriving shows that its sender is alive, but only for a limited time: this
- * long, plus the time that its bytes take at the minimum rate of 1 Mbit/s. */
+/* The time for which a partly received frame counts as evidence that its sender is alive. The time
+ * that the received bytes would take at 1 Mbit/s is added to it. */
 #define CONNECTION_PARTIAL_NS 1000000000ull
 #define CONNECTION_PARTIAL_BYTES_PER_S (128u * 1024u)
 
 struct link;
 struct peer;
 
-/* The two send queues of a connection. Each is sent in FIFO order. Frames of the urgent lane
- * overtake those of the other lane, also between the parts of a large frame. */
+/* The two send queues (lanes) of a connection, each in FIFO order. Urgent frames overtake those of
+ * the other queue, even between the fragments of a large frame. */
 enum connection_lane { LANE_URGENT = 0, LANE_IN_ORDER = 1 };
 #define CONNECTION_LANES_COUNT 2u
 
-/* A ring of owned frames. */
+/* A send queue: a ring buffer of frames, which the queue owns. */
 struct lane {
     struct buf **frames;
     uint32_t first;
     uint32_t count;
-    size_t bytes;  /* total size of the frames */
-    size_t offset; /* bytes of the first frame that completed pieces have sent */
+    size_t bytes;  /* total size of the queued frames */
+    size_t offset; /* bytes of the first frame that are sent, not counting a partly sent fragment */
 };
 
-/* Bytes that must be sent without interruption: the rest of a lane's first frame, or a part of it
- * with a header of its own. */
+/* A range of bytes that must be sent without interruption: either the rest of a queued frame, or
+ * one fragment of a large frame with a header of its own. */
 struct piece {
     enum connection_lane lane;
-    const uint8_t *data; /* points into the frame */
-    size_t bytes;        /* size of `data`; 0 if there is no piece */
-    size_t head_bytes;   /* size of `head`; 0 if the piece has no header of its own */
-    size_t sent;         /* bytes of `head` and `data` that have been sent */
+    const uint8_t *data; /* the bytes to send; points into the queued frame */
+    size_t bytes;        /* number of frame bytes to send; 0 if the struct is unused */
+    size_t head_bytes;   /* size of the fragment's header; 0 if the frame is not fragmented */
+    size_t sent;         /* bytes already sent, including the fragment's header */
     uint8_t head[FRAME_HEADER_BYTES];
 };
 
@@ -279,43 +289,50 @@ struct connection {
     enum connection_purpose purpose;
     enum connection_state state;
     struct transport *transport; /* borrowed; outlives the connection */
-    struct link *link;           /* the link that uses or is opening this connection, or NULL */
-    struct peer *probed;         /* the peer that a CONNECTION_PROBE tests; NULL once closed */
+    struct link *link; /* the state of the peer channel that this connection serves, or NULL */
+    /* The peer whose port this connection tests for a listening process, or NULL. */
+    struct peer *probed;
     /* The address to connect to, or the remote host of an accepted connection. */
     char address[ADDRESS_BYTES_MAX];
     struct connection *next; /* next connection in transport->connections */
     struct connection *previous;
-    struct buf *greeting; /* the bootstrap message or inquiry to send; owned until it is queued */
+    /* The only message of a single-request connection (a bootstrap message or an inquiry); owned by
+     * the connection until it is queued for sending. */
+    struct buf *greeting;
     uint64_t inquiry_id;
-    uint32_t features; /* the feature bits that both sides support; valid when UP */
+    uint32_t features; /* protocol features that both sides support; set by the handshake */
     uint64_t up_since_ns;
     bool is_silenced; /* true if an injected fault (faults.c) drops all of its frames */
-    /* The entry in transport->strangers of an accepted connection that is not UP yet. */
+    /* This connection's entry in the list of accepted connections that have not completed the
+     * handshake. */
     struct admission_entry stranger;
-    struct tls *tls;   /* owned; NULL for plaintext */
-    bool is_successor; /* true if it is opened to replace the link's current connection */
-    /* True if the peer has sent its last frame and continues on a successor. */
+    struct tls *tls; /* owned; NULL for plaintext */
+    /* True if this connection is opened to replace a working one to the same peer. */
+    bool is_successor;
+    /* True if the peer has sent its last frame on this connection, and continues on the connection
+     * that replaces it. */
     bool has_peer_finished;
 
-    /* Fields for connections that this node opens. */
-    struct endpoint *endpoint; /* borrowed from the resolver until CLOSING; NULL if accepted */
+    /* The following fields are used only for connections that this node opens. */
+    /* The cached DNS result for the remote address; NULL if the connection was accepted or is
+     * closing. */
+    struct endpoint *endpoint;
     struct address_list addresses;
     uint32_t first;       /* index of the address that is tried first */
-    uint32_t tried_count; /* addresses tried, the present one included */
+    uint32_t tried_count; /* number of addresses tried, including the current one */
     bool is_refused;      /* true if an address has refused the connection */
-    bool is_lost;         /* true if an attempt has failed in another way, such as a timeout */
+    bool is_lost; /* true if connecting failed other than by a refusal, such as by a timeout */
 
-    /* State for libuv. users_count is the number of open handles, and the connection is freed when
-     * it reaches 0. The connect and write requests end before the close callback of their
-     * stream. */
+    /* The number of open libuv handles; the connection is freed when it reaches 0. Connect and
+     * write requests are not counted, because they end before their stream's close callback. */
     uint32_t users_count;
-    bool has_tcp; /* true while `tcp` is open */
+    bool has_tcp; /* true while the connection's TCP handle is open */
     uv_tcp_t tcp;
     uv_timer_t deadline;
     uv_connect_t connect_request;
     uv_write_t write_request;
 
-    /* Receiving: bytes [0, received_count) of the buffer are not yet handled. */
+    /* The state of receiving. The first received_count bytes of the buffer are not yet handled. */
     bool has_received;
     uint8_t *received;
     size_t received_capacity;
@@ -323,61 +340,66 @@ struct connection {
     size_t received_needed;
     struct reassembly reassembly;
     uint64_t partial_since_ns; /* when the incomplete frame began to arrive; 0 if there is none */
-    uint64_t partial_bytes;    /* bytes received since partial_since_ns */
-    uint64_t read_turn;        /* the value of transport->turn at the last read */
-    size_t read_bytes;         /* bytes read during read_turn */
-    bool is_read_held;         /* true while reading is paused; see connection_hold_reads() */
+    uint64_t partial_bytes;    /* bytes received since the incomplete frame began to arrive */
+    /* The number of the sending and reading round in which the socket was last read. */
+    uint64_t read_turn;
+    size_t read_bytes; /* bytes read from the socket in the round of the last read */
+    bool is_read_held; /* true while reading from the socket is paused */
 
-    /* Sending. */
+    /* The state of sending. */
     struct lane lanes[CONNECTION_LANES_COUNT];
-    struct piece piece;  /* the piece that is partly sent, if any */
-    bool is_writing;     /* true while libuv is sending the rest of `piece` or `records` */
-    struct buf *records; /* the output of TLS that libuv is sending; otherwise NULL */
-    bool is_dirty;       /* true if listed in transport->dirty or dirty_later */
+    struct piece piece;  /* the frame or fragment that is partly sent, if any */
+    bool is_writing;     /* true while an asynchronous libuv write is in progress */
+    struct buf *records; /* the encrypted bytes that libuv is sending, or NULL */
+    bool is_dirty; /* true if the connection is in a list of connections with frames to send */
     struct connection *next_dirty;
 };
 
 struct connection *connection_create(struct transport *transport, enum connection_purpose purpose,
                                      const char *address);
-/* Starts to resolve and connect. May end the connection before it returns. */
+/* Starts to resolve the connection's address and to connect. May close the connection before it
+ * returns. */
 void connection_start(struct connection *connection);
 /* Starts to connect after the DNS lookup that the connection waited for has ended. */
 void connection_on_looked_up(struct connection *connection);
-/* Reports that the expected node has replied. Later attempts begin with this connection's
- * address. */
+/* Records that the expected node has replied on this connection, so that later attempts to connect
+ * begin with the same IP address. */
 void connection_worked(struct connection *connection);
-/* Reports that another node has replied. The next attempt begins with the name's next address. */
+/* Records that an unexpected node has replied on this connection, so that the next attempt to
+ * connect begins with the host's next IP address. */
 void connection_wrong_node(struct connection *connection);
 /* Accepts the pending connection of the listener. */
 void connection_accept(struct transport *transport, uv_stream_t *listener);
-/* Closes the connection without notifying its link, its peer or the node. */
+/* Closes the connection. Unlike connection_end(), it notifies nobody and causes no reconnection. */
 void connection_close(struct connection *connection);
-/* Simulates a broken link: drops all frames in both directions from now on, and ends the connection
- * with END_LOST after PUMP_USER_TIMEOUT_MS. */
+/* Simulates a network partition: drops all frames of the connection in both directions from now on,
+ * and closes it as lost after PUMP_USER_TIMEOUT_MS. */
 void connection_silence(struct connection *connection);
-/* Closes the connection, and notifies its link, its peer, or the caller that waits for a reply. */
+/* Closes the connection, and reports the cause to the code that uses the connection or waits for a
+ * reply on it. */
 void connection_end(struct connection *connection, enum connection_end how);
 /* Ends the connection because of what the other side has sent. Increments `counter` unless it is
  * NULL, and logs the reason at a limited rate. */
 void connection_reject(struct connection *connection, uint64_t *counter, const char *reason);
 void connection_check(const struct connection *connection);
 
-/* Resumes reading if is_read_held is set. May end the connection. */
+/* Resumes reading from the socket if reading is paused. May close the connection. */
 void connection_resume_reads(struct connection *connection);
-/* Continues a handshake that has waited in transport->strangers. May end the connection. */
+/* Continues a TLS handshake that was postponed to limit the time that the event loop spends on
+ * handshakes. May close the connection. */
 void connection_resume_handshake(struct connection *connection);
 /* Stops reading until connection_resume_reads(). */
 void connection_hold_reads(struct connection *connection);
 /* Grows the buffer of received bytes to at least this capacity. */
 void connection_reserve(struct connection *connection, size_t capacity);
-/* Ends the connection like a lost one after this time, unless it has ended before. */
+/* Sets a timer that closes the connection as lost after `timeout_ms`. */
 void connection_set_deadline(struct connection *connection, uint64_t timeout_ms);
-/* Queues a sealed frame for the next connection_flush(), and takes ownership of the frame. Returns
- * false, and drops the frame, if the queue is full. */
+/* Queues a frame, complete with header and checksum, for the next connection_flush(), and takes
+ * ownership of it. Returns false, and drops the frame, if the queue is full. */
 bool connection_queue(struct connection *connection, enum connection_lane lane, struct buf *frame);
-/* Returns the number of unsent bytes in LANE_IN_ORDER. */
+/* Returns the number of unsent bytes in the connection's queue of non-urgent frames. */
 size_t connection_backlog(const struct connection *connection);
-/* Sends queued frames. May end the connection. */
+/* Sends the connection's queued frames. Closes the connection if writing fails. */
 void connection_flush(struct connection *connection);
 void connection_queue_clear(struct connection *connection);
 /* Returns whether the kernel has accepted all frames that were queued. */
@@ -392,37 +414,40 @@ void connection_take_bytes(struct connection *connection, size_t count);
 /* Continues the TLS handshake, and decrypts the session's pending input into the received bytes.
  * May end the connection. */
 void connection_tls_continue(struct connection *connection);
-/* Returns the line of the secret file that the connection uses. Its handshake must be complete. */
+/* Returns which line of the secret file holds the secret that the connection uses. The TLS
+ * handshake must be complete. */
 enum credentials_line connection_line(const struct connection *connection);
 void connection_reject_secret(struct connection *connection);
 
-/* Starts the handshake on a new TCP connection: sends the hello, bootstrap message or inquiry. */
+/* Starts the handshake on a new TCP connection by sending the first message: the hello that
+ * identifies this node, or the only request of a single-request connection. */
 void handshake_begin(struct connection *connection);
-/* Handles a complete frame, which has passed its checksum, before the connection is up. */
+/* Handles a complete frame with a valid checksum that arrives before the handshake is complete. */
 void handshake_on_frame(struct connection *connection, enum frame_type type, struct bytes payload);
-/* Queues the final hello, which marks the end of a replaced connection. Returns false if the queue
- * is full. */
+/* Queues a second hello message, which tells the peer that no more frames follow on a connection
+ * that has been replaced. Returns false if the send queue is full. */
 bool handshake_finish(struct connection *connection);
 
-/* inquiries.c. These functions handle an inquiry, its reply, and the end of a connection that has
- * got no reply. */
+/* The handlers for inquiries, which are single requests between members on a connection of their
+ * own: for a received request, for its reply, and for a connection that closed without a reply. */
 void inquiry_on_frame(struct connection *connection, struct bytes payload);
 void inquiry_on_reply(struct connection *connection, struct bytes payload);
 void inquiry_on_lost(const struct connection *connection);
 
 /* ---- peers (peer.c) ---- */
 
-/* When a connection that was up for at least this long is lost, the next attempt is made at once.
- * Otherwise the back-off applies, because such connections may end again right after the hello. */
+/* The minimum age of a lost connection for reconnecting at once. After a shorter connection the
+ * back-off applies, because the next one may also fail right after its handshake. */
 #define LINK_SETTLED_NS 1000000000ull
 
 struct link {
     uint32_t magic;
     enum peer_class class;
     struct peer *peer;
-    struct connection *connection; /* the connection that is UP, or NULL */
+    struct connection *connection; /* the established connection to the peer, or NULL */
     struct connection *attempt;    /* a connection that this node is opening, or NULL */
-    /* The still open connection that `connection` has replaced, or NULL; see peer.c. */
+    /* The previous connection to the peer, while it is still open after being replaced; else
+     * NULL. */
     struct connection *predecessor;
     uv_timer_t backoff;
     uint32_t backoff_ms; /* the delay before the next connection attempt */
@@ -436,29 +461,32 @@ struct peer {
     /* True if this node has the smaller store id, and so opens the connections. */
     bool is_connector;
     bool is_removed;
-    bool lacks_inquiries; /* true if the peer's last hello lacked HELLO_FEATURE_INQUIRY */
+    /* True if the peer's last handshake announced no support for inquiry requests. */
+    bool lacks_inquiries;
     uint32_t timers_open_count;
     struct connection *probe;
     struct link links[PEER_CLASSES_COUNT];
 };
 
 struct peer *peer_create(struct transport *transport, const struct member *member);
-/* Closes the peer's connections, notifies the node of those that were up, and frees the peer later.
- */
+/* Closes the peer's connections, tells the node that the established ones are down, and frees the
+ * peer once its timers have closed. */
 void peer_destroy(struct peer *peer);
-/* Makes a connection the link's current one after its handshake. With `is_successor`, both sides
- * have agreed that it replaces the previous connection without losing frames. */
+/* Makes a connection that has completed its handshake the current one of `link`. With
+ * `is_successor`, both sides have agreed that it replaces the previous one without losing
+ * frames. */
 void link_on_up(struct link *link, struct connection *connection, bool is_successor);
-/* Returns whether the link's connection can be replaced by a successor now. */
+/* Returns whether the link's connection can be replaced now: it is established, and no earlier
+ * replacement is in progress. */
 bool link_accepts_successor(const struct link *link);
-/* Opens a replacement for the link's connection if this node has opened that connection and it does
- * not use the first line of the secret file. */
+/* Opens a replacement for the link's connection if this node has opened the connection and its
+ * secret is no longer the current one (the first line of the secret file). */
 void link_maybe_renew(struct link *link);
 /* Returns whether the connection's received frames must wait, because frames may still arrive on
  * the connection that it has replaced. */
 bool link_holds_back(const struct connection *connection);
-/* Records that the peer has sent its last frame on the connection. Returns false if no successor is
- * expected. */
+/* Records that the peer has sent its last frame on the connection. Returns false if the connection
+ * is not being replaced, which is a protocol error. */
 bool link_on_peer_finished(struct link *link, struct connection *connection);
 /* Closes the link's replaced connection if both sides have sent their last frames. */
 void link_maybe_retire(struct link *link);
@@ -477,7 +505,7 @@ struct transport {
     uint32_t magic;
     struct pump *pump;
     uv_loop_t *loop;
-    struct node *node;                     /* NULL until node_open() has returned */
+    struct node *node;                     /* the local node; NULL until node_open() has returned */
     const struct credentials *credentials; /* NULL if the node has no secret file */
     struct resolver resolver;
     uint32_t listeners_count;
@@ -486,7 +514,8 @@ struct transport {
 
     struct store_id self;
     struct store_id cluster_id; /* zero until the node belongs to a cluster */
-    /* The members of the last transport_set_peers(). transport_work() applies a change. */
+    /* True if the member list has changed and the list of peers has yet to be updated to match
+     * it. */
     bool is_members_changed;
     uint32_t members_count;
     struct member members[RAFT_MEMBERS_MAX];
@@ -494,14 +523,17 @@ struct transport {
     uint32_t peers_count;
     struct peer *peers[RAFT_MEMBERS_MAX]; /* owned */
 
-    struct connection *connections; /* list of all connections that are not CLOSING */
-    uint64_t turn;                  /* number of calls of transport_work() */
-    bool has_held_reads;            /* true if some connection may have is_read_held set */
-    struct connection *dirty;       /* connections with frames to send */
-    /* Connections that have reached their send limit for this turn. */
+    struct connection *connections; /* list of all connections that are not being closed */
+    uint64_t turn; /* number of sending and reading rounds (transport_work() calls) so far */
+    /* True if some connection may have paused reading and needs to be resumed. */
+    bool has_held_reads;
+    struct connection *dirty; /* connections with frames to send */
+    /* Connections that have reached the limit of bytes sent at a time, and continue in the next
+     * round. */
     struct connection *dirty_later;
     struct admission strangers;
-    struct connection *asks; /* ASK connections to be started; linked by next_dirty */
+    /* Connections for bootstrap messages that have yet to start connecting. */
+    struct connection *asks;
 
     uint64_t refusal_logged_ns;
     uint64_t refusals_unlogged_count;
@@ -509,25 +541,28 @@ struct transport {
     struct inquiry_handlers inquiries;
 
     struct broken_links broken;
-    /* The nodes of --view and --join, which a fault can name before there are members. */
+    /* The nodes given by --view and --join, so that fault injection can name them before the
+     * cluster has members. */
     uint32_t view_count;
     struct member view[RAFT_MEMBERS_MAX + 1];
 };
 
-/* Starts to accept peer connections; the node must be open. Takes ownership of the sockets, or of
- * some of them if it fails. */
+/* Starts to accept peer connections; the node must be open. Takes ownership of the listening
+ * sockets, but only of some of them on failure. */
 TL_MUST_CHECK enum tl_err transport_start(struct transport *transport,
                                           struct listen_sockets *sockets);
 void transport_close(struct transport *transport);
-/* Connects to new peers, and sends bootstrap messages and frames. Called after each turn of the
- * node. */
+/* Connects to new peers, and sends the queued bootstrap messages and frames. Called after the node
+ * has processed its pending events. */
 void transport_work(struct transport *transport);
-/* Called once in each turn of the loop: continues the handshakes that have waited. */
+/* Continues the TLS handshakes that were postponed. Called once per event loop iteration. */
 void transport_resume_handshakes(struct transport *transport);
-void transport_apply_secrets(struct transport *transport); /* see pump_apply_secrets() */
+/* Applies a changed secret file: closes or replaces the connections that use an old secret. */
+void transport_apply_secrets(struct transport *transport);
 struct peer *transport_find(struct transport *transport, raft_id id);
 void transport_mark_dirty(struct transport *transport, struct connection *connection);
-/* Schedules another flush in the next turn, for a connection that has reached its send limit. */
+/* Schedules the rest of the connection's frames for the next round of sending, after the connection
+ * has reached the limit of bytes sent at a time. */
 void transport_flush_later(struct transport *transport, struct connection *connection);
 void transport_forget(struct transport *transport, struct connection *connection);
 void transport_log_refusal(struct transport *transport, const char *address, const char *reason);
@@ -539,17 +574,17 @@ void transport_set_peers(struct transport *transport, const struct store_id *clu
                          const struct member *members, uint32_t members_count);
 void transport_ask(struct transport *transport, const char *peer_address, struct buf *frame);
 
-/* Returns whether fault injection (faults.c) has broken the link to the node with this address or
- * peer address. */
+/* Returns whether fault injection simulates a partition between this node and the node with this
+ * client or peer address. */
 bool link_is_broken(struct transport *transport, const char *address);
 
-/* ---- the pump ---- */
+/* ---- the pump, which runs the node on an event loop with its sockets and threads ---- */
 
 enum pump_stage {
     PUMP_RUNNING,
-    PUMP_DRAINING,       /* the node finishes its work, until the timeout */
-    PUMP_ENDING_WORKERS, /* no more turns; the threads finish their queues */
-    PUMP_CLOSING,        /* the handles are being closed */
+    PUMP_DRAINING,       /* the node finishes its pending work, until a timeout expires */
+    PUMP_ENDING_WORKERS, /* the node no longer runs; the worker threads finish their queues */
+    PUMP_CLOSING,        /* the libuv handles are being closed */
     PUMP_CLOSED
 };
 
@@ -560,18 +595,21 @@ struct pump {
     struct node *node;
     void (*on_storage_failure)(void); /* may be NULL */
 
-    /* Turns. */
-    uv_check_t check;     /* the handle that runs a turn after the poll */
-    uv_prepare_t prepare; /* the handle that sends frames and sets the timer before the poll */
-    uv_idle_t idle;       /* a handle that keeps the poll from blocking while work is left */
+    /* The following fields schedule the calls of node_turn(), which processes pending events. */
+    uv_check_t check; /* the libuv handle that runs the node after each poll for I/O */
+    /* The libuv handle that sends frames and sets the timer before each poll. */
+    uv_prepare_t prepare;
+    uv_idle_t idle; /* a handle that keeps the poll from blocking while work is left */
     uv_poll_t timer;
     int timer_fd;
     bool is_turn_due;
-    uint64_t deadline_ns;   /* when the node needs its next turn; UINT64_MAX for never */
-    uint64_t armed_ns;      /* when timer_fd fires; <= deadline_ns, or UINT64_MAX if unarmed */
-    uint64_t work_since_ns; /* when the work of this loop turn began; 0 if it has not */
-    uint32_t pause_ms;      /* injected sleep of the loop before its next poll; 0 if none */
-    uint64_t cpu_ns; /* CPU time of the loop thread when this turn began; 0 before the first */
+    uint64_t deadline_ns;   /* when the node must run next; UINT64_MAX for never */
+    uint64_t armed_ns;      /* when the kernel timer is set to fire; UINT64_MAX if it is not set */
+    uint64_t work_since_ns; /* when work began in this event loop iteration; 0 if it has not */
+    /* How long fault injection makes the event loop sleep next; 0 if not at all. */
+    uint32_t pause_ms;
+    /* The event loop thread's CPU time at the start of this iteration; initially 0. */
+    uint64_t cpu_ns;
 
     struct job *jobs_free;
     struct completions completions;
@@ -585,32 +623,36 @@ struct pump {
     char listening[LISTEN_TEXT_BYTES]; /* the addresses of the listening sockets, for the log */
     struct pump_metrics metrics;
 
-    /* Stopping. */
-    void (*on_handed_over)(void *context); /* NULL unless pump_hand_over() is in progress */
+    /* The following fields are used while the node shuts down. */
+    /* The callback for when the node has transferred its leaderships before a shutdown; NULL unless
+     * that transfer is in progress. */
+    void (*on_handed_over)(void *context);
     void *on_handed_over_context;
     uv_timer_t stop_timer;
-    uint32_t holds_count; /* number of open handles of the pump, connections and peers */
+    /* Number of handles, connections and peers that must close before shutdown ends. */
+    uint32_t holds_count;
     void (*on_stopped)(void *context);
     void *on_stopped_context;
 };
 
-/* pump_hold() registers an object that has to be closed before on_stopped is called. pump_release()
+/* pump_hold() counts an object that must be closed before shutdown can complete. pump_release()
  * reports that the object is closed. */
 void pump_hold(struct pump *pump);
 void pump_release(struct pump *pump);
-/* Calls pump_hold() for a new handle that is a field of the pump, and sets its data to the pump. */
+/* Registers a new libuv handle, embedded in `pump`, that must be closed before shutdown can
+ * complete, and points the handle's data at `pump`. */
 void pump_hold_handle(struct pump *pump, uv_handle_t *handle);
-/* Closes a handle of the pump, unless it is not open. */
+/* Closes a libuv handle that is embedded in `pump`, if the handle is open. */
 void pump_close_handle(struct pump *pump, uv_handle_t *handle);
 
-/* turn.c */
+/* ---- scheduling the node's work (turn.c) ---- */
 TL_MUST_CHECK enum tl_err turns_open(struct pump *pump);
 void turns_close(struct pump *pump);
 void turns_set_timer(struct pump *pump, uint64_t deadline_ns);
 void pump_on_worker_ended(struct pump *pump);
 void pump_on_drained(struct pump *pump);
 
-/* pump_io.c */
+/* ---- the node's I/O callbacks and the clocks (pump_io.c) ---- */
 struct node_io pump_io(struct pump *pump);
 void pump_job_release(struct pump *pump, struct job *job);
 uint64_t clock_boottime_ns(void);

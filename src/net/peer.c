@@ -75,7 +75,7 @@ static void link_try(struct link *link)
     if (link_is_wanted(link)) link_connect(link);
 }
 
-/* Closes the connections of the link, and a successor that is being opened. */
+/* Closes all connections of `link`: the current one, a replaced one, and one being opened. */
 static void link_close(struct link *link)
 {
     struct connection **const all[] = {&link->attempt, &link->predecessor, &link->connection};
@@ -116,7 +116,8 @@ struct peer *peer_create(struct transport *transport, const struct member *membe
         link->class = (enum peer_class)i;
         link->peer = peer;
         link->backoff_ms = PUMP_BACKOFF_MIN_MS;
-        link->is_refusal_reported = true; /* the link was never up, so there is nothing to report */
+        /* A peer that was never connected is not reported as down. */
+        link->is_refusal_reported = true;
         int rc = uv_timer_init(transport->loop, &link->backoff);
         TL_ASSERT(rc == 0);
         link->backoff.data = link;
@@ -161,7 +162,7 @@ void peer_destroy(struct peer *peer)
     peer_check(peer);
 }
 
-/* ---- successors ---- */
+/* ---- replacing a working connection after the secret has changed ---- */
 
 bool link_accepts_successor(const struct link *link)
 {
@@ -196,7 +197,8 @@ bool link_holds_back(const struct connection *connection)
            !link->predecessor->has_peer_finished;
 }
 
-/* The peer's last frame may arrive before its hello on the successor. */
+/* Records that the peer has sent its last frame on a connection that is being replaced. That frame
+ * may arrive before the new connection's handshake is complete. */
 bool link_on_peer_finished(struct link *link, struct connection *connection)
 {
     if (link->predecessor != connection && link->attempt == NULL) return false;
@@ -213,7 +215,7 @@ void link_maybe_retire(struct link *link)
     connection_close(TL_TAKE(&link->predecessor));
 }
 
-/* ---- connections that come up and end ---- */
+/* ---- handling established and lost connections ---- */
 
 void link_on_up(struct link *link, struct connection *connection, bool is_successor)
 {
@@ -228,7 +230,7 @@ void link_on_up(struct link *link, struct connection *connection, bool is_succes
         return;
     }
     if (link->connection != NULL) {
-        /* The peer would not connect again if the old connection still worked. */
+        /* Drop the old connection: the peer would not have connected again if it still worked. */
         link_close(link);
         node_on_peer_down(peer->transport->node, peer->id, link->class, false);
     }
@@ -255,7 +257,8 @@ static void peer_probe(struct peer *peer)
     }
 }
 
-/* Tells the node, once for each class, that no process listens at the peer's address. */
+/* Tells the node that no process listens at the peer's address, once for each of the peer's three
+ * connections. */
 static void peer_on_refused(struct peer *peer)
 {
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {

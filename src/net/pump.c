@@ -1,4 +1,4 @@
-/* pump.c - opens, stops and closes the pump.
+/* pump.c - starts and stops the pump, which runs the node on an event loop with worker threads.
  *
  *   RUNNING --pump_stop--> DRAINING --drained or timeout--> ENDING_WORKERS --all ended--> CLOSING
  *                                                             --all handles closed--> CLOSED
@@ -73,7 +73,7 @@ void pump_close_handle(struct pump *pump, uv_handle_t *handle)
 
 static struct pump *pump_create(struct uv_loop_s *loop)
 {
-    /* Zeroed, because a handle with NULL data counts as not open. */
+    /* The struct is zeroed, because a libuv handle whose data is NULL counts as not open. */
     struct pump *pump = calloc(1, sizeof *pump);
     TL_ASSERT(pump != NULL);
     pump->magic = PUMP_MAGIC;
@@ -94,8 +94,8 @@ static struct pump *pump_create(struct uv_loop_s *loop)
     return pump;
 }
 
-/* Starts the timers, the transport and the threads. The threads come last, so that no later step
- * can fail. */
+/* Starts the timers, the listening for peers, and the worker threads. The threads come last, so
+ * that no later step can fail. */
 static enum tl_err start(struct pump *pump, struct listen_sockets *sockets,
                          struct tl_fault *out_fault)
 {
@@ -154,7 +154,7 @@ static void workers_join(struct pump *pump)
 static void handles_close(struct pump *pump)
 {
     pump->stage = PUMP_CLOSING;
-    pump_hold(pump); /* so that CLOSED is reached only after this call, even if nothing is open */
+    pump_hold(pump); /* keeps shutdown from completing before all the closes below have begun */
     transport_close(&pump->transport);
     turns_close(pump);
     pump_close_handle(pump, (uv_handle_t *)&pump->stop_timer);
@@ -166,8 +166,9 @@ static void ignore_stopped(void *context)
     (void)context;
 }
 
-/* Only the loop can close handles, so this function runs the loop until all are closed. It does not
- * block, because the caller's own handles may never become idle. */
+/* Stops the worker threads, closes all handles, and frees the node, without an orderly shutdown.
+ * Runs the event loop until the handles are closed, but without blocking, because the caller's own
+ * handles may never become idle. */
 void pump_abandon(struct pump *pump)
 {
     TL_ASSERT(pump->stage == PUMP_RUNNING);
@@ -176,7 +177,8 @@ void pump_abandon(struct pump *pump)
     pump->on_stopped = ignore_stopped;
     handles_close(pump);
     while (pump->stage != PUMP_CLOSED) {
-        (void)uv_run(pump->loop, UV_RUN_NOWAIT); /* the result only says whether handles are left */
+        /* uv_run() only returns whether handles are left. */
+        (void)uv_run(pump->loop, UV_RUN_NOWAIT);
     }
     log_reader_destroy(TL_TAKE(&pump->background.reader));
     node_abandon(TL_TAKE(&pump->node));
@@ -211,8 +213,8 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
     struct pump *pump = pump_create(loop);
     pump->on_storage_failure = options->on_storage_failure;
     struct node_io io = pump_io(pump);
-    /* The directory is opened before the port: a second process of the same node then reports that
-     * the directory is in use, which is the actual problem. */
+    /* Open the data directory before binding the port, so that a second process of the same node
+     * reports that the directory is in use, which is the actual problem. */
     enum tl_err err = node_open(&options->node, &io, &pump->node, out_fault);
     if (err != TL_OK) {
         pump_destroy(pump);
@@ -327,8 +329,8 @@ void pump_stop(struct pump *pump, uint64_t timeout_ns, void (*on_stopped)(void *
     pump_check(pump);
 }
 
-/* Frees jobs that the node has issued after the threads were stopped, and which are not executed.
- */
+/* Frees the jobs in `list` without executing them. The node may have submitted jobs after the
+ * worker threads were stopped. */
 static void jobs_discard(struct job_list *list)
 {
     for (struct job *job; (job = job_list_pop(list)) != NULL;) {

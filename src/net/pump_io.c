@@ -1,4 +1,5 @@
-/* pump_io.c - the node's I/O table. Every function only queues: none calls back into the node. */
+/* pump_io.c - the callbacks through which the node does I/O. They only queue work, and never call
+ * back into the node. */
 
 #include "net_internal.h"
 
@@ -149,8 +150,8 @@ static void io_set_timer(void *context, uint64_t deadline_ns)
     turns_set_timer(pump, deadline_ns);
 }
 
-/* Ends the process without running any other code: an exit handler or another turn of the loop
- * could send an acknowledgement of data that the failed storage does not have. */
+/* Logs a fatal error and ends the process with _exit(): an exit handler or another event loop
+ * iteration could acknowledge data that the failed storage does not have. */
 static void io_fail(void *context, int exit_code, const struct tl_fault *fault)
 {
     const struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);

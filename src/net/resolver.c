@@ -21,23 +21,25 @@
 
 struct mailbox {
     pthread_mutex_t lock;
-    /* Guarded by lock. */
+    /* The following fields are guarded by `lock`. */
     uint32_t users_count; /* reference count: the resolver and each running lookup */
-    /* The handle that wakes the loop; NULL after resolver_close(), when results are dropped. */
+    /* The libuv handle that wakes the event loop; NULL after resolver_close(), when the results of
+     * DNS lookups are dropped. */
     uv_async_t *async;
-    struct lookup *lookups; /* list of completed lookups */
+    struct lookup *lookups; /* completed DNS lookups that the event loop has yet to handle */
 };
 
-/* One DNS lookup. Owned by its thread, then by the mailbox, then by the loop. */
+/* One DNS lookup. It is owned first by the thread that runs it, then by the queue of results, then
+ * by the event loop. */
 struct lookup {
-    struct mailbox *mailbox; /* outlives the lookup */
+    struct mailbox *mailbox; /* the queue that receives the result; outlives the lookup */
     struct lookup *next;
-    char text[ADDRESS_BYTES_MAX]; /* the endpoint's HOST:PORT */
+    char text[ADDRESS_BYTES_MAX]; /* the HOST:PORT that is being resolved */
     struct address address;
     struct address_list list; /* the addresses found; empty if the lookup failed */
 };
 
-/* ---- the thread ---- */
+/* ---- the threads that run DNS lookups ---- */
 
 static void mailbox_lock(struct mailbox *mailbox)
 {
@@ -51,8 +53,8 @@ static void mailbox_unlock(struct mailbox *mailbox)
     TL_ASSERT(rc == 0);
 }
 
-/* Drops the caller's reference to the mailbox, and releases the lock, which the caller must
- * hold. */
+/* Drops the caller's reference to the queue of DNS results, and frees the queue if that was the
+ * last one. The caller must hold the queue's lock, which this function releases. */
 static void mailbox_release(struct mailbox *mailbox)
 {
     TL_ASSERT(mailbox->users_count > 0);
@@ -99,7 +101,7 @@ static bool lookup_start(struct resolver *resolver, const struct endpoint *endpo
     pthread_t thread;
     if (thread_start(&thread, "name lookup", lookup_main, lookup) != TL_OK) {
         mailbox_lock(resolver->mailbox);
-        mailbox_release(resolver->mailbox); /* not freed, because the resolver has a reference */
+        mailbox_release(resolver->mailbox); /* drops only the reference taken for the thread */
         free(lookup);
         return false;
     }
@@ -108,7 +110,7 @@ static bool lookup_start(struct resolver *resolver, const struct endpoint *endpo
     return true;
 }
 
-/* ---- endpoints ---- */
+/* ---- the cache of resolved addresses (endpoints) ---- */
 
 static struct endpoint *endpoint_find(struct resolver *resolver, const char *text)
 {
@@ -119,7 +121,8 @@ static struct endpoint *endpoint_find(struct resolver *resolver, const char *tex
     return NULL;
 }
 
-/* Removes the least recently used endpoint. Returns false if all endpoints are in use. */
+/* Removes the least recently used entry from the cache of resolved addresses. Returns false if all
+ * entries are in use. */
 static bool endpoint_evict(struct resolver *resolver)
 {
     uint32_t oldest = ENDPOINTS_MAX;
@@ -188,17 +191,17 @@ void endpoint_failed(struct endpoint *endpoint, const union socket_address *addr
     }
 }
 
-/* ---- the loop ---- */
+/* ---- handling DNS results on the event loop ---- */
 
 static void endpoint_on_looked_up(struct transport *transport, const struct lookup *lookup)
 {
     struct endpoint *endpoint = endpoint_find(&transport->resolver, lookup->text);
-    TL_ASSERT(endpoint != NULL); /* an endpoint is not removed during its lookup */
+    TL_ASSERT(endpoint != NULL); /* a cache entry is never evicted during its DNS lookup */
     TL_ASSERT(endpoint->is_looking_up);
     endpoint->is_looking_up = false;
     endpoint->looked_up_ns = clock_boottime_ns();
     if (lookup->list.count > 0)
-        endpoint->list = lookup->list; /* after a failure the old addresses may still work */
+        endpoint->list = lookup->list; /* a failed lookup keeps the old addresses */
     connections_on_looked_up(transport, endpoint);
 }
 
@@ -206,7 +209,7 @@ static void on_lookups(uv_async_t *async)
 {
     struct pump *pump = TL_CAST(pump, async->data, PUMP_MAGIC);
     struct transport *transport = &pump->transport;
-    if (transport->resolver.mailbox == NULL) return; /* closing */
+    if (transport->resolver.mailbox == NULL) return; /* the resolver has been closed */
     mailbox_lock(transport->resolver.mailbox);
     struct lookup *lookups = TL_TAKE(&transport->resolver.mailbox->lookups);
     mailbox_unlock(transport->resolver.mailbox);
@@ -237,7 +240,7 @@ void resolver_close(struct transport *transport)
 {
     struct resolver *resolver = &transport->resolver;
     struct mailbox *mailbox = TL_TAKE(&resolver->mailbox);
-    if (mailbox == NULL) return; /* never opened */
+    if (mailbox == NULL) return; /* the resolver was never opened */
     mailbox_lock(mailbox);
     mailbox->async = NULL;
     struct lookup *lookups = TL_TAKE(&mailbox->lookups);

@@ -10,7 +10,8 @@ enum tl_err thread_start(pthread_t *out_thread, const char *name, void *(*run)(v
     sigset_t all;
     sigset_t present;
     (void)sigfillset(&all);
-    /* A fault whose signal is blocked ends the process without calling the handler. */
+    /* Leave SIGSEGV and SIGBUS unblocked: if they were blocked, a memory fault would end the
+     * process without calling the signal handler. */
     (void)sigdelset(&all, SIGSEGV);
     (void)sigdelset(&all, SIGBUS);
     int rc = pthread_sigmask(SIG_SETMASK, &all, &present); /* the new thread inherits the mask */

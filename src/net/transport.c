@@ -16,17 +16,17 @@
 static void on_connection(uv_stream_t *listener, int status)
 {
     struct pump *pump = TL_CAST(pump, listener->data, PUMP_MAGIC);
-    if (status == 0) { /* otherwise the client has disconnected, or no descriptor is free */
+    if (status == 0) { /* an error means that the client has gone, or no descriptor is free */
         connection_accept(&pump->transport, listener);
     }
 }
 
-/* Gives the socket to libuv, and sets *socket to -1 if that succeeds. */
+/* Starts to accept peer connections on *socket. Sets *socket to -1 once libuv owns it. */
 static enum tl_err listen_on(struct transport *transport, int *socket)
 {
     uv_tcp_t *listener = &transport->listeners[transport->listeners_count++];
     int rc = uv_tcp_init(transport->loop, listener);
-    TL_ASSERT(rc == 0); /* opens no socket yet */
+    TL_ASSERT(rc == 0); /* uv_tcp_init() cannot fail, because it creates no socket */
     pump_hold_handle(transport->pump, (uv_handle_t *)listener);
     rc = uv_tcp_open(listener, *socket);
     if (rc != 0) {
@@ -96,7 +96,8 @@ void transport_mark_dirty(struct transport *transport, struct connection *connec
 
 void transport_flush_later(struct transport *transport, struct connection *connection)
 {
-    list_push(&transport->dirty_later, connection); /* the loop polls without sleeping (turn.c) */
+    /* The event loop does not sleep while this list has entries. */
+    list_push(&transport->dirty_later, connection);
 }
 
 /* Removes the connection from a list linked by next_dirty. Returns false if it is not in the
@@ -180,9 +181,9 @@ void transport_set_peers(struct transport *transport, const struct store_id *clu
     transport->is_members_changed = true;
 }
 
-/* Replaces the bootstrap message of a connection whose address is still being resolved, and returns
- * whether there was such a connection. The node repeats its message, so connections would otherwise
- * pile up while name servers do not respond. */
+/* If a connection to `peer_address` is still waiting for DNS, replaces its unsent bootstrap message
+ * with `frame` and returns true. The node repeats the message, so connections would otherwise pile
+ * up while name servers do not respond. */
 static bool ask_replace(struct transport *transport, const char *peer_address, struct buf *frame)
 {
     for (struct connection *each = transport->connections; each != NULL; each = each->next) {
@@ -231,8 +232,8 @@ static const struct member *members_find(const struct transport *transport,
     return NULL;
 }
 
-/* Removes peers from the list before it destroys them, because that notifies the node, which may
- * then send frames. */
+/* Destroys the peers that are no longer members. They are removed from the list first, because
+ * destroying a peer notifies the node, which may then send frames. */
 static void peers_remove_old(struct transport *transport)
 {
     struct peer *removed[RAFT_MEMBERS_MAX];
@@ -252,8 +253,8 @@ static void peers_remove_old(struct transport *transport)
     }
 }
 
-/* Updates the peers to match the members. The peer of a member whose address has changed is
- * replaced. */
+/* Updates the list of peers to match the cluster's members. A peer whose address has changed is
+ * destroyed and created again. */
 static void peers_renew(struct transport *transport)
 {
     transport->is_members_changed = false;
@@ -276,8 +277,8 @@ void transport_resume_handshakes(struct transport *transport)
     }
 }
 
-/* Only connections that are up are checked. The others are checked when their first frame
- * arrives. */
+/* Closes the established connections whose secret was removed from the secret file, and replaces
+ * those whose secret is no longer the first. Other connections are checked on their first frame. */
 void transport_apply_secrets(struct transport *transport)
 {
     for (uint32_t i = 0; i < transport->peers_count; i++) {
@@ -314,7 +315,7 @@ void transport_work(struct transport *transport)
         transport->has_held_reads = false;
         struct connection *next = NULL;
         for (struct connection *each = transport->connections; each != NULL; each = next) {
-            next = each->next; /* `each` may end and be removed */
+            next = each->next; /* saved first, because `each` may be closed and unlinked */
             connection_resume_reads(each);
         }
     }

@@ -1,4 +1,4 @@
-/* turn.c - schedules the turns of the node.
+/* turn.c - schedules turns: the calls of node_turn(), in which the node handles pending events.
  *
  *   timers   idle   prepare: send, arm the timer   POLL   check: turn if due, send
  *                                                   ^ frames, requests, completions
@@ -42,7 +42,7 @@ void turns_set_timer(struct pump *pump, uint64_t deadline_ns)
     pump->deadline_ns = deadline_ns;
 }
 
-/* Marks a turn as due when the deadline has passed, and clears the deadline. */
+/* Schedules the node to run if its timer deadline has passed, and then clears the deadline. */
 static void check_deadline(struct pump *pump)
 {
     if (pump->deadline_ns != UINT64_MAX && pump->deadline_ns <= clock_boottime_ns()) {
@@ -77,7 +77,7 @@ static void on_check(uv_check_t *handle)
     turn(pump);
 }
 
-/* Sets timer_fd to the deadline, unless it already fires before that. */
+/* Sets the kernel timer to the node's deadline, unless the timer already fires before then. */
 static void arm_timer(struct pump *pump)
 {
     if (pump->deadline_ns >= pump->armed_ns) {
@@ -91,8 +91,8 @@ static void arm_timer(struct pump *pump)
     pump->armed_ns = at_ns;
 }
 
-/* Records the CPU time of one turn of the loop: all work from one poll to the next, including the
- * poll's callbacks. */
+/* Records the CPU time of one event loop iteration: all work from one poll to the next, including
+ * the poll's callbacks. */
 static void record_cpu(struct pump *pump)
 {
     uint64_t cpu_ns = clock_thread_cpu_ns();
@@ -107,7 +107,8 @@ static void on_idle(uv_idle_t *handle)
     (void)handle; /* an active idle handle keeps the poll from blocking */
 }
 
-/* Executes an injected pause of the loop. Signals, too, are handled only after the pause. */
+/* Blocks the event loop for the time that fault injection has requested. Signals, too, are handled
+ * only after the pause. */
 static void take_pause(struct pump *pump)
 {
     record_work(pump);
@@ -155,7 +156,7 @@ static void on_timer(uv_poll_t *handle, int status, int events)
     uint64_t expirations_count;
     ssize_t got = read(pump->timer_fd, &expirations_count, sizeof expirations_count);
     TL_ASSERT(got == (ssize_t)sizeof expirations_count || errno == EAGAIN || errno == EINTR);
-    /* The deadline is checked after the poll. */
+    /* Only note that the timer is no longer set; on_check() tests the node's deadline next. */
     pump->armed_ns = UINT64_MAX;
 }
 
@@ -177,7 +178,7 @@ static void complete(struct pump *pump, struct job *job)
     case JOB_SNAPSHOT:
         node_on_snapshot_done(pump->node, job->snapshot, job->err, &job->fault);
         break;
-    case JOB_WORKER_ENDED: /* embedded in its worker, so not released */
+    case JOB_WORKER_ENDED: /* this job is embedded in its worker, so it is not released */
         pump_on_worker_ended(pump);
         return;
     }
@@ -198,7 +199,7 @@ static void on_completions(uv_async_t *handle)
 enum tl_err turns_open(struct pump *pump)
 {
     pump->armed_ns = UINT64_MAX;
-    pump->is_turn_due = true; /* node_open() sends nothing, so a first turn is needed */
+    pump->is_turn_due = true; /* run the node once at startup, because node_open() sends nothing */
     pump->timer_fd = timerfd_create(CLOCK_BOOTTIME, TFD_NONBLOCK | TFD_CLOEXEC);
     if (pump->timer_fd < 0) {
         return TL_ERR_FULL;
@@ -215,7 +216,7 @@ enum tl_err turns_open(struct pump *pump)
     if (rc != 0) {
         return TL_ERR_FULL;
     }
-    /* These cannot fail: they only add the handles to lists of the loop. */
+    /* The libuv calls below cannot fail: they only add the handles to lists of the event loop. */
     rc = uv_prepare_init(pump->loop, &pump->prepare);
     TL_ASSERT(rc == 0);
     pump_hold_handle(pump, (uv_handle_t *)&pump->prepare);
@@ -240,7 +241,7 @@ void turns_close(struct pump *pump)
     pump_close_handle(pump, (uv_handle_t *)&pump->completions.async);
     pump_close_handle(pump, (uv_handle_t *)&pump->timer);
     if (pump->timer_fd >= 0) {
-        (void)close(pump->timer_fd); /* safe, because uv_close() has removed it from epoll */
+        (void)close(pump->timer_fd); /* uv_close() has already removed the descriptor from epoll */
         pump->timer_fd = -1;
     }
 }

@@ -48,7 +48,7 @@ static void job_list_append(struct job_list *list, struct job_list *tail)
     *tail = (struct job_list){NULL, NULL};
 }
 
-/* Locking a mutex fails only if the mutex is misused. */
+/* Locks the mutex. Locking fails only if the mutex is misused. */
 static void lock_acquire(pthread_mutex_t *lock)
 {
     int rc = pthread_mutex_lock(lock);
@@ -129,8 +129,8 @@ static void *worker_main(void *context)
 {
     struct worker *worker = TL_CAST(worker, context, WORKER_MAGIC);
     if (worker->niceness > 0) {
-        /* On Linux this affects the calling thread alone. If it fails, the priority stays
-         * unchanged. */
+        /* Lower this thread's priority; on Linux, setpriority() affects only the calling thread. A
+         * failure is harmless. */
         (void)setpriority(PRIO_PROCESS, 0, worker->niceness);
     }
     struct job_list jobs;
