@@ -32,27 +32,34 @@
 
 enum fetch_state {
     FETCH_IDLE = 0,
-    FETCH_SEEKING = 1, /* looking for a node that can execute the fetch */
+    FETCH_SEEKING = 1, /* looking for a node that can execute the read request */
     FETCH_READING = 2, /* waiting for this node to apply the read index */
-    FETCH_READY = 3,   /* ready to read a row, a record or events on this node */
-    /* Reading a range on this node, in slices that alternate with other fetches. */
+    /* Ready to read one row, an idempotency record or watch events from the local replica. */
+    FETCH_READY = 3,
+    /* Reading a key range from the local replica, in time slices that alternate with other
+     * reads. */
     FETCH_SCANNING = 4,
     FETCH_ASKED = 5,  /* sent to a peer; waiting for the reply */
-    FETCH_ENDING = 6, /* failed; the error is delivered at the end of the turn */
+    FETCH_ENDING = 6, /* failed; the event loop has yet to report the error to the caller */
 };
 _Static_assert(FETCH_ENDING + 1 == NODE_FETCH_STATES_COUNT, "each state has its list");
 
-#define PEER_FETCHES_MAX (NODE_REQUESTS_MAX / 4) /* the limit on concurrent fetches from one peer */
-#define TURN_NS 1000000ull     /* the time per turn for single rows; ranges get as much again */
-#define FRESH_NS 1000000000ull /* a replica serves fetches if it was up to date this recently */
+/* The limit on concurrent read requests from one peer. */
+#define PEER_FETCHES_MAX (NODE_REQUESTS_MAX / 4)
+/* The time that one iteration of the event loop may spend on single-row reads, and again on range
+ * reads. */
+#define TURN_NS 1000000ull
+/* A replica serves reads only if it was up to date with its leader this recently. */
+#define FRESH_NS 1000000000ull
 
-/* A fetch that a peer has sent. */
+/* A read request that a peer has sent to this node. */
 struct inbound_fetch {
     struct node_fetch fetch;
-    struct node *node; /* the node that owns this struct */
+    struct node *node; /* the local node, which executes the request */
     raft_id peer;
     uint64_t peer_request_id;
-    uint8_t payload[]; /* a copy of the frame's payload; the keys in `fetch` point into it */
+    /* A copy of the peer's message; the keys of the decoded request point into it. */
+    uint8_t payload[];
 };
 
 /* ---- lists and states ---- */
@@ -67,7 +74,8 @@ static void schedule_check(struct node *node, uint64_t time_ns)
 static void take_place(struct node *node, const struct node_fetch *fetch)
 {
     bool has_place = node_begin_request(node, fetch->fetch.group, 0);
-    TL_ASSERT(has_place); /* the fetch's read has just released a place */
+    /* A waiting request has just ended, so the limit on waiting requests allows another. */
+    TL_ASSERT(has_place);
 }
 
 static struct node_fetch **slot_of(struct node *node, uint64_t request_id)
@@ -98,7 +106,7 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
     case FETCH_READING:
         break;
     case FETCH_IDLE:
-        TL_ASSERT(false); /* an idle fetch does not belong to the node */
+        TL_ASSERT(false); /* a fetch is idle only before it is submitted and after it has ended */
     }
 }
 
@@ -129,7 +137,7 @@ static void forget(struct node *node, struct node_fetch *fetch)
     node_end_request(node, fetch->fetch.group, 0);
 }
 
-/* Completes the fetch by calling its on_done callback, which may free the fetch. */
+/* Completes the read request by calling its on_done callback, which may free the request. */
 static void finish(struct node *node, struct node_fetch *fetch, enum tl_err err,
                    const struct fetch_result *result)
 {
@@ -138,8 +146,8 @@ static void finish(struct node *node, struct node_fetch *fetch, enum tl_err err,
     fetch->on_done(fetch, err, fetch_has_result(err) ? result : NULL);
 }
 
-/* Records that the fetch has failed. on_done is called later, so this function is safe to use while
- * iterating over a list. */
+/* Records that the read request has failed. Its callback is called later, so this function is safe
+ * to use while iterating over a list. */
 static void finish_later(struct node *node, struct node_fetch *fetch, enum tl_err err)
 {
     TL_ASSERT(err != TL_OK);
@@ -149,7 +157,7 @@ static void finish_later(struct node *node, struct node_fetch *fetch, enum tl_er
     enter_state(node, fetch, FETCH_ENDING);
 }
 
-/* Restarts the fetch, which will try the next replica after a short delay. */
+/* Restarts the read request, which will try the next replica after a short delay. */
 static void try_again(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(!fetch->is_inbound); /* (2) */
@@ -209,8 +217,9 @@ static bool is_fresh(const struct node_group *group)
            group->node->now_ns < group->leader.caught_up_ns + FRESH_NS;
 }
 
-/* Lists the stores that have a replica of the group, and returns their number. has_leaving includes
- * replicas that are being removed, which may still be the only ones with the group's rows. */
+/* Lists the ids of the nodes that have a replica of the group, and returns their number. If
+ * has_leaving is set, includes replicas that are being removed, which may still be the only ones
+ * with the group's rows. */
 static uint32_t list_stores(const struct node *node, raft_group group, bool has_leaving,
                             raft_id out_stores[RAFT_MEMBERS_MAX])
 {
@@ -229,7 +238,8 @@ static uint32_t list_stores(const struct node *node, raft_group group, bool has_
     return count;
 }
 
-/* Returns the time at which the store will count as unresponsive, unless another frame arrives. */
+/* Returns the time at which the peer `store` will count as unresponsive, unless another message
+ * arrives from it. */
 static uint64_t silent_from_ns(struct node *node, raft_id store)
 {
     const struct node_peer *peer = node_find_peer(node, store);
@@ -272,9 +282,9 @@ static raft_id leader_of(const struct node *node, raft_group id)
     return route != NULL ? route->leader.id : RAFT_ID_NONE;
 }
 
-/* Chooses the peer to send the fetch to, or returns RAFT_ID_NONE. The leader is tried first,
- * because a follower would have to ask the leader for the read index. The other stores follow in
- * turn. */
+/* Chooses the peer to send the read request to, or returns RAFT_ID_NONE. The leader is tried first,
+ * because a follower would have to ask the leader for the read index. The other replicas follow in
+ * round-robin order. */
 static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(!fetch->is_inbound); /* (2) */
@@ -295,8 +305,8 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
     return RAFT_ID_NONE;
 }
 
-/* Puts the fetch into a free slot, and returns a request id that maps to the slot. A slot is always
- * free, because there are as many slots as requests. */
+/* Registers the fetch in the table of requests sent to peers, and returns the request id by which
+ * the reply will find it. The table has a slot for every request that can be waiting. */
 static uint64_t take_slot(struct node *node, struct node_fetch *fetch)
 {
     uint64_t request_id = ++node->forwards.sequence;
@@ -321,7 +331,7 @@ static void ask(struct node *node, struct node_fetch *fetch)
     enter_state(node, fetch, FETCH_ASKED);
     schedule_check(node, silent_from_ns(node, store));
     if (!node->io.send(node->io.context, store, PEER_CLASS_FORWARD, fetch_encode(&fetch->fetch))) {
-        try_again(node, fetch); /* the frame was not sent */
+        try_again(node, fetch); /* the message could not be sent */
         return;
     }
     node->metrics.frames_sent_count++;
@@ -361,15 +371,16 @@ static void read_here(struct node *node, struct node_fetch *fetch)
         .context = node,
     };
     bool is_ready = false;
-    node_end_request(node, fetch->fetch.group, 0); /* the read is counted instead of the fetch */
+    /* node_read() counts the request as waiting again, so avoid counting it twice. */
+    node_end_request(node, fetch->fetch.group, 0);
     enum tl_err err = node_read(node, &fetch->read, &is_ready);
     TL_ASSERT(err != TL_OK || !is_ready); /* a linearizable read always needs a Raft read round */
     enter_state(node, fetch, FETCH_READING);
     if (err != TL_OK) finish_later(node, fetch, err);
 }
 
-/* Returns true if the fetch should fail because it has waited NODE_LEADER_WAIT_NS and a majority of
- * the group's replicas is unreachable. */
+/* Returns true if the read request should fail because it has waited NODE_LEADER_WAIT_NS and a
+ * majority of the group's replicas is unreachable. */
 static bool should_abort(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
@@ -378,8 +389,8 @@ static bool should_abort(struct node *node, const struct node_fetch *fetch)
            !hears_quorum(node, fetch->fetch.group);
 }
 
-/* Returns true if this node's history is past the position of a fetch of events, and so can either
- * supply the events or report that they have been compacted. */
+/* Returns true if the local replica has applied revisions after the one from which watch events are
+ * requested, and so can either supply the events or report that they have been discarded. */
 static bool has_events_here(const struct node *node, const struct node_fetch *fetch)
 {
     const struct fetch *asked = &fetch->fetch;
@@ -428,7 +439,7 @@ void node_fetches_seek(struct node *node)
         } else if (group != NULL && group->repair.is_damaged &&
                    !node_group_has_healthy_peer(group)) {
             finish_later(node, fetch, TL_ERR_DAMAGED);
-        } else if (should_abort(node, fetch)) { /* expire_one() checks this too */
+        } else if (should_abort(node, fetch)) {
             finish_later(node, fetch, TL_ERR_NO_QUORUM);
         } else {
             ask(node, fetch);
@@ -438,9 +449,9 @@ void node_fetches_seek(struct node *node)
 
 /* ---- outcomes ---- */
 
-/* Completes the fetch, unless the result may be stale. A row may have been read before a write from
- * the outbox was executed, and arrive after that write has left the outbox. The client would then
- * miss its own write, so the fetch is repeated. */
+/* Completes the read request, or repeats it if the result may be stale. The result is stale if it
+ * predates the commit of a write that this node had accepted without a quorum; the client would
+ * then miss its own write. */
 static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err err,
                         const struct fetch_result *result)
 {
@@ -453,7 +464,8 @@ static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err
     }
 }
 
-/* Restarts a fetch of events that one replica could not supply. The next peer is asked at once. */
+/* Restarts a request for watch events that one replica could not supply. The next peer is asked at
+ * once. */
 static void take_compacted(struct node *node, struct node_fetch *fetch)
 {
     try_again(node, fetch);
@@ -464,7 +476,8 @@ static void take_compacted(struct node *node, struct node_fetch *fetch)
 static void execute_events(struct node *node, struct node_fetch *fetch)
 {
     struct fetch_result result;
-    enum tl_err err = TL_ERR_FOREIGN; /* if the replica has been removed meanwhile */
+    /* The result if the local replica has been removed since the request was queued. */
+    enum tl_err err = TL_ERR_FOREIGN;
     if (node->digests.is_diverged) {
         err = TL_ERR_DIVERGED;
     } else if (has_events_here(node, fetch)) {
@@ -492,7 +505,8 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         finish_later(node, fetch, node->digests.is_diverged ? TL_ERR_DIVERGED : TL_ERR_FOREIGN);
         return;
     }
-    if (!is_valid) { /* the replica was removed, and possibly created again */
+    /* The local replica was removed or damaged after the read index was obtained. */
+    if (!is_valid) {
         try_again(node, fetch);
         return;
     }
@@ -508,11 +522,13 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         take_result(node, fetch, err, &result);
         return;
     }
-    leave_state(node, fetch); /* move the fetch to the end of the list */
+    /* Requeue the unfinished scan at the end, so that other scans get time. */
+    leave_state(node, fetch);
     enter_state(node, fetch, FETCH_SCANNING);
 }
 
-/* Returns the first fetch in `state`, or NULL. Skips the fetches that a test delays on purpose. */
+/* Returns the first read request in `state`, or NULL. Skips requests that a test delays on
+ * purpose. */
 static struct node_fetch *find_due(struct node *node, enum fetch_state state)
 {
     const struct node_io *io = &node->io;
@@ -524,8 +540,7 @@ static struct node_fetch *find_due(struct node *node, enum fetch_state state)
     return fetch;
 }
 
-/* Executes the fetches in `state` until the time for this turn is used up, but at least one
- * fetch. */
+/* Executes the read requests in `state` for up to TURN_NS, but at least one request. */
 static void execute_all(struct node *node, enum fetch_state state)
 {
     struct node_fetch *fetch = find_due(node, state);
@@ -535,7 +550,8 @@ static void execute_all(struct node *node, enum fetch_state state)
         execute_one(node, fetch, limit_ns);
         fetch = find_due(node, state);
     } while (fetch != NULL && !node->is_failed && node_monotonic_ns(node) < limit_ns);
-    if (fetch != NULL) node->requests.has_new = true; /* continue in the next turn */
+    /* The next iteration of the event loop executes the remaining requests. */
+    if (fetch != NULL) node->requests.has_new = true;
 }
 
 static void expire_one(struct node *node, struct node_fetch *fetch)
@@ -553,7 +569,8 @@ static void expire_one(struct node *node, struct node_fetch *fetch)
             try_again(node, fetch);
         }
     } else if (fetch->state == FETCH_SEEKING) {
-        /* The quorum is checked again after each retry delay. */
+        /* A request that has found no replica yet fails early if the group's quorum is
+         * unreachable. */
         if (should_abort(node, fetch)) {
             finish_later(node, fetch, TL_ERR_NO_QUORUM);
         } else {
@@ -594,7 +611,7 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
     enum tl_err err = fetch_reply_decode(payload, &reply);
     if (err != TL_OK) return err;
     struct node_fetch *fetch = *slot_of(node, reply.request_id);
-    /* A late reply, for a fetch that has ended or has been restarted. */
+    /* Ignore a late reply to a request that has ended or has been restarted. */
     if (fetch == NULL || fetch->fetch.request_id != reply.request_id) return TL_OK;
     if (fetch->asked != peer) return TL_ERR_INVALID;
     TL_ASSERT(fetch->state == FETCH_ASKED);
@@ -620,7 +637,7 @@ static struct inbound_fetch *inbound_of(struct node_fetch *fetch)
     return TL_CONTAINER_OF(fetch, struct inbound_fetch, fetch);
 }
 
-/* Returns the counter of the peer's fetches that this node is executing. Returns NULL if all
+/* Returns the counter of the peer's read requests that this node is executing. Returns NULL if all
  * counters are in use by other peers. */
 static uint32_t *count_of(struct node *node, raft_id peer)
 {
@@ -685,7 +702,8 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
     TL_ASSERT(inbound != NULL);
     memcpy(inbound->payload, payload.data, payload.count);
     err = fetch_decode(bytes_make(inbound->payload, payload.count), &inbound->fetch.fetch);
-    TL_ASSERT(err == TL_OK); /* the same bytes were decoded above */
+    /* The payload is a copy of bytes that have already been decoded successfully. */
+    TL_ASSERT(err == TL_OK);
     inbound->node = node;
     inbound->peer = peer;
     inbound->peer_request_id = fetch.request_id;
@@ -710,7 +728,8 @@ void node_fetches_link_lost(struct node *node, raft_id peer)
             if (state == FETCH_ASKED && fetch->asked == peer) {
                 try_again(node, fetch);
             } else if (fetch->is_inbound && inbound_of(fetch)->peer == peer) {
-                forget(node, fetch); /* the peer no longer waits for a reply */
+                /* The disconnected peer no longer waits for a reply to its request. */
+                forget(node, fetch);
                 destroy_inbound(inbound_of(fetch));
             }
         }

@@ -6,11 +6,11 @@
 #include "../requests/requests.h"
 
 /* ---- fetch.c ---- */
-/* Chooses a node, this one or a peer, for each fetch that is not assigned to a node. The event loop
- * calls this in each pass, before it handles the reads. */
+/* Chooses the node, this one or a peer, that will execute each unassigned read request (fetch). The
+ * event loop calls this in each pass, before it starts Raft read rounds. */
 void node_fetches_seek(struct node *node);
-/* Executes the fetches that this node can serve, and ends the fetches whose deadline has passed.
- * The event loop calls this once per turn. */
+/* Executes the read requests (fetches) that this node can serve, and fails those whose deadline has
+ * passed. Called once per iteration of the event loop. */
 void node_fetches_step(struct node *node);
 TL_MUST_CHECK enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload);
 TL_MUST_CHECK enum tl_err node_on_fetch_reply(struct node *node, raft_id peer,
@@ -19,24 +19,24 @@ void node_fetches_link_lost(struct node *node, raft_id peer);
 void node_fetches_close(struct node *node);
 
 /* ---- view.c ---- */
-/* Reads the rows for a fetch until node_monotonic_ns() reaches limit_ns. If *out_is_done is false,
- * the next call continues after the key fetch->seen. The result is valid until the next call.
- * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if no reader is free, and
- * TL_ERR_DAMAGED if the table cannot be read, in which case the node may have failed. */
+/* Reads the rows for a read request until node_monotonic_ns() reaches limit_ns. If *out_is_done is
+ * false, the next call continues after the last key read. The result is valid until the next call.
+ * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if the table has too many readers,
+ * and TL_ERR_DAMAGED if the table cannot be read, in which case the node may have failed. */
 TL_MUST_CHECK enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
                                            uint64_t limit_ns, struct fetch_result *out_result,
                                            bool *out_is_done);
-/* Reads the events for a fetch of kind FETCH_EVENTS from the group's history, which must exist.
- * Returns the same errors as history_read(). */
+/* Reads the requested watch events (changes of keys) from the replica's history of recent changes,
+ * which must exist. Returns the same errors as history_read(). */
 TL_MUST_CHECK enum tl_err node_group_fetch_events(struct node_group *group,
                                                   const struct fetch *fetch,
                                                   struct fetch_result *out_result);
 
 /* ---- watch.c ---- */
-/* Empties and returns the node's shared buffer for the result of one history_read(). */
+/* Empties and returns the node's shared buffer for one batch of watch events (changes of keys). */
 struct buf *node_take_events(struct node *node);
-/* Delivers new events to watches. The event loop calls this once per turn, after it has applied the
- * committed entries. */
+/* Delivers new changes of keys to the clients that watch them. Called once per iteration of the
+ * event loop, after the committed entries have been applied. */
 void node_watches_step(struct node *node);
 uint64_t node_watches_deadline(const struct node *node);
 void node_watches_close(struct node *node);

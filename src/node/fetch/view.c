@@ -53,7 +53,8 @@ static enum tl_err read_row(struct view_reader *reader, struct node_fetch *fetch
     struct bytes env_key = env_key_make(ENV_KEY_ROW, fetch->fetch.key, buffer);
     enum tl_err err = view_get(reader, env_key, &row, out_fault);
     struct row_header header;
-    if (err == TL_OK) err = row_decode(row, true, &header); /* view_get() has checked the row */
+    /* Cannot fail, because view_get() has validated the row. */
+    if (err == TL_OK) err = row_decode(row, true, &header);
     if (err == TL_OK) err = scan_find_ttl(reader, slice->lease_time_us, &header, out_fault);
     fetch->rows_count = err == TL_OK;
     if (err != TL_OK) return err;
@@ -95,7 +96,7 @@ static struct scan_range range_of(const struct node_fetch *fetch)
     };
 }
 
-/* Reads the next slice of a range, for a fetch of a page of rows or of a row count. */
+/* Reads the next portion of a key range, for a request that lists or counts rows. */
 static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fetch,
                               struct slice *slice, bool *out_is_done, struct tl_fault *out_fault)
 {
@@ -116,11 +117,12 @@ static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fet
     enum tl_err err = scan_run(reader, page, out_fault);
     if (err != TL_OK) return err;
     fetch->rows_count += page->rows_count;
-    /* When the time is up, a page with at least one row is returned; the client continues after its
-     * last row. */
+    /* When the time limit is reached, a listing ends early if it has at least one row; the client
+     * continues after the last row. */
     *out_is_done = page->is_last || (is_page && page->rows_count > 0);
     if (*out_is_done) return TL_OK;
-    TL_ASSERT(page->next_bytes > 0); /* otherwise the scan would restart from the beginning */
+    /* Without a key to resume from, the scan would restart from the beginning. */
+    TL_ASSERT(page->next_bytes > 0);
     TL_ASSERT(page->next_bytes <= sizeof fetch->seen);
     memcpy(fetch->seen, page->next, page->next_bytes);
     fetch->seen_bytes = (uint32_t)page->next_bytes;
@@ -170,7 +172,8 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     *out_is_done = true;
     const struct scan_range range = range_of(fetch);
     if (fetch->fetch.kind == FETCH_COUNT && scan_range_is_all(&range)) {
-        fetch->rows_count = state->rows_count; /* the state contains the number of rows */
+        /* Counting all rows needs no scan, because the replica maintains the total. */
+        fetch->rows_count = state->rows_count;
     } else {
         err = read_view(group, fetch, &slice, out_is_done, &fault);
     }

@@ -26,15 +26,17 @@
 
 #include <stdlib.h>
 
-#define CURRENT_AGE_MS 1000u /* a replica is current if it was up to date this recently */
+/* A replica feeds watches if it was up to date with its leader this recently. */
+#define CURRENT_AGE_MS 1000u
 #define LEADERLESS_NS 3000000000ull
 #define CHECK_NS 50000000ull
 #define FETCHES_MAX 256u
-/* The work budget for one turn of the event loop, about a millisecond. One unit is the cost of
- * inspecting one event. */
+/* The work that watches may do in one iteration of the event loop, about a millisecond. One unit is
+ * the cost of inspecting one watch event. */
 #define TURN_WORK 16384
-#define PART_WORK 16     /* the cost of changing a part's state */
-#define MESSAGE_WORK 128 /* the cost of a callback, which writes to a socket */
+#define PART_WORK 16 /* the work units charged for changing a watch's state in one Raft group */
+/* The work units charged for one callback, which writes to a client's socket. */
+#define MESSAGE_WORK 128
 #define BYTES_PER_WORK 16u
 
 enum part_state { PART_BEHIND, PART_IDLE, PART_WAITING };
@@ -44,8 +46,11 @@ struct watch_part {
     raft_group group;
     enum part_state state;
     uint64_t position;
-    struct interval interval; /* the node in the group's interval tree, while PART_IDLE */
-    struct watch_part *next;  /* the links in the group's list, while PART_WAITING */
+    /* The watched key range, in the group's interval tree while the watch awaits changes. */
+    struct interval interval;
+    /* The links in the group's list of watches that wait for the leader to report a newer
+     * revision. */
+    struct watch_part *next;
     struct watch_part *previous;
 };
 
@@ -67,9 +72,10 @@ static uint32_t bit_of(const struct watch_part *part)
     return 1u << (part - part->watch->parts);
 }
 
-/* ---- the states of watches and parts ---- */
+/* ---- the states of a watch and of its parts, one per Raft group ---- */
 
-/* Moves the watch to the list `ready` or `others`, as invariant 3 requires. */
+/* Moves the watch to the list `ready` if it has ended or can be served, and otherwise to the list
+ * `others`. */
 static void relist(struct node *node, struct node_watch *watch)
 {
     bool can_be_served = watch->is_wanted && watch->behind != 0 && watch->fetch == NULL;
@@ -92,7 +98,8 @@ static void make_behind(struct node *node, struct watch_part *part)
     struct group_watches *watches = watches_of(node, part);
     if (part->state == PART_IDLE) {
         interval_remove(&watches->idle, &part->interval);
-        part->position = TL_MAX(part->position, watches->dispatched); /* (1) */
+        /* An idle watch had no matching events up to the last revision checked for its group. */
+        part->position = TL_MAX(part->position, watches->dispatched);
     } else if (part->state == PART_WAITING) {
         unlink_waiting(watches, part);
     }
@@ -152,7 +159,7 @@ static void end_later(struct node *node, struct node_watch *watch, enum tl_err e
     relist(node, watch);
 }
 
-/* Ends the watches that have a part in one of the groups. Bit n is group n. */
+/* Ends the watches that cover any of the Raft groups in the bit mask `groups`; bit n is group n. */
 static void end_watches_of(struct node *node, uint64_t groups, enum tl_err err)
 {
     const struct watch_list *lists[] = {&node->watches.ready, &node->watches.others};
@@ -165,7 +172,7 @@ static void end_watches_of(struct node *node, uint64_t groups, enum tl_err err)
     }
 }
 
-/* ---- the source of a group's events ---- */
+/* ---- the source of a group's watch events ---- */
 
 struct history *node_history(const struct node *node, raft_group id)
 {
@@ -178,9 +185,9 @@ static uint64_t applied_revision(const struct node *node, raft_group id)
     return node_find_group(node, id)->state.group.revision;
 }
 
-/* Decides whether the watches of a group follow this node's replica or the leader's reports.
- * Returns false if neither source has been current for LEADERLESS_NS; the watches must then end,
- * because they might never get another event. */
+/* Decides whether the watches of a group learn of changes from this node's replica or from the
+ * leader's status messages. Returns false if neither source has been up to date for LEADERLESS_NS;
+ * the watches must then end, because they might never get another event. */
 static bool check_source(struct node *node, raft_group id)
 {
     struct group_watches *watches = &node->watches.groups[id];
@@ -212,16 +219,17 @@ static void check_sources(struct node *node)
     if (leaderless != 0) end_watches_of(node, leaderless, TL_ERR_NO_LEADER);
 }
 
-/* Returns the history that the idle parts of the group follow, or NULL. */
+/* Returns the local replica's history of key changes if the group's watches are fed from it, and
+ * otherwise NULL. */
 static struct history *followed_history(const struct node *node, raft_group id)
 {
     return node->watches.groups[id].is_local ? node_history(node, id) : NULL;
 }
 
-/* ---- waking parts ---- */
+/* ---- waking watches that may have new events ---- */
 
-/* Wakes all idle parts of a group. Like wake_by_events() and wake_idle(), returns false if the work
- * budget for this turn has run out first. */
+/* Schedules all idle watches of a group to look for new events. Returns false if the work budget
+ * for this iteration of the event loop runs out first. */
 static bool wake_all_idle(struct node *node, struct group_watches *watches)
 {
     while (watches->idle != NULL) {
@@ -262,9 +270,10 @@ static bool wake_idle(struct node *node, raft_group id)
     return true;
 }
 
-/* Wakes the waiting parts of a group if its leader has reported a newer revision or the local
- * history is usable. The history is tested in every turn, because a damaged replica may lose and
- * regain it between two calls of check_source(). */
+/* Wakes the watches that were waiting for a source of the group's events, if the leader has
+ * reported a newer revision or the local history of changes is usable. The history is tested on
+ * every call, because a damaged replica may lose and regain it between two calls of
+ * check_source(). */
 static void wake_waiting(struct node *node, raft_group id)
 {
     struct group_watches *watches = &node->watches.groups[id];
@@ -279,10 +288,10 @@ static void wake_waiting(struct node *node, raft_group id)
     }
 }
 
-/* ---- serving the parts that lag ---- */
+/* ---- delivering events to watches that lag ---- */
 
-/* Moves the part to `position` and delivers the events, if any. The on_events callback may close
- * the watch. */
+/* Advances the watch to revision `position` in one of its Raft groups, and delivers the watch
+ * events, if any. The on_events callback may close the watch. */
 static void advance(struct node *node, struct watch_part *part, uint64_t position,
                     struct bytes events)
 {
@@ -311,8 +320,8 @@ static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct f
     }
 }
 
-/* Starts fetching the part's next events from a peer. Returns false if that has to wait for a later
- * turn. */
+/* Starts fetching a watch's next events in one Raft group from a peer. Returns false if the fetch
+ * cannot start now and must be retried later. */
 static bool fetch_events(struct node *node, struct watch_part *part)
 {
     struct node_watch *watch = part->watch;
@@ -340,8 +349,8 @@ struct buf *node_take_events(struct node *node)
     return *events;
 }
 
-/* Delivers the next events of a lagging part, or starts fetching them. Returns false if the part
- * has to wait for a later turn. */
+/* Delivers a watch's next events in one Raft group, or starts fetching them from a peer. Returns
+ * false if no progress is possible in this iteration of the event loop. */
 static bool serve_part(struct node *node, struct watch_part *part)
 {
     struct group_watches *watches = watches_of(node, part);
@@ -362,8 +371,8 @@ static bool serve_part(struct node *node, struct watch_part *part)
         node->watches.work_left -= checked_count;
         if (err != TL_OK) return fetch_events(node, part);
     }
-    /* No part becomes idle while the group's idle parts are being woken, so that the waking
-     * ends. */
+    /* No watch may become idle while the group's idle watches are still being woken; otherwise the
+     * waking might never finish. */
     bool may_be_idle = position >= TL_MAX(last, watches->dispatched) && !watches->is_waking;
     bool has_moved = position > part->position;
     part->position = position;
@@ -372,8 +381,8 @@ static bool serve_part(struct node *node, struct watch_part *part)
     return has_moved || may_be_idle;
 }
 
-/* Serves the watch's next lagging part, in round-robin order. Returns false if that part has to
- * wait for a later turn. */
+/* Serves the watch in the next of its Raft groups that may have undelivered events, in round-robin
+ * order. Returns false if no progress is possible in this iteration of the event loop. */
 static bool serve(struct node *node, struct node_watch *watch)
 {
     do {
@@ -382,8 +391,8 @@ static bool serve(struct node *node, struct node_watch *watch)
     return serve_part(node, &watch->parts[watch->turn]);
 }
 
-/* Serves the ready watches until the work budget is used up. Returns true if more could be served
- * at once. */
+/* Delivers events or errors to the watches that are ready, until the work budget is used up.
+ * Returns true if more watches could be served without waiting. */
 static bool serve_ready(struct node *node)
 {
     struct node_watches *watches = &node->watches;
@@ -478,7 +487,8 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
         };
         if (watches_of(node, part)->parts_count++ > 0) continue;
         watches_of(node, part)->current_ns = node->now_ns;
-        (void)check_source(node, part->group); /* cannot fail, because current_ns was just set */
+        /* Cannot report a stale source of events, because the staleness timer was just reset. */
+        (void)check_source(node, part->group);
     }
     list_push(&node->watches.others, watch);
     node->metrics.watches_count++;

@@ -23,11 +23,12 @@
 #include "outbox.h"
 
 #define SEND_TIMEOUT_NS 5000000000ull
-#define RETRY_NS 50000000ull /* the retry delay if there is no leader or no reply */
-/* The retry delay if the group has too many idempotency records. */
+/* The delay before a write is sent again if there is no leader or no reply. */
+#define RETRY_NS 50000000ull
+/* The delay before a write is sent again if its group has too many idempotency records. */
 #define RECORDS_FULL_RETRY_NS 1000000000ull
 
-/* Returns the entry that is being sent. */
+/* Returns the queued write that is currently being sent to its group's leader. */
 static const struct outbox_entry *current_entry(const struct node_outbox *outbox)
 {
     TL_ASSERT(outbox->stage != OUTBOX_IDLE);
@@ -76,7 +77,8 @@ static void remove_entry(struct node *node, uint64_t number)
     outbox->has_change = true;
     outbox_remove(&outbox->entries, number);
     outbox->stage = OUTBOX_IDLE;
-    node->requests.has_new = true; /* writes of the same key may be waiting for this removal */
+    /* Newer writes of the same key may have been waiting for the removed write. */
+    node->requests.has_new = true;
 }
 
 static void drop(struct node *node, const struct outbox_entry *entry, const char *reason)
@@ -93,12 +95,14 @@ static void drop(struct node *node, const struct outbox_entry *entry, const char
     remove_entry(node, entry->number);
 }
 
-/* Makes the next entry for the same key conditional on `revision`, which is the revision of the row
- * that entry `number` has written. */
+/* Makes the next queued write of the same key conditional on `revision`, the revision of the row
+ * that the queued write `number` has produced. */
 static void move_successor(struct node_outbox *outbox, uint64_t number, uint64_t revision)
 {
     struct outbox_entry *next = outbox_successor(&outbox->entries, number);
-    TL_ASSERT(outbox->change.moved == 0); /* each disk write removes at most one entry */
+    /* Each update of the on-disk queue removes at most one write, so it changes at most one
+     * successor. */
+    TL_ASSERT(outbox->change.moved == 0);
     if (next == NULL) return;
     next->previous = 0;
     next->revision = revision;
@@ -120,23 +124,24 @@ static void conclude(struct node *node)
         move_successor(outbox, entry->number, outbox->status == KV_DELETED ? 0 : outbox->revision);
         remove_entry(node, entry->number);
         break;
-    default: /* the entry's condition did not hold; a put or a delete cannot fail otherwise */
+    /* The write's condition on the key's revision did not hold; it cannot fail otherwise. */
+    default:
         drop(node, entry, "a quorum has written the key since");
         break;
     }
 }
 
-/* Ends the attempt to send the current entry, and pauses its group for pause_ns. Entries of other
- * groups are sent meanwhile. */
+/* Ends the attempt to send the current queued write, and sends nothing to its Raft group for
+ * pause_ns. Writes for other groups are sent meanwhile. */
 static void pause_group(struct node *node, uint64_t pause_ns)
 {
     node->outbox.stage = OUTBOX_IDLE;
     node->outbox.retry_ns[node->outbox.group] = node->now_ns + pause_ns;
 }
 
-/* Removes the current entry once the local replica has applied its result. If the group loses its
- * leader first, the entry stays marked as sent, and the next attempt finds its idempotency
- * record. */
+/* Removes the committed write from the queue once the local replica has applied it. If the group
+ * loses its leader first, the write stays queued, and the next attempt learns the result from the
+ * write's idempotency record. */
 static void conclude_when_applied(struct node *node)
 {
     const struct node_group *group = node_find_route(node, node->outbox.group);
@@ -159,8 +164,9 @@ static void decide(struct node_outbox *outbox, enum kv_status status, uint64_t r
     outbox->index = index;
 }
 
-/* Ends an attempt that was certainly not executed. After a first attempt no copy of the entry can
- * be in a log, so the mark that says "may have been sent" is cleared. */
+/* Ends an attempt to send a queued write that the leader certainly did not execute. If it was the
+ * first attempt, no copy of the write can be in a log, so its "may have been sent" flag is
+ * cleared. */
 static void pause_unsent(struct node *node, uint64_t pause_ns)
 {
     struct node_outbox *outbox = &node->outbox;
@@ -190,7 +196,8 @@ static void send_marked(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
     const struct outbox_entry *entry = current_entry(outbox);
-    TL_ASSERT(entry->previous == 0); /* begin() drops entries that still have a predecessor */
+    /* A write is sent only after all earlier writes of its key have committed. */
+    TL_ASSERT(entry->previous == 0);
     struct command command = entry->command;
     command.condition = entry->revision != 0 ? CONDITION_REVISION : CONDITION_ABSENT;
     command.condition_revision = entry->revision;
@@ -239,8 +246,8 @@ static void on_asked(struct node_fetch *fetch, enum tl_err err, const struct fet
     }
 }
 
-/* Starts reading the entry's idempotency record. The read also shows that the group has a quorum
- * before the entry is marked as sent. */
+/* Starts reading the queued write's idempotency record, to learn whether an earlier attempt was
+ * executed. The read also shows that the group has a quorum before the write is flagged as sent. */
 static void ask(struct node *node, const struct outbox_entry *entry)
 {
     struct node_outbox *outbox = &node->outbox;
@@ -259,9 +266,10 @@ static void ask(struct node *node, const struct outbox_entry *entry)
     if (node_fetch(node, &outbox->fetch) != TL_OK) pause_group(node, RETRY_NS);
 }
 
-/* ---- the next entry ---- */
+/* ---- choosing the next write to send ---- */
 
-/* Returns the oldest durable entry whose group has a leader and is not paused, or NULL. */
+/* Returns the oldest queued write that is on disk and whose group has a reachable leader and no
+ * pending retry delay, or NULL. */
 static const struct outbox_entry *choose(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
@@ -286,7 +294,8 @@ static void begin(struct node *node)
         outbox->check_ns = node->now_ns + RETRY_NS;
     } else if (entry->previous == 0) {
         ask(node, entry);
-    } else if (outbox->change.removed == 0) { /* each disk write removes at most one entry */
+    } else if (outbox->change.removed == 0) {
+        /* Each update of the on-disk queue removes at most one write. */
         drop(node, entry, "an earlier write of the same key was dropped");
     }
 }

@@ -6,11 +6,12 @@
 #include "../fetch/fetch.h"
 
 TL_MUST_CHECK enum tl_err node_outbox_open(struct node *node, struct tl_fault *out_fault);
-/* Completes the writes whose entries are durable, and sends the next entry. The node calls it once
- * per turn. */
+/* Acknowledges the writes accepted without a quorum that are now on disk, and sends the next such
+ * write to its leader. Called once per iteration of the event loop. */
 void node_outbox_step(struct node *node);
 uint64_t node_outbox_deadline(const struct node *node);
-/* Records that the outbox's pending disk write has become durable. */
+/* Records that the pending disk write of the outbox (the queue of writes accepted without a quorum)
+ * has become durable. */
 void node_outbox_written(struct node *node);
 void node_outbox_close(struct node *node);
 

@@ -7,15 +7,17 @@
 
 #include "requests.h"
 
-/* Delay of a new leader's first tick; short, so that brief leaderships also advance the clock. */
+/* The delay before a new leader first records its lease clock (the clock that expires keys) in the
+ * log. It is short, so that brief leaderships also advance the clock. */
 #define FIRST_TICK_US 1000000ull
 #define TICK_INTERVAL_US 5000000ull
-#define DEADLINE_STEP_US 10000ull /* deadlines within one step share a tick */
+/* Keys and leases that expire within one such interval are deleted by one command. */
+#define DEADLINE_STEP_US 10000ull
 
-/* ---- the clock ---- */
+/* ---- the clock that expires keys and leases ---- */
 
-/* Returns true while a backup is being restored. From the first load command until the final seal
- * command, a group has rows but still has its initial revision. */
+/* Returns true while a backup is being restored. From the first command of a restore until the
+ * last, a group has rows but still has its initial revision. */
 static bool is_restoring(const struct node_group *group)
 {
     const struct group_state *state = &group->state.group;
@@ -23,8 +25,8 @@ static bool is_restoring(const struct node_group *group)
            (state->rows_count > 0 && state->revision == node_unwritten_revision(group->node));
 }
 
-/* Returns true if the lease clock should advance. The clock stops without a quorum, because clients
- * cannot renew their leases then. */
+/* Returns true if the clock that expires keys and leases should advance. The clock stops without a
+ * quorum, because clients cannot renew their leases then. */
 static bool is_running(const struct node_group *group)
 {
     return group->state.group.deadlines_count > 0 && !is_restoring(group) &&
@@ -45,8 +47,9 @@ void node_group_set_lease_clock(struct node_group *group)
                     node_monotonic_ns(group->node));
 }
 
-/* A leader's clock is normally ahead of the lease time in its own entries, and is then left alone.
- * The clock can lag only if a repair has made the leader apply an entry again. */
+/* Sets the lease clock (the clock that expires keys) to the time in the command just applied. A
+ * leader's clock is normally ahead of its own entries and is left alone; it can lag only if a
+ * repair has made the leader apply an entry again. */
 void node_group_stamp_applied(struct node_group *group)
 {
     const struct group_state *state = &group->state.group;
@@ -75,7 +78,7 @@ uint64_t node_lease_time_us(const struct node *node, raft_group id)
     return group != NULL ? lease_clock_us(&group->expiry.clock) : 0;
 }
 
-/* ---- ticks ---- */
+/* ---- ticks: the commands that delete expired keys and leases ---- */
 
 static bool may_tick(const struct node_group *group)
 {
@@ -83,7 +86,8 @@ static bool may_tick(const struct node_group *group)
     return !group->repair.is_damaged && !group->node->digests.is_diverged;
 }
 
-/* Returns the time of the lease clock at which the next tick is due. */
+/* Returns the lease clock time at which the leader should next propose a tick, the command that
+ * deletes expired keys and leases. */
 static uint64_t tick_due_us(const struct node_group *group)
 {
     uint64_t first_us = group->state.first_deadline_us;
@@ -100,7 +104,7 @@ static void propose_tick(struct node_group *group)
     uint64_t time_us = node_group_time_us(group, node_clock_us(node));
     raft_term term;
     if (raft_propose(group->raft, entry, time_us, &expiry->tick_index, &term) != TL_OK) {
-        buf_release(entry); /* a later pass tries again */
+        buf_release(entry); /* the proposal was refused; the event loop tries again later */
         return;
     }
     expiry->record_us = lease_clock_us(&expiry->clock) + TICK_INTERVAL_US;

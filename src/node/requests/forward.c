@@ -79,7 +79,8 @@ enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, stru
         .is_inbound = true,
         .is_relayed = is_relay,
     };
-    TL_ASSERT(inbound->write.entry->count > ENTRY_HEADER_BYTES); /* checked by forward_decode() */
+    /* forward_decode() rejects an empty command. */
+    TL_ASSERT(inbound->write.entry->count > ENTRY_HEADER_BYTES);
     err = node_write_submit(node, &inbound->write);
     if (err != TL_OK) {
         buf_release(TL_TAKE(&inbound->write.entry));
@@ -125,7 +126,7 @@ static enum reply_meaning classify_reply(enum tl_err err)
     case TL_ERR_AHEAD:
         return REPLY_DEFINITE;
     default:
-        return REPLY_UNKNOWN; /* includes errors that only newer versions know */
+        return REPLY_UNKNOWN; /* includes error codes that only newer versions of the server send */
     }
 }
 
@@ -135,7 +136,7 @@ enum tl_err node_on_forward_reply(struct node *node, raft_id peer, struct bytes 
     enum tl_err err = forward_reply_decode(payload, &forward_reply);
     if (err != TL_OK) return err;
     struct node_write *write = node->forwards.slots[forward_reply.request_id % NODE_SLOTS_MAX];
-    /* A late reply, for a write that has ended or has been sent again. */
+    /* Ignore a late reply to a write that has ended or has been sent again. */
     if (write == NULL || write->request_id != forward_reply.request_id) return TL_OK;
     if (write->forwarded_to != peer) return TL_ERR_INVALID;
     TL_ASSERT(write->entry != NULL);

@@ -1,4 +1,4 @@
-/* log_query.c - queries of the log: entries for clients, and checks of the whole chain.
+/* log_query.c - reads Raft log entries for clients, and verifies the hash chain of a whole log.
  *
  *   node_log_query -> queued -> entries in memory --------------------> on_done
  *                       ^  \-> a read on the background thread -> done -^
@@ -20,16 +20,18 @@
 #include "list.h"
 #include "requests.h"
 
-/* The size of one slice of a log verification. A slice takes a few milliseconds with a cold page
- * cache, much less than the 50 ms for which a read transaction on the log may stay open. */
+/* The amount of log that a verification reads in one step. A step takes a few milliseconds with a
+ * cold page cache, much less than the 50 ms for which a read transaction on the log may stay
+ * open. */
 #define NODE_VERIFY_SLICE_ENTRIES 2048u
 #define NODE_VERIFY_SLICE_BYTES (2u * 1024u * 1024u)
 
 enum log_query_state {
     LOG_QUERY_IDLE = 0,
     LOG_QUERY_QUEUED = 1,
-    LOG_QUERY_READING = 2,   /* the query's read is in progress */
-    LOG_QUERY_READ_DONE = 3, /* the read has completed, and is handled in the next turn */
+    LOG_QUERY_READING = 2, /* a background thread is reading log entries for the query */
+    /* The entries have been read; the event loop has yet to process them. */
+    LOG_QUERY_READ_DONE = 3,
 };
 
 enum tl_err node_log_read_execute(struct node_log_read *read, struct log_reader *reader,
@@ -71,7 +73,8 @@ static void enqueue(struct node *node, struct node_log_query *query)
 
 static bool is_own(const struct node *node, const struct node_log_query *query)
 {
-    TL_ASSERT(node_find_group(node, query->group) != NULL); /* a queried replica is not destroyed */
+    /* A replica is not destroyed while its log is being queried. */
+    TL_ASSERT(node_find_group(node, query->group) != NULL);
     return query == &node_find_group(node, query->group)->log.start_check;
 }
 
@@ -128,8 +131,8 @@ void node_log_query_cancel(struct node *node, struct node_log_query *query)
     if (job != NULL) node_free_job(node, job);
 }
 
-/* Removes the query from the queue and calls on_done, which may reuse the query's memory. The
- * entries are valid until on_done returns. */
+/* Removes the query from the queue and calls its callback, which may reuse the query's memory. The
+ * log entries in the result are valid until the callback returns. */
 static void finish(struct node *node, struct node_log_query *query, enum tl_err err)
 {
     struct node_job *job = detach(node, query);
@@ -189,7 +192,8 @@ void node_log_query_read_done(struct node *node, struct node_job *job, enum tl_e
     if (err != TL_OK && err != TL_ERR_COMPACTED && err != TL_ERR_CORRUPT) node_fail(node, fault);
     struct node_log_query *query = node->log_queries.queue.first;
     while (query != NULL && query->read != &job->read) query = query->next;
-    if (query == NULL) { /* the query was canceled, but damage is still reported */
+    /* The query was canceled, but corruption that its read found is still reported. */
+    if (query == NULL) {
         if (err == TL_ERR_CORRUPT) report_damage(node, fault);
         node_free_job(node, job);
         return;
@@ -230,7 +234,7 @@ static bool take_from_memory(const struct node_group *group, struct node_log_que
     size_t bytes = 0;
     for (raft_index i = from; i <= to; i++) {
         struct buf *entry = raft_entry(raft, i);
-        TL_ASSERT(entry != NULL); /* the entries in memory are contiguous */
+        TL_ASSERT(entry != NULL); /* the log entries that Raft keeps in memory have no gaps */
         bytes += entry->count;
         if (i > from && bytes > NODE_LOG_QUERY_BYTES_MAX) break;
         read->entries[read->entries_count++] = buf_acquire(entry);
@@ -296,7 +300,7 @@ static void on_entries_read(struct node *node, struct node_log_query *query)
     begin_entries(node_find_group(node, query->group), query);
 }
 
-/* ---- checks ---- */
+/* ---- verification of a whole log ---- */
 
 static void begin_check(struct node_group *group, struct node_log_query *query)
 {
@@ -329,7 +333,8 @@ static void on_slice_read(struct node *node, struct node_log_query *query)
         return;
     }
     struct node_job *job = take_read(query);
-    TL_ASSERT(job->read.entries_count <= 1); /* the read has keeps_last_only set */
+    /* A read for verification returns only the last entry that it checked. */
+    TL_ASSERT(job->read.entries_count <= 1);
     query->state = LOG_QUERY_QUEUED;
     if (query->outcome == TL_ERR_COMPACTED) {
         query->next_index = 0; /* the log was compacted; restart from the new first entry */
@@ -343,13 +348,15 @@ static void on_slice_read(struct node *node, struct node_log_query *query)
     }
     node_free_job(node, job);
     if (!is_own(node, query)) query->deadline_ns = node->now_ns + query->timeout_ns;
-    list_remove(&node->log_queries.queue, query); /* move the query to the end of the queue */
+    /* Requeue the query at the end, so that other queries get to read. */
+    list_remove(&node->log_queries.queue, query);
     enqueue(node, query);
 }
 
 /* ---- steps ---- */
 
-/* Advances one query. Returns false if no query can make progress now. */
+/* Executes the next step of one queued log query. Returns false if no query can make progress
+ * now. */
 static bool step(struct node *node)
 {
     struct node_log_query *query = node->log_queries.queue.first;
@@ -402,7 +409,8 @@ void node_log_queries_step(struct node *node)
     if (node_is_replaying(node)) return;
     while (!node->is_failed && step(node)) continue;
     for (struct node_log_query *late; !node->is_failed && (late = find_expired(node)) != NULL;) {
-        finish(node, late, TL_ERR_TIMEOUT); /* a read in progress is freed when it ends */
+        /* A disk read still in progress for the query is freed when it completes. */
+        finish(node, late, TL_ERR_TIMEOUT);
     }
 }
 

@@ -21,8 +21,8 @@
 
 enum read_state {
     READ_IDLE = 0,
-    READ_GATHERING = 1, /* waiting for the next pass to start a Raft read round */
-    READ_ASKED = 2,     /* waiting for the read round to be confirmed */
+    READ_GATHERING = 1, /* waiting for the event loop to request a Raft read index */
+    READ_ASKED = 2,     /* waiting for a quorum to confirm the Raft read index */
     READ_CONFIRMED = 3, /* waiting for the applied index to reach read_index */
     READ_ENDING = 4,
 };
@@ -55,8 +55,8 @@ static void forget(struct node *node, struct node_read *read)
     node_end_request(node, read->group, 0);
 }
 
-/* Records the read's outcome. node_deliver_reads() calls on_ready later, so this function is safe
- * to use while iterating over a list. */
+/* Records the read's outcome. node_deliver_reads() calls the read's callback later, so this
+ * function is safe to use while iterating over a list. */
 static void finish_later(struct node *node, struct node_read *read, enum tl_err err)
 {
     read_check(read);
@@ -131,14 +131,16 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     read->state = READ_IDLE;
     read->is_tentative = false;
     enum tl_err err = node_admit_request(node);
-    /* Local reads let the operator export the keys before the data directory is emptied. */
+    /* A one-node cluster whose address another cluster claims still serves local reads, so that the
+     * operator can export the keys before emptying the data directory. */
     if (err == TL_ERR_OTHER_CLUSTER && read->consistency == NODE_LOCAL) err = TL_OK;
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL || read->consistency == NODE_LOCAL);
     if (group != NULL && group->repair.is_damaged) return TL_ERR_DAMAGED;
     if (group != NULL && read->consistency == NODE_LOCAL && node_group_is_rewound(group)) {
-        return TL_ERR_STARTING; /* the replica has served newer rows than it has now */
+        /* The table was replaced by an older copy, so a local read could go back in time. */
+        return TL_ERR_STARTING;
     }
     if (is_covered(group, read)) {
         count_read(node, read->consistency);
@@ -169,8 +171,8 @@ void node_read_cancel(struct node *node, struct node_read *read)
     if (read->state != READ_IDLE) forget(node, read);
 }
 
-/* Assigns a Raft read round to the new reads, which are at the end of the list. Starts the round if
- * *round is still 0. */
+/* Assigns a Raft read round (one request for a read index) to the new reads, which are at the end
+ * of the list. Starts the round if *round is still 0. */
 static void begin_list(struct node_group *group, struct read_list *list, uint64_t *round)
 {
     for (struct node_read *read = list->last; read != NULL; read = read->previous) {
@@ -204,13 +206,14 @@ static void ready_list(struct node_group *group, struct read_list *list)
         }
         bool is_ready = read->state == READ_CONFIRMED && applied >= read->read_index;
         if (is_ready || is_covered(group, read)) {
-            /* All entries that were committed when the read arrived have been applied, so a causal
-             * token that is still ahead of the log is invalid. */
+            /* All entries that were committed when the read arrived have been applied, so a
+             * client's timestamp (its causal token) that is still ahead of the log is invalid. */
             bool is_ahead = node_group_token_is_ahead(group, read->causal_token_us);
             bind_to_replica(read, group);
             finish_later(node, read, is_ahead ? TL_ERR_AHEAD : TL_OK);
         } else if (read->consistency == NODE_LINEARIZABLE && read->state != READ_CONFIRMED) {
-            break; /* the list is ordered by round, so the later reads are not ready either */
+            /* Reads get their read index in list order, so the later reads are not ready either. */
+            break;
         }
     }
 }
@@ -222,7 +225,7 @@ void node_group_ready_reads(struct node_group *group)
 }
 
 /* Returns true if the read is to be served now without a quorum. If that may become possible later,
- * lowers *check_ns to that time. */
+ * lowers *check_ns, the time of the next check, accordingly. */
 static bool may_serve_alone(const struct node_group *group, const struct node_read *read,
                             uint64_t *check_ns)
 {
@@ -288,7 +291,7 @@ void node_reads_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
     while (node->requests.reads_ending.first != NULL) {
-        /* Ready reads fail too, because the views of the tables are about to be destroyed. */
+        /* Even reads that were ready fail, because the node is about to close its tables. */
         node->requests.reads_ending.first->outcome = TL_ERR_STOPPING;
         finish(node, node->requests.reads_ending.first);
     }

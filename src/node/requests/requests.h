@@ -8,17 +8,21 @@
 #define NODE_FORWARD_RETRY_NS 20000000ull /* delay before a refused write is sent again */
 
 /* ---- expiry.c ---- */
-/* Sets the lease clock to the group's lease time, after a start or a snapshot. */
+/* Sets the replica's lease clock, which decides when keys and leases expire, to the time stored in
+ * the applied state. Called after a start or a snapshot. */
 void node_group_set_lease_clock(struct node_group *group);
-/* Updates the lease clock after a timed command, which carries a lease time, has been applied. */
+/* Updates the clock that expires keys and leases, after applying a command that carries a reading
+ * of the leader's clock. */
 void node_group_stamp_applied(struct node_group *group);
-/* Returns true if this replica is the leader and has applied the entries of all earlier leaders, so
- * that it may write its lease clock into commands. */
+/* Returns true if this replica is the leader and has applied the entries of all earlier leaders.
+ * Only then may it write the time of its lease clock (the clock that expires keys) into
+ * commands. */
 bool node_group_may_stamp(const struct node_group *group);
-/* Writes the lease clock into a timed command that is about to be proposed. */
+/* Writes the current time of the lease clock (the clock that expires keys) into a command that is
+ * about to be proposed. */
 void node_group_stamp(struct node_group *group, struct buf *entry);
-/* Advances the lease clock, and proposes a tick (the command that deletes expired keys and leases)
- * if a tick is due. The event loop calls this in each pass. */
+/* Advances the clock that expires keys and leases and, when due, proposes the command that deletes
+ * the expired ones. The event loop calls this in each pass. */
 void node_group_expire(struct node_group *group);
 uint64_t node_group_expiry_deadline(const struct node_group *group);
 
@@ -37,7 +41,7 @@ void node_log_queries_step(struct node *node);
 uint64_t node_log_queries_deadline(const struct node *node);
 void node_log_query_read_done(struct node *node, struct node_job *job, enum tl_err err,
                               const struct tl_fault *fault);
-/* Ends all queries with TL_ERR_STOPPING. */
+/* Ends all pending queries of the Raft log with TL_ERR_STOPPING. */
 void node_log_queries_close(struct node *node);
 /* Fails the node if a log query has found corruption and the grace period for reporting it to
  * clients has passed. */
@@ -55,12 +59,15 @@ void node_group_refuse_reads(struct node_group *group, enum tl_err err);
 /* Returns the time from which this replica serves requests without a quorum, unless other voters
  * send messages before then. Returns NODE_NEVER if the replica may not do so. */
 uint64_t node_group_alone_ns(const struct node_group *group);
-/* Returns true if this node has reached seen_us, the newest log time that a client has seen. */
+/* Returns true if this node has data at least as new as seen_us, the newest log entry timestamp
+ * that a client has seen. */
 bool node_is_newest_here(const struct node *node, uint64_t seen_us);
-/* Accepts a queued write without a quorum: adds it to the outbox and sets its result. Returns false
- * if the outbox or the disk is full, or if the key's row cannot be read. */
+/* Accepts a queued write without a quorum: sets its result and adds it to the on-disk queue of
+ * writes to be replicated later. Returns false if that queue or the disk is full, or if the key's
+ * row cannot be read. */
 TL_MUST_CHECK bool node_group_keep_write(struct node_group *group, struct node_write *write);
-/* Returns true if the write must wait until the outbox has sent all earlier writes of its key. */
+/* Returns true if the write must wait because earlier writes of its key, accepted without a quorum,
+ * have not been replicated yet. */
 bool node_write_is_held(const struct node *node, const struct node_write *write);
 
 /* ---- wait.c ---- */
@@ -95,7 +102,8 @@ void node_group_refuse_writes(struct node_group *group);
 /* Ends the proposed writes with TL_ERR_UNKNOWN, because this replica will not learn their outcome.
  */
 void node_group_lose_writes(struct node_group *group);
-/* Queues a write from a client, a peer or this node. Returns the same errors as node_write(). */
+/* Queues a write from a client, a peer or this node. Returns an error if the node does not accept
+ * requests now, or if too many requests are waiting. */
 TL_MUST_CHECK enum tl_err node_write_submit(struct node *node, struct node_write *write);
 /* Completes the write by calling its on_done callback, which may free the write. */
 void node_write_finish(struct node *node, struct node_write *write, enum tl_err err,
@@ -103,9 +111,11 @@ void node_write_finish(struct node *node, struct node_write *write, enum tl_err 
 /* Records that the write has failed. node_deliver_writes() calls on_done later, so this function is
  * safe to use while iterating over a list. */
 void node_write_finish_later(struct node *node, struct node_write *write, enum tl_err err);
-/* Puts a forwarded write back into the queue. The write must be in no log, or be safe to resend. */
+/* Puts a write that was forwarded to the leader back into the queue, to be sent again. The write
+ * must be in no Raft log, or be safe to resend. */
 void node_write_requeue(struct node *node, struct node_write *write);
-/* Completes the tentative writes whose outbox entries are now durable. */
+/* Acknowledges the writes that were accepted without a quorum and are now durable on the local
+ * disk. */
 void node_deliver_kept(struct node *node);
 
 #endif

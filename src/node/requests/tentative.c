@@ -17,8 +17,8 @@
 
 #include "requests.h"
 
-/* The maximum time between a replica's last being up to date and its last contact with a quorum. A
- * replica that lagged for longer does not serve requests without a quorum. */
+/* A replica may serve requests without a quorum only if it was up to date with its leader at most
+ * this long before it lost contact with the quorum. */
 #define CAUGHT_UP_SPAN_NS 2000000000ull
 
 /* ---- when a replica may serve without a quorum ---- */
@@ -48,7 +48,8 @@ static uint64_t majority_heard_ns(const struct node *node, const raft_id *voters
     return latest_ns;
 }
 
-/* Returns true if the replica belongs to its tablet's shard and is not being removed. */
+/* Returns true if the replica is not being removed, and its tablet (a partition of the keys) is
+ * assigned to this node's shard. */
 static bool is_own(const struct node_group *group)
 {
     const struct node *node = group->node;
@@ -66,8 +67,8 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
     if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
     if (group->repair.is_damaged || node_group_is_rewound(group)) return NODE_NEVER;
-    /* The replica has not yet applied an outbox write that was sent to the leader through a
-     * relay. */
+    /* The replica is stale: it has not applied a write that this node accepted without a quorum and
+     * has since had committed through another node. */
     if (group->state.group.index < node->outbox.executed[group->id]) return NODE_NEVER;
     const struct raft_conf *conf = raft_newest_conf(group->raft);
     uint64_t quorum_ns = majority_heard_ns(node, conf->voters, conf->voters_count);
@@ -80,7 +81,7 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     return quorum_ns + NODE_TENTATIVE_AFTER_NS;
 }
 
-/* Returns the newest log time that this node can have given to a client. */
+/* Returns the newest log entry timestamp that this node can have given to a client. */
 static uint64_t newest_time_us(const struct node *node)
 {
     uint64_t time_us = node->outbox.time_us;
@@ -97,7 +98,8 @@ bool node_is_newest_here(const struct node *node, uint64_t seen_us)
 
 /* ---- rows ---- */
 
-/* Returns true if `row` is what executing the entry produces. A NULL row means an absent key. */
+/* Returns true if `row` is what executing the queued put or delete produces. A NULL row means an
+ * absent key. */
 static bool has_made(const struct outbox_entry *entry, const struct row_header *row)
 {
     if (entry->command.type == COMMAND_DELETE) return row == NULL;
@@ -114,8 +116,8 @@ static const struct outbox_entry *newest_over(const struct node *node, struct by
     uint64_t made = 0;
     for (uint32_t i = 0; i < outbox->head.marks_count; i++) {
         const struct outbox_entry *sent = outbox_find(outbox, outbox->head.marks[i].number);
-        /* A matching row shows that the entry was executed, although its result has not arrived
-         * yet. */
+        /* A row that matches a write sent to the leader shows that the write was executed, although
+         * its result has not arrived yet. */
         if (bytes_equal(sent->command.key, key) && has_made(sent, row)) made = sent->number;
     }
     return outbox_newest(outbox, key, row != NULL ? row->revision : 0, made, number_max);
@@ -159,7 +161,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     struct node_outbox *outbox = &node->outbox;
     struct command command;
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    TL_ASSERT(err == TL_OK); /* the entry was made by command_encode() */
+    TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
     struct row_header row;
     bool is_there = find_row(group, command.key, &row);
@@ -170,7 +172,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     write->is_tentative = true;
     write->kept_number = newest != NULL ? newest->number : 0;
     if (command.type == COMMAND_DELETE && !is_there) {
-        write->kept_status = KV_NOT_FOUND; /* there is nothing to delete, and so nothing to send */
+        write->kept_status = KV_NOT_FOUND; /* deleting an absent key needs no replication */
         return true;
     }
     if (!has_space_for(node, write)) return false;
@@ -180,8 +182,8 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     struct outbox_entry *entry = outbox_add(&outbox->entries, group->id, TL_TAKE(&write->entry));
     entry->previous = previous;
     entry->revision = previous == 0 && is_there ? row.revision : 0;
-    /* The entry's time is only just above all times that this node has given to clients, so that
-     * later times from other nodes are still recognized as newer. */
+    /* The write's timestamp is only just above all timestamps that this node has given to clients,
+     * so that later timestamps from other nodes are still recognized as newer. */
     entry->time_us = outbox->time_us = newest_time_us(node) + 1;
     if (outbox->unwritten == NULL) outbox->unwritten = entry;
     write->kept_number = entry->number;
@@ -195,6 +197,6 @@ bool node_write_is_held(const struct node *node, const struct node_write *write)
     if (!write->may_be_tentative || node->outbox.entries.count == 0) return false;
     struct command command;
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    TL_ASSERT(err == TL_OK); /* the entry was made by command_encode() */
+    TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
     return outbox_holds(&node->outbox.entries, command.key);
 }

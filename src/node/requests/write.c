@@ -37,11 +37,11 @@
 
 enum write_state {
     WRITE_IDLE = 0,
-    WRITE_QUEUED = 1,    /* not in a log; waiting for a leader, or for other writes */
-    WRITE_PROPOSED = 2,  /* in this leader's log at (index, term) */
-    WRITE_FORWARDED = 3, /* sent to forwarded_to under request_id */
-    WRITE_ENDING = 4,    /* failed; the error is delivered at the end of the pass */
-    WRITE_KEPT = 5,      /* in the outbox, which is being written (tentative.c) */
+    WRITE_QUEUED = 1,    /* not in a Raft log yet; waiting for a leader or for earlier writes */
+    WRITE_PROPOSED = 2,  /* appended to the Raft log of this node, which was the leader */
+    WRITE_FORWARDED = 3, /* sent to another node; waiting for that node's reply */
+    WRITE_ENDING = 4,    /* failed; the event loop has yet to report the error to the caller */
+    WRITE_KEPT = 5, /* accepted without a quorum; waiting to become durable on the local disk */
 };
 
 _Static_assert(NODE_SLOTS_MAX <= UINT16_MAX + 1u, "slots are numbered in 16 bits");
@@ -53,7 +53,8 @@ REQUEST_LIST_DEFINE(write_list, node_write);
 static struct write_list *list_of(struct node *node, const struct node_write *write)
 {
     struct node_group *group = node_find_route(node, write->group);
-    TL_ASSERT(group != NULL); /* a node has a route to every group of the cluster */
+    /* A node tracks every Raft group, even those of which it has no replica. */
+    TL_ASSERT(group != NULL);
     TL_ASSERT(write->state != WRITE_IDLE);
     switch ((enum write_state)write->state) {
     case WRITE_QUEUED:
@@ -77,7 +78,8 @@ static struct write_list *list_of(struct node *node, const struct node_write *wr
 static void take_slot(struct node *node, struct node_write *write)
 {
     TL_ASSERT(write->request_id == 0);
-    TL_ASSERT(node->forwards.slots_free_count > 0); /* there are as many slots as requests */
+    /* The table of forwarded writes has a slot for every request that can be waiting. */
+    TL_ASSERT(node->forwards.slots_free_count > 0);
     uint32_t slot = node->forwards.slots_free[--node->forwards.slots_free_count];
     TL_ASSERT(node->forwards.slots[slot] == NULL);
     node->forwards.slots[slot] = write;
@@ -124,7 +126,7 @@ static void write_check(const struct node *node, const struct node_write *write)
         TL_ASSERT(write->outcome != TL_OK);
         break;
     case WRITE_IDLE:
-        TL_ASSERT(false); /* an idle write does not belong to the node */
+        TL_ASSERT(false); /* a write is idle only before it is submitted and after it has ended */
     }
 }
 
@@ -143,7 +145,8 @@ static void enter_state(struct node *node, struct node_write *write, enum write_
     write_check(node, write);
 }
 
-/* Removes the write from all lists and counts. */
+/* Removes the write from its list, frees its log entry, and stops counting it as a waiting
+ * request. */
 static void forget(struct node *node, struct node_write *write)
 {
     write_check(node, write);
@@ -160,7 +163,7 @@ static void count_outcome(struct node *node, const struct node_write *write, enu
                           const struct kv_result *result)
 {
     struct node_metrics *metrics = &node->metrics;
-    if (write->is_inbound) return; /* counted by the node that forwarded it */
+    if (write->is_inbound) return; /* a peer's write is counted in that peer's metrics */
     if (err == TL_OK) {
         metrics->writes_ok_count++;
         if ((result->flags & KV_RESULT_REPLAYED) != 0) metrics->idempotent_retries_count++;
@@ -216,8 +219,8 @@ static struct node_write *find_kept(const struct node_outbox *outbox)
     return write;
 }
 
-/* The search restarts from the front after each write, because a callback may end other
- * requests. */
+/* Acknowledges the writes accepted without a quorum that are now on disk. The search restarts from
+ * the front after each write, because a callback may end other requests. */
 void node_deliver_kept(struct node *node)
 {
     struct node_write *write = NULL;
@@ -286,10 +289,10 @@ void node_write_cancel(struct node *node, struct node_write *write)
 
 /* ---- proposals ---- */
 
-/* Chooses the log time of the write's entry. The time is not below the client's causal token, which
- * orders dependent writes across groups. A token cannot push log time beyond its bounds
- * (log_time.h). Returns false if the write must wait, or has failed because the token is
- * invalid. */
+/* Chooses the timestamp of the write's log entry. The timestamp is not below the client's causal
+ * token (the newest timestamp that the client has seen), which orders dependent writes across
+ * groups. A token cannot push timestamps beyond the bounds in log_time.h. Returns false if the
+ * write must wait, or has failed because the token is invalid. */
 static bool take_time(struct node_group *group, struct node_write *write, uint64_t causal_token_us,
                       uint64_t *time_us)
 {
@@ -306,8 +309,9 @@ static bool take_time(struct node_group *group, struct node_write *write, uint64
     return false;
 }
 
-/* Returns true if log time cannot have reached the write's causal token yet, so that the command
- * need not be decoded again. The estimate is valid only within one leadership term. */
+/* Returns true if the write must keep waiting for the leader's log timestamps to reach the newest
+ * timestamp that its client has seen. Uses an earlier estimate of the wait, valid within one term,
+ * to avoid decoding the command again. */
 static bool is_waiting_for_time(const struct node_group *group, const struct node_write *write)
 {
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
@@ -318,13 +322,13 @@ static bool is_waiting_for_time(const struct node_group *group, const struct nod
 /* The inputs to propose_one() that are the same for all writes in one pass over the queue. */
 struct proposing {
     uint64_t time_us;
-    /* The result of node_group_space(): [0] for commands that cannot grow the data, [1] for the
-     * others. */
+    /* TL_OK, or the out-of-space error with which to refuse a write: [0] for commands that cannot
+     * grow the data, [1] for the others. */
     enum tl_err space[2];
 };
 
-/* Returns true if the write must wait until the leader has applied another entry: either the mark
- * that raises the group's format version (peers/formats.c), or the first entry of the term. */
+/* Returns true if the write must wait until the leader has applied another entry: either the entry
+ * that raises the group's data format version (peers/formats.c), or the first entry of the term. */
 static bool awaits_entry(const struct node_group *group, const struct node_write *write,
                          const struct command *command)
 {
@@ -345,7 +349,8 @@ static void propose_one(struct node_group *group, struct node_write *write,
     }
     struct command command;
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    TL_ASSERT(err == TL_OK); /* made by command_encode(), or checked by forward_decode() */
+    /* The command was encoded by this node, or validated when it arrived from a peer. */
+    TL_ASSERT(err == TL_OK);
     if (awaits_entry(group, write, &command)) {
         group->writes.awaits_entry = true;
         return;
@@ -365,7 +370,8 @@ static void propose_one(struct node_group *group, struct node_write *write,
     raft_index index = 0;
     raft_term term = 0;
     err = raft_propose(group->raft, write->entry, time_us, &index, &term);
-    if (err == TL_ERR_NOT_LEADER) return; /* the next pass forwards the write */
+    /* The write stays queued, and is later forwarded to the new leader. */
+    if (err == TL_ERR_NOT_LEADER) return;
     if (err != TL_OK) {
         node_write_finish_later(node, write, err);
         return;
@@ -382,12 +388,13 @@ static void propose_one(struct node_group *group, struct node_write *write,
     enter_state(node, write, WRITE_PROPOSED);
 }
 
-/* Returns true if the write's causal token may belong to an existing entry. If the token is ahead
- * of this replica, starts a Raft read round and returns false. The write fails if the token is
- * still ahead after the round's read index has been applied. */
+/* Returns true if the write's causal token (the newest log timestamp that its client has seen) may
+ * come from an existing entry. If the token is ahead of this replica, requests a Raft read index
+ * and returns false. The write fails if the token is still ahead after that index has been
+ * applied. */
 static bool is_token_known(struct node_group *group, struct node_write *write)
 {
-    /* The leader will check the token. */
+    /* Without a usable local replica, only the leader can validate the client's timestamp. */
     if (group->raft == NULL || group->repair.is_damaged) return true;
     if (!node_group_token_is_ahead(group, write->causal_token_us)) return true;
     TL_ASSERT(write->state == WRITE_QUEUED);
@@ -398,7 +405,8 @@ static bool is_token_known(struct node_group *group, struct node_write *write)
     return false;
 }
 
-/* Sends the write to `peer`, which is the leader or a relay. */
+/* Sends the write to `peer`, which is the leader or a node that passes the write on to the
+ * leader. */
 static void forward_one(struct node_group *group, struct node_write *write, raft_id peer,
                         bool is_relay)
 {
@@ -407,7 +415,7 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
     TL_ASSERT(peer != node->self);
     if (!is_token_known(group, write)) return;
     if (write->forwarded_to == peer && node->now_ns < write->retry_ns) return;
-    /* expire_queued() ends the write in this turn. */
+    /* A write that is past its deadline is not sent; expire_queued() fails it shortly. */
     if (write->deadline_ns <= node->now_ns) return;
     leave_state(node, write);
     take_slot(node, write);
@@ -424,7 +432,8 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
     struct buf *frame = forward_encode(&forward);
     group->writes.turn_bytes += write->entry_bytes;
     if (!node->io.send(node->io.context, peer, PEER_CLASS_FORWARD, frame)) {
-        node_write_requeue(node, write); /* the frame was not sent */
+        /* The message could not be sent, so the write is retried later. */
+        node_write_requeue(node, write);
         return;
     }
     write->proposed_ns = node->now_ns;
@@ -459,7 +468,7 @@ void node_group_push_writes(struct node_group *group)
     struct node *node = group->node;
     TL_ASSERT(!node->is_failed);
     if (node->digests.is_diverged) {
-        /* A forwarded write has been requeued since the divergence. */
+        /* This node's state differs from the other replicas', so it must not serve writes. */
         node_group_refuse_writes(group);
         return;
     }
@@ -482,7 +491,8 @@ void node_group_push_writes(struct node_group *group)
         if (is_leader && is_waiting_for_time(group, write)) continue;
         if (node_write_is_held(node, write)) continue;
         if (group->writes.turn_bytes >= node_limit(node, NODE_PUSH_TURN_BYTES)) {
-            group->writes.has_more = true; /* so that heartbeats are sent between large writes */
+            /* Continue later, so that heartbeats are sent between large writes. */
+            group->writes.has_more = true;
             return;
         }
         write->waits_for_time = false;
@@ -540,8 +550,8 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
     node_write_finish(node, write, TL_OK, result);
 }
 
-/* A snapshot contains the state but not the entries, so the outcome of a write that the snapshot
- * covers is unknown. */
+/* Fails the proposed writes that a newly installed snapshot covers. A snapshot contains the state
+ * but not the entries, so the outcome of those writes is unknown. */
 void node_group_writes_installed(struct node_group *group)
 {
     raft_index applied = group->state.group.index;
@@ -563,7 +573,8 @@ void node_group_writes_leader_changed(struct node_group *group)
         next = write->next;
         TL_ASSERT(write->state == WRITE_FORWARDED);
         if (!write->is_keyed || write->forwarded_to == group->leader.id) continue;
-        /* The old leader may not reply for a long time (compare cockroachdb#80713). */
+        /* Resend the write to the new leader, because the old leader may not reply for a long time
+         * (compare cockroachdb#80713). */
         write->may_be_executed = true;
         node_write_requeue(node, write);
         node->requests.has_new = true;
@@ -595,7 +606,7 @@ static enum tl_err no_leader(const struct node_group *group)
 }
 
 /* Returns true if the write is to be accepted now without a quorum. If that may become possible
- * later, lowers *check_ns to that time. */
+ * later, lowers *check_ns, the time of the next check, accordingly. */
 static bool may_serve_alone(struct node_group *group, const struct node_write *write,
                             uint64_t *check_ns)
 {
@@ -628,10 +639,12 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
     for (struct node_write *write = group->writes.queued.first; write != NULL; write = next) {
         next = write->next;
         uint64_t abort_ns = write->submitted_ns + NODE_LEADER_WAIT_NS;
-        /* A "no leader" error would claim that the write was not executed. */
+        /* A write that may be in a log must not fail with "no leader", which means "not
+         * executed". */
         if (write->may_be_executed) abort_ns = NODE_NEVER;
         if (write->waits_for_time || write->is_patient) abort_ns = NODE_NEVER;
-        /* The write is waiting for earlier writes, not for a leader. */
+        /* With a backlog, the write waits for earlier writes, so it must not fail with "no
+         * leader". */
         if (group->writes.has_more) abort_ns = NODE_NEVER;
         if (node_write_is_held(node, write)) abort_ns = NODE_NEVER;
         if (node->now_ns >= write->deadline_ns) {
@@ -674,7 +687,8 @@ static void refuse_list(struct node *node, struct write_list *list, enum tl_err 
     while (list->first != NULL) node_write_finish_later(node, list->first, err);
 }
 
-/* Forwarded writes are not refused, because their results come from the leader's state. */
+/* Fails the queued and proposed writes of a replica whose state differs from the other replicas'.
+ * Forwarded writes continue, because their results come from the leader's state. */
 void node_group_refuse_writes(struct node_group *group)
 {
     refuse_list(group->node, &group->writes.queued, TL_ERR_DIVERGED);
@@ -688,7 +702,8 @@ void node_group_lose_writes(struct node_group *group)
 
 static void close_list(struct node *node, struct write_list *list, enum tl_err err)
 {
-    TL_ASSERT(node->is_failed); /* so the callbacks cannot submit new writes */
+    /* A failed node refuses any new write that a completion callback submits. */
+    TL_ASSERT(node->is_failed);
     while (list->first != NULL) node_write_finish(node, list->first, err, NULL);
 }
 
@@ -699,7 +714,7 @@ void node_writes_close(struct node *node)
         struct node_write *write = node->requests.writes_ending.first;
         node_write_finish(node, write, (enum tl_err)write->outcome, NULL);
     }
-    /* The writes in the outbox may already be on disk. */
+    /* Writes accepted without a quorum may already be on disk, so their outcome is unknown. */
     close_list(node, &node->outbox.writes, TL_ERR_UNKNOWN);
     for (uint32_t i = 0; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
