@@ -33,7 +33,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
             continue;
         }
         struct node_group *group = node_find_group(node, op->group);
-        TL_ASSERT(group != NULL); /* a replica is not destroyed before its batches are done */
+        TL_ASSERT(group != NULL); /* a replica is not destroyed before its log writes are done */
         struct raft *raft = node_group_input(group);
         if (raft == NULL) return;
         raft_append_done(raft, batch->sequences[i]);
@@ -51,7 +51,7 @@ void node_on_log_done(struct node *node, struct node_log_batch *log, enum tl_err
 {
     node_enter(node);
     struct node_batch *batch = TL_CONTAINER_OF(log, struct node_batch, log);
-    TL_ASSERT(batch == node->commits.oldest); /* batches complete in order, each once */
+    TL_ASSERT(batch == node->commits.oldest); /* log batches complete in order, each once */
     node->commits.oldest = batch->next;
     if (node->commits.oldest == NULL) node->commits.newest = NULL;
     if (err != TL_OK) node_store_fail(node, err, fault);
@@ -94,9 +94,9 @@ static void peer_read_done(struct node_group *group, struct node_job *job, enum 
     if (raft != NULL) raft_log_read_done(raft, job->read.peer, job->read.entries, entries_count);
 }
 
-/* Compares a log record that was read from the disk with the entry in memory, which is sent to
- * peers, and fails the node if they differ. The record has passed its checks, or was deleted after
- * its flush to the table. */
+/* Compares a log entry that was read from the disk with its copy in memory, which is sent to peers,
+ * and fails the node if they differ. The read returns no entry if the log has been compacted past
+ * it. */
 static void verify_read_done(struct node_group *group, struct node_job *job)
 {
     TL_ASSERT(group->log.is_verifying);
@@ -129,7 +129,7 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         return;
     }
     struct node_group *group = node_find_group(node, read->group);
-    /* TL_ERR_COMPACTED is not a storage error; the job then returns no entries. */
+    /* A read of entries that were compacted away is not a storage error; it returns no entries. */
     if (err != TL_OK && err != TL_ERR_COMPACTED) node_store_fail(node, err, fault);
     if (node->is_failed) return;
     TL_ASSERT(group != NULL); /* a replica is not destroyed before its log reads are done */
@@ -145,7 +145,7 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         verify_read_done(group, job);
         break;
     case NODE_LOG_READ_QUERY:
-        break; /* handled above */
+        break; /* log queries are handled before the switch */
     }
 }
 
@@ -185,8 +185,8 @@ static void peer_check(const struct node *node, const struct node_peer *peer)
     }
 }
 
-/* Decodes one Raft message and passes it to its group's core. `is_unfit` is true if the peer should
- * not lead. */
+/* Decodes one Raft message and passes it to its group's Raft core. `is_unfit` is true if the sender
+ * must not become leader. */
 static enum tl_err step_message(struct node *node, struct node_peer *peer, uint64_t incarnation,
                                 bool is_unfit, struct reader *reader)
 {
@@ -213,7 +213,8 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
     }
     if (message.type == RAFT_TIMEOUT_NOW &&
         (node->digests.is_diverged || group->repair.is_damaged)) {
-        raft_message_clear(&message); /* the sender does not know that this node must not lead */
+        /* ignore the leadership transfer: this replica must not lead */
+        raft_message_clear(&message);
         return TL_OK;
     }
     struct raft *raft = node_group_input(group);
@@ -222,9 +223,9 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
         return TL_OK;
     }
     if (message.to == group->replica.id) node_disk_state_record(peer, incarnation, &message);
-    /* The core needs these two values for leadership transfers. Only a leader uses them, and a
-     * leader gets messages from each peer several times a second. So it is enough to update the
-     * cores of the groups that have a message in the frame. */
+    /* Tell the Raft core how slow the sender's disk is and whether the sender may lead. Only a
+     * leader uses these values, for leadership transfers, and it gets messages from each peer
+     * several times a second, so it is enough to update them with each message. */
     raft_set_peer_disk_age(raft, message.from, (uint64_t)peer->log_commit_age_ms * 1000000);
     raft_set_peer_unfit(raft, message.from, is_unfit || (peer->damaged >> group->id & 1) != 0);
     raft_message(raft, &message);

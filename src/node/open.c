@@ -25,9 +25,9 @@ void node_options_init(struct node_options *options)
         .history_bytes = (size_t)64 * 1024 * 1024,
         .scrub_interval_ns = 24ull * 3600 * 1000000000,
         .bootstrap_formats = FORMATS_NEWEST,
-        /* This is enough for the data in memory that still has to be written: three memtables of 32
-         * MiB, and LMDB's copies of the pages of one flush. A write that fails for lack of space
-         * ends the node. */
+        /* The default reserve of free space holds the data in memory that still has to be written:
+         * three memtables of 32 MiB, and LMDB's copies of the pages of one flush. A write that
+         * fails for lack of space stops the node. */
         .free_bytes_min = 128ull * 1024 * 1024,
     };
 }
@@ -53,13 +53,13 @@ static void copy_options(struct node *node, const struct node_options *options)
     node->options.address = text_copy(options->address);
     node->options.peer_address = text_copy(options->peer_address);
     node->options.data_dir = text_copy(options->data_dir);
-    node->options.view = NULL; /* node->bootstrap.view has a copy */
+    node->options.view = NULL; /* node_open() copies these addresses to node->bootstrap.view */
     node->options.join = NULL;
     node->options.bootstrap_refusal = NULL;
 }
 
-/* Deletes the directory of every table that the log env does not list. A crash leaves such
- * directories while a table is being installed or replaced. */
+/* Deletes the directory of every table that the log store does not list as current. A crash leaves
+ * such directories while a table is being installed or replaced. */
 static enum tl_err delete_leftovers(struct node *node, struct tl_fault *out_fault)
 {
     raft_group groups[LOG_STORE_GROUPS_MAX];
@@ -118,9 +118,9 @@ static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
     return err == TL_OK ? delete_leftovers(node, out_fault) : err;
 }
 
-/* Reads the genesis from the first entry of group 0, or from the group's configuration if that is
- * still the first one. Returns TL_ERR_NOT_FOUND if neither exists any more; the placement then
- * contains the same information. */
+/* Reads the genesis (the cluster's initial configuration) from the first log entry of group 0, or
+ * from the group's applied configuration if that is still the first one. Returns TL_ERR_NOT_FOUND
+ * if neither exists any more; the stored cluster layout then contains the same information. */
 static enum tl_err recover_genesis(struct node *node, struct tl_fault *out_fault)
 {
     const struct node_group *group = node->groups[0];
@@ -140,7 +140,7 @@ static enum tl_err recover_genesis(struct node *node, struct tl_fault *out_fault
     return err;
 }
 
-/* Reads the members from group 0. */
+/* Loads the cluster's members from the metadata group 0. Fails if this node has been removed. */
 static enum tl_err recover_members(struct node *node, struct tl_fault *out_fault)
 {
     TL_ASSERT(node->placement == NULL);
@@ -159,7 +159,7 @@ static enum tl_err recover_members(struct node *node, struct tl_fault *out_fault
     return TL_ERR_FOREIGN;
 }
 
-/* Opens the group as node->groups[*count] and increments *count, if this store has the group's
+/* Opens the group as node->groups[*count] and increments *count, if this node has the group's
  * log. */
 static enum tl_err recover_group(struct node *node, raft_group id, uint32_t *count,
                                  struct tl_fault *out_fault)
@@ -169,8 +169,9 @@ static enum tl_err recover_group(struct node *node, raft_group id, uint32_t *cou
     enum tl_err err = log_store_recover(node->store.log, id, &info, out_fault);
     if (err != TL_OK) return err;
     if (!info.exists) {
-        /* The node has no cluster yet, or no replica of this tablet. Only the log determines which
-         * replicas exist, because the recovered placement may be outdated. */
+        /* A missing log is normal if the node has no cluster yet, or no replica of this sharded
+         * group. Only the log determines which replicas exist, because the recovered cluster layout
+         * may be outdated. */
         if (id == 0 || node_is_sharded(node)) return TL_OK;
         tl_fault_set(out_fault, data_dir_path(node->store.data_dir), id, 0,
                      "the group's log is missing");
@@ -182,7 +183,7 @@ static enum tl_err recover_group(struct node *node, raft_group id, uint32_t *cou
     return err;
 }
 
-/* Reads the record of this node's destroyed replicas. */
+/* Reads from the log store which replicas of the group this node has destroyed earlier. */
 static enum tl_err recover_past(struct node_group *group, struct tl_fault *out_fault)
 {
     TL_ASSERT(group->raft == NULL);
@@ -196,8 +197,8 @@ static enum tl_err recover_past(struct node_group *group, struct tl_fault *out_f
     return TL_OK;
 }
 
-/* Replaces the peer address of the options by the address in the placement, where the peers expect
- * this node. */
+/* Replaces the peer address in the options by the address in the stored cluster layout, where the
+ * peers expect this node. */
 static void recover_peer_address(struct node *node)
 {
     const struct placement_member *found = placement_find(node->placement, node->self);
@@ -237,7 +238,8 @@ static void init_random(struct node *node)
     uint64_t seeds[2];
     node->io.random(node->io.context, seeds, sizeof seeds);
     prng_init(&node->prng, seeds[0]);
-    /* A reply to the previous process must not match a request of this one. */
+    /* Start the request ids at a random value, so that a reply to the previous process cannot match
+     * a request of this process. */
     node->forwards.sequence = seeds[1] / NODE_SLOTS_MAX;
     node->leadership.transfer_sequence = seeds[1];
     node->incarnation = TL_MAX(prng_next(&node->prng), 1u);
@@ -246,8 +248,9 @@ static void init_random(struct node *node)
     node->forwards.slots_free_count = NODE_SLOTS_MAX;
 }
 
-/* Marks the store as damaged after a failed recovery. Keeps an earlier mark and its list of
- * members, because a failed recovery may know only the initial members, or none. */
+/* Records in the data directory that it is damaged, after a failed recovery. Keeps an earlier such
+ * record and its list of members, because a failed recovery may know only the initial members, or
+ * none. */
 static void mark_at_open(struct node *node)
 {
     struct data_dir_members marked;
@@ -362,7 +365,7 @@ void node_close(struct node *node)
 
 void node_abandon(struct node *node)
 {
-    /* nothing was written, so no other node relies on this store */
+    /* Nothing was written to the log, so no other node relies on this data directory. */
     TL_ASSERT(node->commits.sequence == 0);
     node->is_abandoned = true;
     node_close(node);

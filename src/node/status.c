@@ -98,8 +98,8 @@ uint32_t node_get_tablets(const struct node *node,
         status->has_quorum = group->leader.id != RAFT_ID_NONE && is_fresh && report.can_lose >= 0;
         status->can_lose = report.can_lose;
         node_tablet_sum_rates(node, status);
-        /* Without a recent report, prefer the local replica's sizes, because the last report may be
-         * from an earlier leader. */
+        /* Without a recent status report from the group's leader, use the local replica's row count
+         * and size, because the last report may be from an earlier leader. */
         bool is_own = !is_fresh && group->raft != NULL;
         status->has_sizes = is_own || is_fresh || group->report.from != RAFT_ID_NONE;
         status->rows_count = is_own ? group->state.group.rows_count : report.rows_count;
@@ -110,7 +110,7 @@ uint32_t node_get_tablets(const struct node *node,
     return TABLETS_COUNT;
 }
 
-/* Fills the members' fields of *out_status. `own_space` is this node's current free space. */
+/* Fills in the per-member fields of *out_status. `own_space` is this node's current free space. */
 static void describe_members(const struct node *node, const struct node_space *own_space,
                              struct node_status *out_status)
 {
@@ -191,7 +191,7 @@ static void name_stores(const struct node *node, raft_id *ids, uint32_t ids_coun
     for (uint32_t i = 0; i < ids_count; i++) ids[i] = node_store_of(node, ids[i]);
 }
 
-/* Replaces the ids of replicas by those of their stores, by which clients know the members. */
+/* Replaces the replica ids in *status by the ids of their members (stores), which clients know. */
 static void name_all_stores(const struct node *node, struct raft_status *status)
 {
     name_stores(node, &status->vote, 1);
@@ -203,10 +203,10 @@ static void name_all_stores(const struct node *node, struct raft_status *status)
     for (uint32_t i = 0; i < status->peers_count; i++) name_stores(node, &status->peers[i].id, 1);
 }
 
-/* Returns whether the replica has received all of the group's data. That is true for a voter.
- * Another replica is filled if its log has reached a configuration from after its own addition, and
- * it has applied all that it knows to be committed. For a tablet, that configuration need not list
- * the replica, because a replica is removed from the configuration before it is destroyed. */
+/* Returns whether the replica has received all of the group's data. That is true for a voter. It is
+ * true for another replica if its log has reached a configuration from after its own addition, and
+ * it has applied all that it knows to be committed. In a sharded group, that configuration need not
+ * list the replica, because a replica is removed from the configuration before it is destroyed. */
 static bool is_filled(const struct node_group *group, const struct raft_status *raft)
 {
     if (raft_conf_is_voter(&raft->conf, group->replica.id)) return true;
@@ -314,7 +314,7 @@ uint32_t node_get_transfers(const struct node *node,
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
         const struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (receiving->state == RECEIVING_FREE || receiving->state == RECEIVING_DROPPING) continue;
-        if (receiving->peer == node->self) continue; /* a defragmentation; see node_status.defrag */
+        if (receiving->peer == node->self) continue; /* a local defragmentation is not a transfer */
         describe_receiving(node, receiving, &out_transfers[count++]);
     }
     _Static_assert(NODE_TRANSFERS_MAX == SNAPSHOT_SENDING_MAX + SNAPSHOT_RECEIVING_MAX,

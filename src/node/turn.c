@@ -13,9 +13,9 @@
 
 /* ---- one pass over the groups ---- */
 
-/* Returns the store that leads the group, or RAFT_ID_NONE. If the Raft core knows no leader, uses
- * the leader's recent report, because a replica that is being filled, or is not in the
- * configuration, may get no Raft messages. */
+/* Returns the member that leads the group, or RAFT_ID_NONE. If the Raft core knows no leader, uses
+ * the leader's recent status report, because a replica that is still receiving its initial data, or
+ * is not in the configuration, may get no Raft messages. */
 static raft_id leader_of(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
@@ -44,16 +44,18 @@ static void update_leader(struct node_group *group)
     if (group->id == 0) node_member_leader_changed(node);
     node_group_writes_leader_changed(group);
     if (leader == node->self && node_is_sharded(node)) node_reports_wake(node);
-    /* Another pass handles the requests that waited for this leader. */
+    /* Request another pass over the groups for the writes and leadership transfers that waited for
+     * a leader. */
     if (group->writes.queued.first != NULL || node->leadership.transfers_count > 0)
         node->requests.has_new = true;
-    /* Reads that have waited long enough for a leader fail now. */
+    /* Without a leader, check the timeouts now, so that reads that have waited too long for a
+     * leader fail. */
     if (leader == RAFT_ID_NONE)
         node->requests.check_ns = TL_MIN(node->requests.check_ns, node->now_ns);
 }
 
-/* Forwards the writes of a group without a replica on this node. The group's leader is known only
- * from reports. */
+/* Forwards the queued writes of a group without a replica on this node to the group's leader, which
+ * is known only from its status reports. */
 static void route_writes(struct node_group *group)
 {
     TL_ASSERT(group->raft == NULL);
@@ -124,8 +126,8 @@ void node_drain(struct node *node)
     node->is_draining = true;
 }
 
-/* When the last request of a draining node has ended, schedules a flush of everything applied so
- * far. The drain does not wait for later writes of other nodes. */
+/* Schedules a flush of everything applied so far, once the last request of a stopping node has
+ * ended. The node does not wait for later writes of other nodes. */
 static void drain_step(struct node *node)
 {
     if (!node->is_draining || node->flush.has_drain_index) return;
@@ -147,7 +149,8 @@ bool node_is_drained(const struct node *node)
     if (!node->flush.has_drain_index || node->flush.group != NULL) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        if (group->repair.is_damaged) continue; /* nothing to flush; the log keeps the entries */
+        /* a damaged table is not flushed; the log keeps the entries */
+        if (group->repair.is_damaged) continue;
         if (group->flush.durable_index < group->flush.drain_index) return false;
     }
     return true;
@@ -252,7 +255,8 @@ void node_turn(struct node *node)
 {
     node_enter(node);
     if (node->is_failed) return;
-    uint64_t began_ns = node->now_ns; /* now_ns advances when a callback submits a request */
+    /* saved because node->now_ns can advance during this function */
+    uint64_t began_ns = node->now_ns;
     node_check(node);
     node_check_log_commit(node);
     node_check_damage(node);

@@ -44,7 +44,8 @@ static void add_op(struct node_group *group, struct node_batch *batch)
     metrics->entries_appended_count += op->entries_count;
     for (uint32_t k = 0; k < op->entries_count; k++) {
         metrics->bytes_appended_count += op->entries[k]->count;
-        /* If the node fails, node_execute() does not issue the batch. */
+        /* Raise the data directory's format version for the entry. If that fails, the batch is
+         * never written. */
         if (!node_require_formats(group->node, entry_formats(op->entries[k]))) return;
     }
 }
@@ -63,14 +64,16 @@ static void read_for_peer(struct node_group *group, const struct raft_log_read *
     TL_ASSERT(wanted->peer != group->replica.id);
     TL_ASSERT(wanted->first <= wanted->last_max);
     struct node_job *job = node_take_job(group->node);
-    /* Read the previous entry too, because the core checks the hash chain from there. That is not
-     * needed at the log's base, whose hash the store keeps. */
+    /* Read the entry before the wanted range too, because the Raft core checks the hash chain from
+     * there. That is not needed at the start of the log, where the log store keeps the previous
+     * hash. */
     raft_index first =
         wanted->first - 1 > group->log.base_index ? wanted->first - 1 : wanted->first;
     job->read.group = group->id;
     job->read.first = first;
     job->read.last = wanted->last_max;
-    /* Allow for one more entry, so that the previous entry cannot use up the limit. */
+    /* Raise the byte limit by one entry, because the read may include the entry before the wanted
+     * range. */
     job->read.bytes_max = wanted->bytes_max + ENTRY_HEADER_BYTES + ENTRY_PAYLOAD_BYTES_MAX;
     job->read.purpose = NODE_LOG_READ_PEER;
     job->read.peer = wanted->peer;
@@ -104,10 +107,11 @@ static void tell_backlogs(struct node_group *group)
     }
 }
 
-/* Removes the messages of leaders and candidates from the core's output. A diverged or damaged
- * replica stores its log and votes, but must not lead, because it would refuse all requests. The
- * messages are kept during a leadership transfer, and if no other voter could lead instead. A
- * replica that is being destroyed loses all its messages. */
+/* Removes the messages of leaders and candidates from the Raft core's output. A replica that is
+ * damaged, or whose state differs from the other replicas', stores its log and votes, but must not
+ * lead, because it would refuse all requests. The messages are kept during a leadership transfer,
+ * and if no other voter could lead instead. A replica that is being destroyed loses all its
+ * messages. */
 static void mute(struct node_group *group)
 {
     TL_ASSERT(group->core.output != NULL);
@@ -178,7 +182,8 @@ static void take_output(struct node_group *group, struct node_batch **batch)
 struct message_cursor {
     uint32_t group;
     uint32_t message;
-    bool is_urgent; /* true to visit only urgent messages, false to visit only appends */
+    /* true to visit all Raft messages except appends, false to visit only appends */
+    bool is_urgent;
 };
 
 /* Returns whether the message may overtake others on a slow link. An append may not, because it is
@@ -188,7 +193,7 @@ static bool is_urgent(const struct raft_message *message)
     return message->type != RAFT_APPEND;
 }
 
-/* Returns whether the store `to` has the replica that the message is for. */
+/* Returns whether the member `to` has the replica to which the Raft message is addressed. */
 static bool goes_to(const struct node *node, const struct raft_message *message, raft_id to)
 {
     TL_ASSERT(to != node->self);
@@ -196,8 +201,8 @@ static bool goes_to(const struct node *node, const struct raft_message *message,
     return message->group > 0 && node_is_sharded(node) && raft_id_is_same_store(message->to, to);
 }
 
-/* Moves the cursor to the next message for `to` and returns that message, or NULL if there is
- * none. */
+/* Moves the cursor to the next outgoing Raft message for the member `to` and returns that message,
+ * or NULL if there is none. */
 static const struct raft_message *cursor_seek(const struct node *node,
                                               struct message_cursor *cursor, raft_id to)
 {
@@ -213,7 +218,8 @@ static const struct raft_message *cursor_seek(const struct node *node,
     return NULL;
 }
 
-/* Sends one frame with as many messages as fit, from *cursor on, and moves the cursor. */
+/* Sends the member `to` one frame with as many of its Raft messages as fit, starting at *cursor,
+ * and moves the cursor past them. */
 static void send_frame(struct node *node, raft_id to, struct message_cursor *cursor)
 {
     TL_ASSERT(to != node->self);
@@ -228,7 +234,7 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
         count++;
         ahead.message++;
     }
-    TL_ASSERT(count > 0); /* the cursor was at a message for the peer */
+    TL_ASSERT(count > 0);
     TL_ASSERT(bytes <= FRAME_PAYLOAD_BYTES_MAX);
     const struct raft_batch_head head = {
         .clock_us = node->io.clock_us(node->io.context),
@@ -248,7 +254,8 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
     TL_ASSERT(frame->count == FRAME_HEADER_BYTES + bytes);
     frame_seal(frame, FRAME_RAFT);
     node->metrics.frames_sent_count++;
-    /* If there is no connection, the frame is lost, and the core sends its messages again. */
+    /* Ignore the result of sending: without a connection the frame is lost, and Raft sends its
+     * messages again. */
     if (cursor->is_urgent) {
         (void)node->io.send_urgent(node->io.context, to, frame);
     } else {

@@ -5,8 +5,8 @@
 
 #include <stdlib.h>
 
-/* The time for which a measurement of the free space is cached. Far fewer bytes than free_bytes_min
- * are written in this time. */
+/* The time for which a measurement of the free space is cached. Far fewer bytes than the required
+ * reserve of free space are written in this time. */
 #define NODE_SPACE_AGE_NS 1000000000ull
 
 void node_group_check(const struct node_group *group)
@@ -123,7 +123,8 @@ void node_fail(struct node *node, const struct tl_fault *fault)
 
 void node_mark_damaged(struct node *node)
 {
-    /* a replacement store would get the same invalid row */
+    /* If the stored cluster layout is undecodable on all replicas, replacing this data directory
+     * would not help. */
     if (node->membership.is_row_invalid) return;
     struct data_dir_members known = {.count = node->peers_count};
     for (uint32_t i = 0; i < node->peers_count; i++) known.members[i] = node->peers[i].member;
@@ -141,8 +142,8 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
 {
     struct node *node = group->node;
-    /* TL_ERR_NEWER_FORMAT also means damage, because the identity file has shown that no newer
-     * version has written to the directory. */
+    /* Treat an unknown format as damage too: the data directory's identity file has shown that no
+     * newer version has written there. */
     bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
     if (!is_damage || group->id == 0) {
         node_store_fail(node, err, fault);
@@ -161,7 +162,7 @@ void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_
              group->storage.table_dir, fault->reason);
     struct tl_fault mark_fault;
     if (table_mark_damaged(group->storage.table_dir, &mark_fault) != TL_OK) {
-        /* If the table is not marked, the next process detects the damage again. */
+        /* The failure is harmless: after a restart the node detects the table's damage again. */
         node_log(node, LOG_LEVEL_WARN, "table_not_marked", "group=%u reason=\"%s\"", group->id,
                  mark_fault.reason);
     }
@@ -238,7 +239,7 @@ raft_id node_store_of(const struct node *node, raft_id replica)
     for (uint32_t i = 0; i < node->peers_count; i++) {
         if (raft_id_is_same_store(replica, node->peers[i].id)) return node->peers[i].id;
     }
-    return replica; /* the store is not a member any more */
+    return replica; /* the replica's node is no longer a member */
 }
 
 static raft_id find_replica(const raft_id *ids, uint32_t ids_count, raft_id store)
@@ -253,7 +254,8 @@ raft_id node_group_replica(const struct node_group *group, raft_id store)
 {
     if (group->id == 0 || store == RAFT_ID_NONE || !node_is_sharded(group->node)) return store;
     TL_ASSERT(group->raft != NULL);
-    /* The leader may belong to a configuration that this replica has not received yet. */
+    /* Check the leader first, because it may belong to a configuration that this replica has not
+     * received yet. */
     raft_id leader = raft_leader(group->raft);
     if (raft_id_is_same_store(leader, store)) return leader;
     const struct raft_conf *conf = raft_newest_conf(group->raft);
@@ -315,8 +317,9 @@ uint64_t node_unwritten_revision(const struct node *node)
     return node_is_sharded(node) ? 0 : 1;
 }
 
-/* A leader begins its term with an entry. Until that entry is applied, the commit index may not
- * cover all entries that earlier leaders committed (Raft thesis, section 6.4). */
+/* Checks the applied term as well as the index. Until the first entry of a leader's term is
+ * applied, the commit index may not cover all entries that earlier leaders committed (Raft thesis,
+ * section 6.4). */
 bool node_group_has_applied(const struct node_group *group, raft_index commit, raft_term term)
 {
     return group->state.group.term >= term && group->state.group.index >= commit;
@@ -402,9 +405,12 @@ void node_free_job(struct node *node, struct node_job *job)
 
 /* ---- free space on the disk ---- */
 
-#define LOW_FACTOR 2u         /* memtables are kept small below this multiple of free_bytes_min */
-#define LAST_RESERVE_SHARE 4u /* the last reserve is free_bytes_min divided by this */
-#define LOG_SLACK_SHARE 8u /* the log's file may exceed log_retain_bytes by one part in this many */
+/* memtables are kept small while free space is below this multiple of the configured minimum */
+#define LOW_FACTOR 2u
+/* even deletions are refused if free space is below the configured minimum divided by this */
+#define LAST_RESERVE_SHARE 4u
+/* the log's file may exceed its retention limit by that limit divided by this */
+#define LOG_SLACK_SHARE 8u
 
 static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
 {

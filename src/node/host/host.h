@@ -6,7 +6,8 @@
 #include "state.h"
 
 /* ---- core.c ---- */
-/* Executes the output of every core: one log batch, and one or two frames for each peer. */
+/* Takes the pending output of every Raft core, writes the log operations as one batch, and sends
+ * the messages in one or two frames for each peer. */
 void node_execute(struct node *node);
 /* Prepares the group's Raft core for one input, or for any number of proposals and reads, and
  * returns the core. Executes pending output if the core needs capacity for new messages, and tells
@@ -15,27 +16,29 @@ void node_execute(struct node *node);
 struct raft *node_group_input(struct node_group *group);
 
 /* ---- host.c ---- */
-/* Checks the invariants of state.h, between two events of a node that has not failed. */
+/* Asserts the node's invariants (state.h). Called between two events of a node that has not
+ * failed. */
 void node_check(const struct node *node);
-/* Checks the invariants of state.h for one replica. May be called at any time except while a core's
- * output is being executed. */
+/* Asserts one replica's invariants (state.h). May be called at any time except while the output of
+ * a Raft core is being executed. */
 void node_group_check(const struct node_group *group);
 /* Updates node->now_ns from the clock. Every entry point of the node calls this first. */
 void node_enter(struct node *node);
 /* Returns the current monotonic time, without updating node->now_ns. */
 uint64_t node_monotonic_ns(const struct node *node);
-/* Reports a storage error, once. From then on the node sends no message and no response. */
+/* Marks the node as failed and reports the storage error, unless the node has already failed. From
+ * then on the node sends no message and no response. */
 void node_fail(struct node *node, const struct tl_fault *fault);
-/* Marks the store as damaged, so that the next start may replace it. */
+/* Records in the data directory that it is damaged, so that the next start may replace it. */
 void node_mark_damaged(struct node *node);
-/* Ends the node after an error of the log or of group 0's table. After TL_ERR_CORRUPT, also marks
- * the store as damaged. */
+/* Stops the node after an error of the log or of the metadata group's table. After TL_ERR_CORRUPT,
+ * also records in the data directory that it is damaged. */
 void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *fault);
-/* Handles an error of the group's table. A damaged table of a data group is marked, and the replica
- * waits for its repair; any other error ends the node. */
+/* Handles an error of the group's table. If a data group's table is damaged, records that on disk,
+ * and the replica waits for a snapshot from a peer; any other error stops the node. */
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault);
-/* Returns whether the table was replaced by an older copy, and the replica has not yet applied as
- * much as before. */
+/* Returns whether the group's table was replaced by an older copy, and the replica has not yet
+ * applied the log as far as before. */
 bool node_group_is_rewound(const struct node_group *group);
 /* Raises the data directory's format version to `formats`, before data in that format is stored.
  * Returns false if the node has failed, for example because this program does not support the
@@ -50,32 +53,32 @@ struct node_group *node_find_group(const struct node *node, raft_group id);
 struct node_group *node_find_route(const struct node *node, raft_group id);
 bool node_is_sharded(const struct node *node);
 struct node_peer *node_find_peer(struct node *node, raft_id id);
-/* Converts an id from a Raft core to the id of its store. The cores of tablets use replica ids
- * (genesis.h), and all other code uses store ids. Without shards, and in group 0, the two are
- * equal. */
+/* Converts a replica id from a Raft core to the id of the member (store) that has the replica. The
+ * cores of sharded data groups use replica ids (genesis.h), and all other code uses store ids.
+ * Without shards, and in group 0, the two are equal. */
 raft_id node_store_of(const struct node *node, raft_id replica);
-/* Returns the id by which the group's Raft core knows the store's replica. */
+/* Returns the id by which the group's Raft core knows the replica on the member `store`. */
 raft_id node_group_replica(const struct node_group *group, raft_id store);
 /* Returns whether this node's replica is a voter in its newest configuration. */
 bool node_group_votes(const struct node_group *group);
 /* Returns whether this node's replica is being removed from the group. The node may not have
  * applied its own addition yet. */
 bool node_group_is_leaving(const struct node_group *group);
-/* Returns whether this is a one-node cluster, and another cluster has recently contacted it with a
- * placement that lists this node's address. The node's disk was then probably emptied by
- * mistake. */
+/* Returns whether this is a one-node cluster, and another cluster that lists this node's address as
+ * a member has recently contacted it. The node's disk was then probably emptied by mistake. */
 bool node_is_claimed(const struct node *node);
 /* Returns whether a majority of the voters is connected, counting this node. */
 bool node_reaches_quorum(const struct node *node);
 /* Returns whether the replica has applied all that a leader of `term` has committed. */
 bool node_group_has_applied(const struct node_group *group, raft_index commit, raft_term term);
-/* Implements node_age_ms(). */
+/* Returns how stale a local read of the group may be: the time since the replica was last known to
+ * be caught up with a leader, or UINT64_MAX if unknown. */
 uint64_t node_group_age_ms(const struct node_group *group);
 /* Returns whether entries that were committed before the node started are still being applied. */
 bool node_is_replaying(const struct node *node);
 struct node_job *node_take_job(struct node *node);
 void node_free_job(struct node *node, struct node_job *job);
-/* Schedules node_member_step() for now, after the membership's state has changed, or after a
+/* Schedules the next check of the cluster's membership, node_member_step(), for now or after a
  * delay. */
 void node_member_wake(struct node *node);
 void node_member_wake_in(struct node *node, uint64_t delay_ns);
@@ -95,7 +98,7 @@ bool node_is_low_on_space(struct node *node);
 struct node_batch *node_take_batch(struct node *node);
 void node_issue_batch(struct node *node, struct node_batch *batch);
 uint32_t node_log_commit_age_ms(const struct node *node);
-/* Ends the node when a log commit has not ended for too long. */
+/* Logs a warning if the oldest log write is slow, and stops the node if that write hangs. */
 void node_check_log_commit(struct node *node);
 uint64_t node_log_commit_deadline(const struct node *node);
 

@@ -13,9 +13,10 @@
 #include <stdlib.h>
 
 #define NODE_LOG_COMMIT_MAX_NS 20000000000ull
-/* The time between detecting that a log commit is overdue and ending the node. */
+/* The time between detecting that a log write has exceeded its timeout and stopping the node. */
 #define NODE_LOG_COMMIT_GRACE_NS 1000000000ull
-#define NODE_LOG_COMMIT_CHECK_NS 250000000ull /* interval of checks while a commit is overdue */
+/* interval between checks of a log write that has exceeded its timeout */
+#define NODE_LOG_COMMIT_CHECK_NS 250000000ull
 
 static void batches_check(const struct node *node)
 {
@@ -91,8 +92,8 @@ void node_check_log_commit(struct node *node)
                  (unsigned long long)(age_ns / 1000000));
     }
     if (age_ns < NODE_LOG_COMMIT_MAX_NS) return;
-    /* The process itself may have been paused for that time, and the disk's completions then arrive
-     * only after this turn. So a new grace period begins after each pause. */
+    /* Restart the grace period for the overdue log write if this process was suspended, because the
+     * write may have completed without this thread having seen that yet. */
     bool was_stopped = node->now_ns - node->commits.overdue_check_ns > 2 * NODE_LOG_COMMIT_CHECK_NS;
     if (oldest->sequence > node->commits.overdue_sequence || was_stopped) {
         node->commits.overdue_sequence = oldest->sequence;

@@ -29,10 +29,11 @@
 #include "trilith/base/prng.h"
 #include "trilith/store/snapshot.h"
 
-#define NODE_DIGEST_RINGS (RAFT_MEMBERS_MAX + 1u) /* one for this node, one for each other member */
+/* rings of state hashes per group: one for this node, one for each other member */
+#define NODE_DIGEST_RINGS (RAFT_MEMBERS_MAX + 1u)
 #define NODE_NEVER UINT64_MAX
-/* The number of a peer's successive processes whose promises (struct node_promises) are recorded
- * separately. */
+/* The number of a peer's successive processes for which this node separately records the terms and
+ * log entries that they have acknowledged. */
 #define NODE_INCARNATIONS_MAX 4u
 #define NODE_SLOTS_MAX (NODE_REQUESTS_MAX + NODE_ADMIN_REQUESTS_MAX + NODE_RENEWALS_MAX)
 
@@ -52,14 +53,16 @@ struct write_list {
     struct node_write *last;
 };
 
-/* The stage of the one entry of the outbox that is being sent (outbox/outbox.c). */
+/* The progress of sending one tentative write (a write accepted without a quorum) to its leader.
+ * Such writes wait in the outbox, an on-disk queue, and are sent one at a time
+ * (outbox/outbox.c). */
 enum outbox_stage {
     OUTBOX_IDLE = 0,
-    OUTBOX_ASKING,   /* the entry's idempotency record is being read */
-    OUTBOX_DOUBTFUL, /* the outcome of an earlier attempt can no longer be determined */
-    OUTBOX_MARKING,  /* the outbox is recording on disk that the entry will be sent */
-    OUTBOX_SENT,     /* the entry's write is in progress */
-    OUTBOX_DECIDED,  /* the result is known, but this node has not applied it yet */
+    OUTBOX_ASKING,   /* reading the write's idempotency record, to learn whether it was executed */
+    OUTBOX_DOUBTFUL, /* whether an earlier attempt was executed can no longer be determined */
+    OUTBOX_MARKING,  /* recording on disk that the queued write is about to be sent */
+    OUTBOX_SENT,     /* the queued write has been submitted, and its result is awaited */
+    OUTBOX_DECIDED,  /* the write's result is known, but not yet applied on this node */
 };
 
 struct read_list {
@@ -67,23 +70,27 @@ struct read_list {
     struct node_read *last;
 };
 
-/* Writes that were accepted without a quorum. */
+/* The outbox: an on-disk queue of tentative writes, which this node accepted without a quorum and
+ * sends to a leader later. */
 struct node_outbox {
     struct outbox entries;
-    struct outbox_entry *unwritten; /* the first entry not yet given to the log writer, or NULL */
-    uint64_t durable;               /* the number up to which entries are on the disk */
-    uint64_t time_us;               /* the last time returned to a client for a tentative write */
-    struct write_list writes;       /* clients' writes that wait until their entries are durable */
+    /* the first queued write not yet given to the log writer, or NULL */
+    struct outbox_entry *unwritten;
+    uint64_t durable; /* the number of the last queued write that is on the disk */
+    /* the timestamp last returned to a client for a write accepted without a quorum */
+    uint64_t time_us;
+    struct write_list writes; /* clients' writes that wait until their entries are durable */
     bool is_writing;
-    struct outbox_op op;     /* the change that is being written */
-    struct outbox_op change; /* the next change to write, apart from new entries */
+    struct outbox_op op;     /* the update of the on-disk queue that is being written */
+    struct outbox_op change; /* the next update of the on-disk queue, other than adding writes */
     bool has_change;
-    uint64_t check_ns; /* the time of the next search for an entry to send */
-    /* For each group, the earliest time to send an entry. */
+    uint64_t check_ns; /* when to next search for a queued write to send */
+    /* For each group, the earliest time to send a queued write to the leader. */
     uint64_t retry_ns[NODE_GROUPS_MAX];
-    /* For each group, the log index at which the results of all removed entries are applied. */
+    /* For each group, the log index of the last write that was executed and then removed from this
+     * queue. */
     raft_index executed[NODE_GROUPS_MAX];
-    /* The remaining fields describe the entry that is being sent. */
+    /* The remaining fields describe the queued write that is being sent to a leader. */
     enum outbox_stage stage;
     uint64_t number;
     raft_group group;
@@ -99,8 +106,8 @@ struct node_outbox {
 /* A batch for the log writer, with the sequence numbers that are reported to the Raft cores when
  * the batch is durable. */
 struct node_batch {
-    struct node_log_batch log;           /* the part that is passed to the log writer */
-    uint64_t sequences[NODE_GROUPS_MAX]; /* the cores' operation numbers, in the order of log.ops */
+    struct node_log_batch log;           /* the log operations that are passed to the log writer */
+    uint64_t sequences[NODE_GROUPS_MAX]; /* the Raft cores' sequence number for each of log.ops */
     bool is_genesis;
     uint32_t entries_count;
     struct node_batch *next; /* the next newer batch in flight, or the next in the free list */
@@ -108,7 +115,7 @@ struct node_batch {
 
 /* A job that reads the log. All jobs stay in node.jobs for reuse until the node is closed. */
 struct node_job {
-    struct node_log_read read; /* the part that is passed to io.log_read() */
+    struct node_log_read read; /* the read request that is passed to io.log_read() */
     bool is_in_flight;         /* true from io.log_read() until node_on_log_read_done() */
     bool is_free;
     bool is_stale; /* true if a snapshot was installed after the read had begun */
@@ -116,7 +123,7 @@ struct node_job {
     struct node_job *next_free;
 };
 
-/* A forwarded write at the leader. */
+/* A write that a peer has forwarded to this node, the leader. */
 struct node_inbound {
     struct node_write write;
     struct node *node; /* the node that owns this struct */
@@ -133,20 +140,26 @@ struct fetch_list {
     struct node_fetch *last;
 };
 
-/* The state of all watches for one group (fetch/watch.c). A watch has one "part" for each of its
- * groups. The parts outlive the group's replica on this node. */
+/* The state of all clients' watches on one group (fetch/watch.c). A watch has one "part", a struct
+ * watch_part, for each group that it covers. The parts remain if this node's replica of the group
+ * is destroyed. */
 struct group_watches {
     uint32_t parts_count;
-    bool is_local; /* true if the parts follow the local replica, false if the leader's reports */
-    uint64_t current_ns; /* when the replica or a report was last known to be current */
+    bool is_local; /* true if watch events come from the local replica, false if from the leader */
+    /* when the group's source of watch events was last known to be up to date */
+    uint64_t current_ns;
     struct interval *idle;
-    uint64_t dispatched; /* the revision up to which events were matched with the idle parts */
-    bool is_waking; /* true if matching events with the idle parts continues in the next turn */
+    /* the revision up to which watch events were matched against idle watches */
+    uint64_t dispatched;
+    /* true if waking the idle watches that have new events is unfinished, and continues in the next
+     * turn of the event loop */
+    bool is_waking;
     struct watch_part *waiting_first;
     struct watch_part *waiting_last;
     uint32_t waiting_count;
-    uint32_t recheck_count; /* the number of parts to wake at the head of the waiting list */
-    uint64_t reported;      /* the highest revision that a leader has reported */
+    /* how many watches at the head of the waiting list are still to be woken */
+    uint32_t recheck_count;
+    uint64_t reported; /* the group's highest revision that a leader has reported */
 };
 
 struct watch_list {
@@ -160,22 +173,25 @@ struct node_watches {
     struct node_watch *serving; /* the watch that was served last; NULL if it has been closed */
     struct group_watches groups[NODE_GROUPS_MAX];
     uint32_t fetches_count;
-    int64_t work_left; /* the budget of work that remains in this turn */
-    bool has_more;     /* true if work remains, so the next turn is due at once */
-    uint64_t check_ns; /* the time of the next check of each group's source of events */
+    int64_t work_left; /* the remaining budget for serving watches in this turn of the event loop */
+    bool has_more;     /* true if watches still need serving, so the event loop must not sleep */
+    /* when to next check that each group has an up-to-date source of watch events */
+    uint64_t check_ns;
     struct prng prng;
-    struct buf *events; /* the reusable buffer that node_take_events() returns */
+    struct buf *events; /* the reusable buffer of watch events that node_take_events() returns */
 };
 
-/* Reads of any group, with or without a replica on this node (fetch/). */
+/* The fetches: reads that are served by a local replica, or else sent to a peer that has a replica
+ * of the group (fetch/). */
 struct node_fetches {
-    struct fetch_list lists[NODE_FETCH_STATES_COUNT]; /* one list for each state of a fetch */
-    struct node_fetch *slots[NODE_SLOTS_MAX]; /* fetches sent to a peer, indexed by request_id */
-    uint64_t check_ns; /* the earliest deadline, retry time or peer timeout of any fetch */
-    struct buf *rows;  /* buffer for the results of local fetches; NULL until first used */
+    /* the waiting reads, in one list for each state */
+    struct fetch_list lists[NODE_FETCH_STATES_COUNT];
+    struct node_fetch *slots[NODE_SLOTS_MAX]; /* reads sent to a peer, indexed by request_id */
+    uint64_t check_ns; /* the earliest deadline, retry time or peer timeout of any waiting read */
+    struct buf *rows;  /* buffer for the rows that local reads return; NULL until first used */
     struct {
         raft_id peer;
-        uint32_t count; /* the peer's fetches that this node is executing; 0 if the slot is free */
+        uint32_t count; /* the peer's reads that this node is executing; 0 if the slot is free */
     } inbound[RAFT_MEMBERS_MAX];
 };
 
@@ -183,7 +199,7 @@ struct node_fetches {
  * group, that is its replica id, its highest term, and the last entry that it acknowledged in that
  * term. */
 struct node_promises {
-    uint64_t incarnation; /* the id of the peer's process */
+    uint64_t incarnation; /* the random id that the peer's process chose at startup */
     raft_id replica[NODE_GROUPS_MAX];
     raft_term term[NODE_GROUPS_MAX];
     raft_index index[NODE_GROUPS_MAX];
@@ -199,17 +215,19 @@ struct node_space {
 };
 
 enum snapshot_job_kind {
-    SNAPSHOT_JOB_CUT,   /* takes a snapshot: reader -> snapshot */
-    SNAPSHOT_JOB_SPOOL, /* copies `snapshot` to a temporary file; uses the fields of the CUT job */
-    SNAPSHOT_JOB_READ,  /* reads a chunk into a sealed frame: snapshot, number -> chunk */
-    SNAPSHOT_JOB_RELEASE, /* frees `snapshot` */
-    SNAPSHOT_JOB_STAGE,   /* begins to build a table from the first chunk: dir, chunk -> stage */
-    SNAPSHOT_JOB_WRITE,   /* adds `chunk` to `stage` */
-    SNAPSHOT_JOB_FINISH,  /* completes and opens a received table: stage -> table */
-    SNAPSHOT_JOB_ABORT,   /* deletes `stage` or `table` */
-    SNAPSHOT_JOB_OPEN,    /* creates and opens an empty table: dir -> table */
-    SNAPSHOT_JOB_COPY,    /* copies a table and opens the copy: reader -> table, info */
-    SNAPSHOT_JOB_CHECK,   /* checks a slice of a table; frees `reader` and `check` after the last */
+    SNAPSHOT_JOB_CUT,   /* takes a snapshot from the read transaction `reader` into `snapshot` */
+    SNAPSHOT_JOB_SPOOL, /* copies a snapshot that was already taken to a temporary file */
+    SNAPSHOT_JOB_READ, /* reads chunk `number` of the snapshot into a frame that is ready to send */
+    SNAPSHOT_JOB_RELEASE, /* frees the job's snapshot */
+    SNAPSHOT_JOB_STAGE,   /* begins to build a table from the first chunk of a received snapshot */
+    SNAPSHOT_JOB_WRITE,   /* adds a received snapshot chunk to the table being built */
+    SNAPSHOT_JOB_FINISH,  /* completes and opens the table built from a received snapshot */
+    SNAPSHOT_JOB_ABORT,   /* deletes a partly or completely built table */
+    SNAPSHOT_JOB_OPEN,    /* creates and opens an empty table */
+    SNAPSHOT_JOB_COPY,    /* copies a table to defragment it, and opens the copy */
+    /* checks the next slice of a table for damage; frees `reader` and `check` after the last
+     * slice */
+    SNAPSHOT_JOB_CHECK,
 };
 
 /* A job for the snapshot thread. While is_in_flight is true, that thread owns the contents;
@@ -217,32 +235,36 @@ enum snapshot_job_kind {
 struct node_snapshot_job {
     enum snapshot_job_kind kind;
     bool is_in_flight;
-    _Atomic bool is_canceled; /* set by the owner while the job is in flight, to end a cut early */
+    _Atomic bool is_canceled; /* set by the job's owner to stop taking a snapshot early */
     raft_group group;
-    const struct node_io *io; /* the clock that limits the duration of a cut */
+    const struct node_io *io; /* provides the clock that limits the time for taking a snapshot */
     uint64_t began_ns;
-    struct table_reader *reader; /* the read transaction of a CUT, COPY or CHECK job */
+    /* the read transaction of a job that snapshots, copies or checks a table */
+    struct table_reader *reader;
     struct table *table;
     struct snapshot *snapshot;
     struct snapshot_stage *stage;
-    struct table_check *check;  /* the progress of a CHECK job */
-    uint64_t slice_bytes;       /* the amount that one CHECK job reads */
-    struct snapshot_info *info; /* borrowed; where a COPY job stores the copy's description */
-    bool is_for_client;         /* true for a backup: CUT omits the history, READ omits the frame */
-    bool lacks_space;           /* true if a CUT job stopped for lack of free space */
+    struct table_check *check; /* the progress of checking a table for damage */
+    uint64_t slice_bytes;      /* the number of table bytes that one job checks for damage */
+    /* borrowed; where a job that copies a table stores the copy's description */
+    struct snapshot_info *info;
+    /* true for a client's backup, whose snapshot omits the history of changes and whose chunks have
+     * no frame header */
+    bool is_for_client;
+    bool lacks_space; /* true if taking the snapshot stopped for lack of free space */
     uint32_t number;
-    uint32_t chunk_limit; /* the limit of a chunk's size, for a CUT job */
-    bool is_spooled;      /* true if a CUT or SPOOL job puts the snapshot in a temporary file */
+    uint32_t chunk_limit; /* the maximum size of a chunk of the snapshot being taken */
+    bool is_spooled;      /* true if the job stores the snapshot in a temporary file */
     struct buf *chunk;
-    uint64_t free_bytes_min;          /* the free space below which a CUT job stops */
-    uint64_t cut_ns_max;              /* the time limit of a CUT job */
-    const char *stop_reason;          /* the reason why a CUT job stopped early, or NULL */
-    const struct data_dir *data_dir;  /* the node's data directory, for CUT, STAGE and OPEN jobs */
-    struct data_dir_table table_name; /* the table that a STAGE or OPEN job creates */
+    uint64_t free_bytes_min;          /* the free space below which taking a snapshot stops */
+    uint64_t cut_ns_max;              /* the time limit for taking a snapshot */
+    const char *stop_reason;          /* why taking the snapshot stopped early, or NULL */
+    const struct data_dir *data_dir;  /* the node's data directory, for jobs that create files */
+    struct data_dir_table table_name; /* the name of the table that the job creates */
     size_t map_bytes;
     size_t map_headroom_bytes;
-    /* The data directory for a CUT job; otherwise the table's directory, which a STAGE job fills
-     * in. */
+    /* The path of the data directory if the job takes a snapshot; otherwise the path of the table's
+     * directory, which a SNAPSHOT_JOB_STAGE fills in. */
     char dir[512];
 };
 
@@ -271,32 +293,32 @@ struct node_sending {
     enum sending_state state;
     raft_group group;
     raft_id peer;
-    bool is_repair; /* true if the peer requested the snapshot for a repair (repair.c) */
+    bool is_repair; /* true if the peer requested the snapshot to replace its damaged table */
     struct node_snapshot_job job;
-    struct snapshot *snapshot; /* NULL while the job owns the snapshot */
+    struct snapshot *snapshot; /* the snapshot being sent; NULL while the snapshot thread owns it */
     struct snapshot_info info; /* the snapshot's description; valid from SENDING_OFFERING on */
     raft_index keep_from;
-    uint32_t acked; /* chunks the receiver has stored */
+    uint32_t acked; /* the number of snapshot chunks that the receiver has stored */
     uint32_t sent;
     uint32_t offers_count;
-    uint32_t flushes_count;    /* flushes of the table since the transfer began */
-    uint64_t table_file_bytes; /* the size of the table's file when the transfer began */
+    uint32_t flushes_count;    /* flushes of the group's table since the snapshot transfer began */
+    uint64_t table_file_bytes; /* the size of the table's file when the snapshot transfer began */
     uint64_t began_ns;
     uint64_t cut_ns; /* the time that taking the snapshot took */
     uint64_t progress_ns;
     uint64_t heard_ns;
     uint64_t reached_ns; /* when the peer was last connected */
-    uint64_t offer_ns;   /* the earliest time of the next offer */
+    uint64_t offer_ns;   /* the earliest time to offer the snapshot to the peer again */
 };
 
 enum receiving_state {
     RECEIVING_FREE = 0,
-    RECEIVING_COPYING, /* this node's own table is being copied (defrag.c) */
+    RECEIVING_COPYING, /* this node's own table is being copied to defragment it (defrag.c) */
     RECEIVING_STAGING,
     RECEIVING_FINISHING,
     RECEIVING_READY,
     RECEIVING_INSTALLING,
-    RECEIVING_DROPPING, /* canceled; the stage or the table is being deleted */
+    RECEIVING_DROPPING, /* canceled; the partly or completely built table is being deleted */
 };
 
 struct node_receiving {
@@ -304,20 +326,21 @@ struct node_receiving {
     raft_group group;
     raft_id peer;
     struct node_snapshot_job job;
-    /* the table being built, in RECEIVING_STAGING; NULL while the job owns it */
+    /* the table being built from received chunks; NULL while the snapshot thread owns it */
     struct snapshot_stage *stage;
     struct table *table; /* the complete table; valid from RECEIVING_READY on */
     struct snapshot_info info;
     uint64_t table_number;
-    struct buf *chunks[SNAPSHOT_QUEUE_CHUNKS]; /* ring of received chunks that wait for a job */
+    /* ring of received chunks not yet written to the table */
+    struct buf *chunks[SNAPSHOT_QUEUE_CHUNKS];
     uint32_t chunks_first;
     uint32_t chunks_count;
     uint32_t arrived; /* number of the next chunk to be received */
     uint32_t stored;
     uint64_t began_ns;
     uint64_t heard_ns;
-    struct snapshot_info copied; /* the result of the job in RECEIVING_COPYING */
-    struct log_install install;  /* the operation for the log writer in RECEIVING_INSTALLING */
+    struct snapshot_info copied; /* the description of the table copy that a defragmentation made */
+    struct log_install install;  /* the log operation that switches the replica to the new table */
 };
 
 enum backup_state {
@@ -348,16 +371,17 @@ enum scrub_stage { SCRUB_IDLE = 0, SCRUB_TABLE, SCRUB_LOG };
 
 /* The background check of all tables and logs (snapshot/scrub.c). */
 struct node_scrub {
-    uint64_t pending; /* the set of groups that this pass has still to check; 0 between passes */
+    uint64_t pending; /* the set of groups still to be checked for damage; 0 between passes */
     enum scrub_stage stage;
-    /* the job for the current group; holds the reader between slices */
+    /* the job that checks the current group's table; keeps its read transaction between slices */
     struct node_snapshot_job job;
-    uint64_t table_number; /* The number and file size of the table when its check began. */
+    uint64_t table_number; /* the number of the table being checked, when its check began */
     uint64_t table_file_bytes;
-    bool is_requested; /* true if another pass is to begin as soon as possible */
-    bool is_urgent;    /* true if there are no pauses between the slices */
-    uint64_t next_ns;  /* the time at which the current pass continues */
-    uint64_t due_ns;   /* the time at which the next pass begins */
+    /* true if another check of all tables and logs is to begin as soon as possible */
+    bool is_requested;
+    bool is_urgent;   /* true if the check for damage runs without pauses */
+    uint64_t next_ns; /* when the paused check for damage continues */
+    uint64_t due_ns;  /* when the next check of all tables and logs begins */
     uint64_t began_ns;
     uint64_t ended_ns;
 };
@@ -370,12 +394,14 @@ enum replica_job_state {
     REPLICA_JOB_DELETING,   /* the snapshot thread deletes the old replica's table */
 };
 
-/* The creation or destruction of a tablet's replica. A node runs one such job at a time. */
+/* The creation or destruction of this node's replica of a tablet (a Raft group that holds a part of
+ * the keys). A node runs one such job at a time. */
 struct node_replica_job {
     enum replica_job_state state;
     struct node_group *group;
     uint64_t joined;
-    /* the table's job; also holds the table while the log is written */
+    /* the job that creates or deletes the replica's table; owns the table while the log is
+     * written */
     struct node_snapshot_job job;
     uint64_t check_ns; /* time of the next check for replicas to create or destroy */
 };
@@ -392,50 +418,62 @@ struct node_peer {
     uint64_t clock_read_ns; /* this node's monotonic time when clock_us arrived */
     /* age of the peer's oldest unfinished log commit, as last reported */
     uint32_t log_commit_age_ms;
-    struct node_space space;  /* the peer's free space, as last reported; unused for this node */
-    uint64_t heard_ns;        /* when the peer's last frame arrived, or when it became a member */
-    uint64_t up_since_ns;     /* when the raft connection came up; 0 while it is down */
-    bool is_refusing;         /* true if the peer refuses connections, so its process has ended */
-    bool is_gone;             /* true if the peer was last logged as down */
-    uint64_t placement_epoch; /* the epoch of the peer's applied placement, as last reported */
-    /* The revision of group 0 that the peer has applied, as last reported; unused for this node. */
+    /* the peer's last reported free space; unused in this node's own entry */
+    struct node_space space;
+    uint64_t heard_ns;    /* when the peer's last frame arrived, or when it became a member */
+    uint64_t up_since_ns; /* when the raft connection came up; 0 while it is down */
+    bool is_refusing;     /* true if the peer refuses connections, so its process has ended */
+    bool is_gone;         /* true if the peer was last logged as down */
+    /* the version of the cluster layout that the peer has applied, as last reported */
+    uint64_t placement_epoch;
+    /* The revision of the metadata group (group 0) that the peer last reported as applied; unused
+     * in this node's own entry. */
     uint64_t group_0_revision;
-    /* The tentative writes that the peer has still to send, as last reported; unused for this
-     * node. */
+    /* The number of writes that the peer accepted without a quorum and has still to send to a
+     * leader, as last reported; unused in this node's own entry. */
     uint64_t tentative_count;
-    uint64_t reached; /* the set of tablets whose leader the peer reaches, as last reported */
+    /* bit set of the data groups whose leader the peer can reach, as last reported */
+    uint64_t reached;
     uint64_t damaged; /* the set of groups whose table is damaged on the peer, as last reported */
-    uint64_t digests_ns; /* when digests were last sent to the peer */
-    /* The request rates of the peer's clients, as last reported; unused for this node. */
+    uint64_t digests_ns; /* when hashes of the applied state were last sent to the peer */
+    /* The request rates of the peer's clients for each data group, as last reported; unused in this
+     * node's own entry. */
     struct request_rate rates[TABLETS_COUNT];
     struct snapshot_attempts snapshots[NODE_GROUPS_MAX];
-    struct node_promises promises[NODE_INCARNATIONS_MAX]; /* for each process, the newest last */
+    /* the terms and log entries that each of the peer's recent processes has acknowledged, the
+     * newest process last */
+    struct node_promises promises[NODE_INCARNATIONS_MAX];
     uint32_t promises_count;
     uint32_t records_max; /* the peer's --idempotency-records, or 0 if not reported */
-    /* The peer's process whose disk was found to contain all that the peer had acknowledged, or
-     * 0. */
+    /* The id of the peer's process whose disk was found to contain all that the peer had
+     * acknowledged, or 0. */
     uint64_t verified_incarnation;
-    /* the peer's process whose disk was found to be an old copy, or 0 */
+    /* the id of the peer's process whose disk was found to be an outdated copy, or 0 */
     uint64_t refused_incarnation;
 };
 
-/* Digests of one member's state at the last DIGEST_POINTS_MAX indexes for which digests are
- * computed. Each index has a fixed slot. */
+/* A ring of one member's last DIGEST_POINTS_MAX digests, which are hashes of its applied state at
+ * certain log indexes. Each index has a fixed slot. */
 struct node_digest_ring {
-    raft_id id; /* the member, or RAFT_ID_NONE if the ring is unused */
+    raft_id id; /* the member whose state hashes the ring holds, or RAFT_ID_NONE if unused */
     struct digest_point points[DIGEST_POINTS_MAX];
-    raft_index sent;       /* the index up to which this node's digests were sent to the peer */
-    raft_index differs_at; /* the first index at which the peer's digest differs, or 0 */
+    raft_index sent; /* the log index up to which this node's state hashes were sent to the peer */
+    /* the first log index at which the peer's state hash differs from this node's, or 0 */
+    raft_index differs_at;
 };
 
-/* Digests of the group's state at this and the other members (peers/digests.c). */
+/* Hashes of the group's applied state on this and the other members, which are compared to detect
+ * replicas that differ (peers/digests.c). */
 struct group_digests {
-    struct node_digest_ring rings[NODE_DIGEST_RINGS]; /* this node's own digests are at index 0 */
-    raft_index index;       /* the log index of this node's newest digest */
-    raft_index diverged_at; /* the index since which this replica differs from a quorum, or 0 */
+    /* each member's state hashes; this node's come first */
+    struct node_digest_ring rings[NODE_DIGEST_RINGS];
+    raft_index index; /* the log index of this node's newest hash of its applied state */
+    /* the log index since which this replica's state differs from that of a quorum, or 0 */
+    raft_index diverged_at;
 };
 
-/* The latest report from the leader of a tablet, in a sharded cluster (peers/reports.c). */
+/* The latest periodic status report from the leader of a data group, in a sharded cluster
+ * (peers/reports.c). */
 struct received_report {
     struct report_group content;
     raft_id from; /* the sender, or RAFT_ID_NONE if no report has arrived */
@@ -444,14 +482,15 @@ struct received_report {
 
 /* This node's replica of a group, and its earlier replicas of the group (replica/lifecycle.c). */
 struct group_replica {
-    struct replica_past past; /* the record of destroyed replicas */
+    struct replica_past past; /* which earlier replicas of the group this node has destroyed */
     raft_id id;               /* the replica's id in the Raft cores */
     uint64_t joined;
     /* true if the replica will be destroyed; it drops messages and serves no requests */
     bool is_muted;
 };
 
-/* The table and views that hold the rows of this node's replica (replica/lifecycle.c). */
+/* The on-disk table and the read views that hold the rows of this node's replica
+ * (replica/lifecycle.c). */
 struct group_storage {
     uint64_t table_number; /* the last <number> used for a table kv.<group>.<number> */
     char table_dir[512];
@@ -462,7 +501,8 @@ struct group_storage {
 
 /* Values from the last output of the group's Raft core (host/core.c). */
 struct group_core {
-    const struct raft_output *output; /* the output that is being executed, or NULL */
+    /* the Raft output whose log writes and messages are being issued, or NULL */
+    const struct raft_output *output;
     raft_index commit;
     raft_index applicable;
     uint64_t reads_ready_round;
@@ -471,26 +511,31 @@ struct group_core {
 };
 
 /* The group's leader, as far as this node knows. If this node has no replica of the group, the
- * leader is the sender of the last report. */
+ * leader is taken to be the sender of the group's last status report. */
 struct group_leader {
-    raft_id id; /* the leader's store, or RAFT_ID_NONE if unknown */
+    raft_id id; /* the leader's store id (its id as a member), or RAFT_ID_NONE if unknown */
     uint64_t since_ns;
-    bool has_sent; /* true if the leader has sent an append or heartbeat since the last turn */
-    /* The latest time for which this replica has applied everything then committed; 0 if none. */
+    /* true if an append or heartbeat has come from the leader since the last turn of the event
+     * loop */
+    bool has_sent;
+    /* The latest time such that this replica has applied all entries committed by then; 0 if
+     * none. */
     uint64_t caught_up_ns;
-    /* The leader's commit index and term at target_ns, a time after caught_up_ns. The replica is
-     * still applying entries up to that index. */
-    uint64_t target_ns; /* 0 if there is no such target */
+    /* The time at which the leader announced a commit index (target_index, in target_term) that
+     * this replica has not applied yet. */
+    uint64_t target_ns; /* 0 if the replica is not catching up with an announced commit index */
     raft_index target_index;
     raft_term target_term;
 };
 
 /* The progress of applying committed entries (replica/apply.c). */
 struct group_apply {
-    struct buf *conf; /* payload of the configuration at the applied index; NULL before entry 1 */
-    uint64_t turn_bytes; /* the cost of the entries applied in this turn (kv_state.h) */
-    bool has_more;       /* true if more entries can be applied, but this turn's limit is reached */
-    bool is_stalled;     /* true if apply waits because no further memtable can be frozen */
+    struct buf *conf; /* the encoded Raft configuration at the applied index; NULL before entry 1 */
+    /* the cost of the entries applied in this turn of the event loop (kv_state.h) */
+    uint64_t turn_bytes;
+    /* true if committed entries remain, but the limit for one turn of the event loop is reached */
+    bool has_more;
+    bool is_stalled; /* true if applying entries waits because too many memtables await a flush */
     raft_index replay_target;      /* the commit index known at startup */
     struct node_job *replay;       /* the log read whose entries are being applied */
     struct node_job *replay_ahead; /* the next log read, in progress or completed */
@@ -499,24 +544,25 @@ struct group_apply {
 /* The state of freezing and flushing the replica's memtables (replica/flush.c). */
 struct group_flush {
     raft_index durable_index; /* the index up to which entries are durable in the table */
-    /* the share of the size and age limits at which the memtable is frozen */
+    /* the fraction, in thousandths, of the size and age limits at which the memtable is frozen */
     uint32_t memtable_permille;
-    uint64_t memtable_revision; /* the group's revision before the active memtable */
+    uint64_t memtable_revision; /* the group's revision when the active memtable was begun */
     uint64_t memtable_began_ns; /* when the active memtable got its first entry; 0 if it is empty */
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */
     uint64_t frozen_order[VIEW_FROZEN_MAX];
     raft_index drain_index; /* the index up to which a stopping node flushes before it exits */
-    /* the index up to which entries are flushed as soon as they are applied */
+    /* the log index up to which entries are flushed to the table as soon as they are applied */
     raft_index wanted_index;
 };
 
 /* The state of a damaged table (host/host.c, snapshot/repair.c). */
 struct group_repair {
     bool is_damaged;
-    raft_id source;        /* the store that is asked for a snapshot */
-    uint64_t confirmed_ns; /* when the source was chosen, or has last confirmed a request */
-    uint64_t ask_ns;       /* the time of the next request */
+    raft_id source; /* the member that is asked for a snapshot to replace the damaged table */
+    /* when the member asked for a snapshot was chosen, or last confirmed a request */
+    uint64_t confirmed_ns;
+    uint64_t ask_ns; /* when to next request a snapshot to replace the damaged table */
 };
 
 /* The state of sending and installing this group's snapshots (snapshot/). */
@@ -528,27 +574,31 @@ struct group_snapshot {
     uint64_t check_ns; /* the time of the next search for a peer that needs a snapshot */
     struct snapshot_trail trail;
     struct repair_request repair; /* the last accepted request of a peer with a damaged table */
-    uint64_t repair_until_ns;     /* the time at which `repair` expires */
+    /* when the peer's request for a snapshot to repair its table expires */
+    uint64_t repair_until_ns;
 };
 
 /* When a leader may next try to transfer its leadership (leadership/leader.c). */
 struct group_transfer {
-    uint64_t retry_ns;       /* the next attempt of a node that must not stay leader */
-    uint64_t space_retry_ns; /* the next attempt of a leader that lacks free space */
+    /* the earliest time at which a node that must not stay leader tries the next transfer */
+    uint64_t retry_ns;
+    /* the earliest time at which a leader without free space tries the next transfer */
+    uint64_t space_retry_ns;
 };
 
 /* The replica's log (host/core.c). */
 struct group_log {
     raft_index base_index;
     raft_index keep_from; /* the first entry that a snapshot transfer needs, or 0 */
-    bool is_held; /* true if no entry may be deleted, because an older table will be installed */
+    /* true if no log entry may be deleted, because the table will be replaced by an older copy */
+    bool is_held;
     bool is_verifying;
     struct log_install *install; /* the log operation that switches to a snapshot, or NULL */
-    struct log_time time;        /* the clock for the times of entries that this node proposes */
+    struct log_time time; /* the clock for the timestamps of entries that this node proposes */
     /* The log's last index and term at startup. */
     raft_index start_last_index;
     raft_term start_term;
-    /* the check of the whole log, after the replay and in each scrub */
+    /* the query that checks the whole log for damage, after startup and periodically */
     struct node_log_query start_check;
 };
 
@@ -557,10 +607,12 @@ struct group_writes {
     struct write_list queued;
     struct write_list proposed; /* proposed writes, ordered by term, then index */
     struct write_list forwarded;
-    uint64_t turn_bytes; /* bytes proposed or sent to the leader in this turn */
-    bool has_more;       /* true if more writes are queued, but this turn's limit is reached */
-    bool awaits_entry;   /* true if a queued write must wait until another entry is applied */
-    /* The term in which this leader has proposed to raise the format version (peers/formats.c). */
+    uint64_t turn_bytes; /* bytes of writes proposed or forwarded in this turn of the event loop */
+    /* true if writes remain queued, but the limit for one turn of the event loop is reached */
+    bool has_more;
+    bool awaits_entry; /* true if a queued write must wait until another entry is applied */
+    /* The term in which this leader has proposed to raise the group's data format version
+     * (peers/formats.c). */
     raft_term marked_term;
     uint32_t marked_formats;
 };
@@ -569,15 +621,19 @@ struct group_writes {
  * and leases (requests/expiry.c). */
 struct group_expiry {
     struct lease_clock clock;
-    raft_term term;        /* the leader's term to which the following fields belong */
-    raft_index tick_index; /* the log index of the last tick that was proposed */
-    uint64_t record_us;    /* the lease time by which the next tick is due at the latest */
-    bool is_blocked;       /* true if the last tick that was due could not be proposed */
+    raft_term term; /* the term for which the leader's expiry state in this struct is valid */
+    /* the log index of the last proposed entry that expires keys and leases */
+    raft_index tick_index;
+    /* the lease clock's time by which the leader must propose the next entry that expires keys and
+     * leases */
+    uint64_t record_us;
+    /* true if the last due entry that expires keys and leases could not be proposed */
+    bool is_blocked;
 };
 
 /* The group's waiting reads (requests/read.c). */
 struct group_reads {
-    struct read_list linearizable; /* linearizable reads, ordered by read round */
+    struct read_list linearizable; /* linearizable reads, ordered by their Raft ReadIndex round */
     struct read_list causal;
 };
 
@@ -607,72 +663,87 @@ struct node_group {
     struct group_expiry expiry;
 };
 
-/* The meaning of the last reply from an address of the view (--view). */
+/* The meaning of the last reply from one of the initial member addresses (--view), while this node
+ * finds or forms a cluster. */
 enum bootstrap_reply {
     BOOTSTRAP_SILENT = 0,
-    BOOTSTRAP_NO_CLUSTER = 1, /* the node has no cluster, and has the same view */
+    /* the replying node has no cluster, and was started with the same --view */
+    BOOTSTRAP_NO_CLUSTER = 1,
     BOOTSTRAP_OTHER_VIEW = 2,
-    BOOTSTRAP_OTHER_ADDRESS = 3, /* the node reports another address for itself */
-    BOOTSTRAP_NOT_LISTED = 4,    /* the node has a cluster of which this store is not a member */
-    BOOTSTRAP_BAD_GENESIS = 5,   /* the node's genesis lists this store with another address */
-    BOOTSTRAP_HAS_STATUS = 6,    /* the node is a member of a cluster and has sent a join status */
-    BOOTSTRAP_FOUND = 7, /* the node has a cluster, which was not yet asked to add this store */
+    BOOTSTRAP_OTHER_ADDRESS = 3, /* the replying node reports another address for itself */
+    /* the replying node is in a cluster of which this node is not a member */
+    BOOTSTRAP_NOT_LISTED = 4,
+    /* the replying node's initial configuration lists this node with another address */
+    BOOTSTRAP_BAD_GENESIS = 5,
+    /* the replying node is a cluster member and has sent the status of this node's request to
+     * join */
+    BOOTSTRAP_HAS_STATUS = 6,
+    /* the replying node is in a cluster that was not yet asked to add this node */
+    BOOTSTRAP_FOUND = 7,
 };
 
 struct bootstrap_address {
     struct member member;
     enum bootstrap_reply reply;
-    enum join_status status; /* the status in the reply, if `reply` is BOOTSTRAP_HAS_STATUS */
+    /* the status of this node's request to join; valid for BOOTSTRAP_HAS_STATUS */
+    enum join_status status;
     bool is_self;
-    bool is_asked; /* true while a reply is outstanding */
+    bool is_asked; /* true while a reply from this address is outstanding */
     bool is_probe; /* true if the last request asked only for the cluster's id */
     bool has_replied;
-    uint8_t formats;            /* the newest format version that the node supports */
+    uint8_t formats; /* the newest data format version that the node at this address supports */
     struct store_id cluster_id; /* the cluster id in the last reply; zero if none */
 };
 
 #define NODE_JOINERS_MAX 16u
 
-/* A store that asks to join the cluster, and the result of calling it back at its peer address
- * (cluster/joiner.c). */
+/* A node that asks to join the cluster, and the result of connecting back to it to verify its peer
+ * address (cluster/joiner.c). */
 struct node_joiner {
-    struct store_id store_id; /* the joining store; zero if the slot is free */
+    /* the id of the joining node's data directory; zero if the slot is free */
+    struct store_id store_id;
     char peer_address[ADDRESS_BYTES_MAX];
-    bool is_called; /* true while the reply to the callback is outstanding */
+    bool is_called; /* true while this node awaits a reply from the joining node's peer address */
     bool has_reply;
-    bool is_reached; /* true if the last callback reached this store */
-    uint8_t formats; /* the newest format version that the store supports */
+    bool is_reached; /* true if the last request to the peer address reached the joining node */
+    uint8_t formats; /* the newest data format version that the joining node supports */
     uint64_t called_ns;
 };
 
-/* The batches of the log writer (host/log_batch.c). */
+/* The batches of log operations that are given to the log writer thread (host/log_batch.c). */
 struct node_commits {
     struct node_batch *oldest; /* the oldest batch in flight, or NULL */
     struct node_batch *newest;
     struct node_batch *free;
     uint64_t sequence;
-    uint64_t slow_sequence;    /* the number of the newest batch that was reported as slow */
-    uint64_t overdue_sequence; /* the number of the newest batch that exceeded the commit timeout */
-    /* when the timeout was detected, or when the process resumed after a pause */
+    uint64_t slow_sequence; /* the number of the newest log batch that was reported as slow */
+    /* the number of the newest log batch that exceeded the commit timeout */
+    uint64_t overdue_sequence;
+    /* The start of the grace period after which the node exits because a log write has not
+     * completed. */
     uint64_t overdue_ns;
-    uint64_t overdue_check_ns; /* when the overdue batch was last checked */
+    /* when this node last checked a log write that has exceeded its timeout */
+    uint64_t overdue_check_ns;
 };
 
-/* The state of a node that finds or forms a cluster (cluster/bootstrap.c). The view is also used
- * later, because a member without a leader asks the view's addresses for the placement. */
+/* The state of a node that finds or forms a cluster (cluster/bootstrap.c). The initial member
+ * addresses (--view) are also used later: a member without a leader asks them for the current
+ * cluster layout. */
 struct node_bootstrap {
     struct hash128 view_hash;
-    /* The addresses to ask: the view, then the node to join through, if any, then the members known
-     * to a damaged store that was set aside. */
+    /* The number of addresses to ask for a cluster. `view` lists those of --view, then the node to
+     * join through, if any, then the members known to this node's earlier, damaged data
+     * directory. */
     uint32_t view_count;
     struct bootstrap_address view[2 * RAFT_MEMBERS_MAX + 1];
     bool is_joining;  /* true if the node joins a running cluster, and so never forms one */
     uint64_t ask_ns;  /* when to send the next round of bootstrap messages */
     uint64_t wait_ns; /* the time until which the node waits for all replies before it joins */
-    bool is_writing;  /* true while a genesis is being written to the log */
+    /* true while a new cluster's initial configuration is being written to the log */
+    bool is_writing;
     struct genesis genesis;
     char reported[1024];
-    /* each group's first entry while it is being written; otherwise NULL */
+    /* each group's first log entry while it is being written; otherwise NULL */
     struct buf *entries[NODE_GROUPS_MAX];
     struct node_joiner joiners[NODE_JOINERS_MAX];
 };
@@ -685,9 +756,10 @@ struct change_list {
 struct node_changes {
     struct change_list list;
     uint32_t count;
-    /* the next change of a loop over the list; NULL at its end, or if none runs */
+    /* the change that a running loop over the list visits next; NULL at the end or outside a
+     * loop */
     struct node_change *next;
-    uint64_t check_ns; /* when to next check the waiting changes */
+    uint64_t check_ns; /* when to next check the waiting changes of members and shards */
 };
 
 /* Transfers of leadership: by request of operators (leadership/transfer.c), or by decision of this
@@ -703,7 +775,7 @@ struct node_leadership {
     uint64_t transfer_sequence; /* the id of the last transfer request sent to a leader */
     bool is_leaving; /* true if the node is stopping and hands over the leadership of its groups */
     uint64_t leaving_until_ns;
-    uint64_t prefer_ns; /* time of the next check for preferred leaders */
+    uint64_t prefer_ns; /* when to next check whether a group should move to its preferred leader */
 };
 
 /* The running flush, and the state that the memtables of all groups share (replica/flush.c). */
@@ -715,23 +787,26 @@ struct node_flush {
     uint64_t freezes_count;
     uint64_t measured_bytes; /* the bytes that had been appended to the log at measured_ns */
     uint64_t measured_ns;
-    uint64_t busy_until_ns; /* the time until which memtables may grow older than usual */
-    /* The number of busy groups, at least 1. Their memtables share the memory limit of one
-     * memtable. */
+    /* the time until which memtables may be kept longer than usual before a flush */
+    uint64_t busy_until_ns;
+    /* The number of groups with many recent writes, at least 1. Their memtables share the memory
+     * limit of one memtable. */
     uint32_t busy_groups_count;
-    bool has_drain_index; /* true once a stopping node has set drain_index of all groups */
+    /* true once a stopping node has chosen the index up to which it flushes each group */
+    bool has_drain_index;
 };
 
-/* Queries of the log, and the damage that they find (requests/log_query.c). */
+/* Queries that read entries from the Raft log, and the damage that they find
+ * (requests/log_query.c). */
 struct log_query_list {
     struct node_log_query *first;
     struct node_log_query *last;
 };
 struct node_log_queries {
     struct log_query_list queue; /* the queries in order of arrival, including the one being read */
-    uint32_t count;              /* the number of queries from clients */
-    bool is_reading;    /* true while a read is in progress, possibly for a canceled query */
-    uint64_t damage_ns; /* the time at which the node exits because damage was found, or 0 */
+    uint32_t count;              /* the number of log queries from clients */
+    bool is_reading;    /* true while the log is being read, possibly for a canceled query */
+    uint64_t damage_ns; /* when the node will exit because its log is damaged, or 0 */
     struct tl_fault damage;
 };
 
@@ -743,7 +818,7 @@ struct node_forwards {
     uint32_t slots_free_count;
     struct node_inbound *inbounds;
     struct node_inbound *inbounds_free;
-    uint64_t sequence; /* the sequence number of the last write or fetch sent to a peer */
+    uint64_t sequence; /* the sequence number of the last write or read forwarded to a peer */
 };
 
 /* The store: this node's data directory, and the space that it has left (host/host.c). */
@@ -751,42 +826,52 @@ struct node_store {
     struct store_id id;
     struct data_dir *data_dir;
     struct log_store *log;
-    struct node_space space; /* the cached free space; at most NODE_SPACE_AGE_NS old when used */
-    uint64_t space_read_ns;  /* when `space` was measured; 0 to force a new measurement */
-    bool is_disk_full;       /* true while node_set_disk_full() simulates a full disk */
+    /* the last measurement of free space; renewed after NODE_SPACE_AGE_NS */
+    struct node_space space;
+    uint64_t space_read_ns; /* when free space was last measured; 0 to force a new measurement */
+    bool is_disk_full;      /* true while node_set_disk_full() simulates a full disk */
 };
 
-/* The state of the placement's row in group 0 (cluster/members.c), and of the steps that bring the
- * groups in line with the placement (cluster/follow.c). */
+/* The state of the placement (the cluster's members and the location of replicas), which is stored
+ * as a row in the metadata group 0 (cluster/members.c), and of reconfiguring the Raft groups to
+ * match it (cluster/follow.c). */
 struct node_membership {
-    uint64_t placement_revision; /* the revision of the placement's row, or 0 if there is no row */
-    bool is_row_invalid; /* true if an intact row does not decode, as on every other replica */
-    raft_index placement_index; /* group 0's applied index when the row was last read */
-    struct restore restore;     /* the state of a restore from a backup (row RESTORE_KEY) */
-    struct placement *hint; /* a newer placement from another member, not yet applied; or NULL */
+    /* the revision of the row that stores the cluster layout, or 0 if there is none */
+    uint64_t placement_revision;
+    /* true if the row with the cluster layout is undamaged but cannot be decoded, which is then so
+     * on every replica */
+    bool is_row_invalid;
+    /* group 0's applied index when the cluster layout was last read from it */
+    raft_index placement_index;
+    struct restore restore; /* the state of a restore from a backup (row RESTORE_KEY) */
+    /* a newer cluster layout from another member, not yet applied; or NULL */
+    struct placement *hint;
     bool is_writing;
-    struct node_write write; /* the write of a placement change that this node has decided itself */
-    bool has_new_peers;      /* true if io.set_peers() has to be called */
-    uint64_t check_ns;       /* when node_member_step() is next due */
-    uint64_t ask_ns; /* when to next ask other nodes for the placement, or send it to them */
+    /* the write of a change to the cluster layout that this node has decided itself */
+    struct node_write write;
+    bool has_new_peers; /* true if the network layer has yet to be told of changed members */
+    uint64_t check_ns;  /* when node_member_step() is next due */
+    uint64_t ask_ns; /* when to next ask other nodes for the cluster layout, or send it to them */
     uint64_t leader_lost_ns; /* since when group 0 has had no known leader; 0 while it has one */
     uint64_t leads_since_ns; /* since when this node has led group 0; valid while it leads */
 };
 
-/* The progress of the node's startup, and claims of other clusters on its address
- * (cluster/readiness.c). Each time is 0 until its event has happened. */
+/* The progress of the node's startup, and whether another cluster lists this node's address as a
+ * member (cluster/readiness.c). Each time is 0 until its event has happened. */
 struct node_readiness_state {
-    bool has_started;  /* true once this process has been ready */
-    bool is_replacing; /* true once this process has seen another member with its address */
-    /* since when the node has waited only for leaders of optional groups */
+    bool has_started;  /* true once this process has been ready to serve clients */
+    bool is_replacing; /* true once this process has seen an older member with its own address */
+    /* since when the node's readiness has waited only for leaders of groups that it can start
+     * without */
     uint64_t waits_since_ns;
-    uint64_t alone_since_ns;   /* when this process formed a one-node cluster */
-    uint64_t claimed_until_ns; /* the time until which node_is_claimed() is true */
+    uint64_t alone_since_ns; /* when this process formed a one-node cluster */
+    /* until when this node assumes that another cluster lists its address */
+    uint64_t claimed_until_ns;
     char claimed_by[ADDRESS_BYTES_MAX];
 };
 
-/* The state of free space that was last logged (peers/space.c). TL_OK means that there is
- * enough. */
+/* The errors for lack of free space that were last logged (peers/space.c). TL_OK means that there
+ * is enough space. */
 struct node_space_log {
     enum tl_err own;
     /* the error for writes that may add data, in groups that this node leads */
@@ -794,15 +879,17 @@ struct node_space_log {
     enum tl_err deletions; /* the error for writes that add no data, such as deletions */
 };
 
-/* The reports that this node sends to the other members (peers/reports.c). */
+/* The periodic status reports that this node sends to the other members (peers/reports.c). */
 struct node_reports {
-    uint64_t sent_ns;     /* when the last report was sent; 0 to send a report now */
-    uint64_t deadline_ns; /* when the next report is due; NODE_NEVER if no peer accepts reports */
-    /* The requests of this node's clients for each tablet; tablet 1 is at index 0. */
-    uint64_t window_ns; /* when the current counting window began */
+    uint64_t sent_ns; /* when the last status report was sent to peers; 0 to send a report now */
+    /* when the next status report is due; NODE_NEVER if no peer accepts reports */
+    uint64_t deadline_ns;
+    /* Counts of this node's client requests for each data group; group 1 is at index 0. */
+    uint64_t window_ns; /* when the current window for counting requests began */
     uint64_t reads_counts[TABLETS_COUNT];
     uint64_t writes_counts[TABLETS_COUNT];
-    struct request_rate rates[TABLETS_COUNT]; /* the rates in the previous window */
+    /* the request rates in the previous counting window */
+    struct request_rate rates[TABLETS_COUNT];
 };
 
 /* The pool of jobs that read the log (host/host.c). */
@@ -814,8 +901,8 @@ struct node_jobs {
 /* The transfers of snapshots (snapshot/). */
 struct node_snapshots {
     struct node_sending sendings[SNAPSHOT_SENDING_MAX];
-    struct send_rate rate; /* the rate limit that all outgoing transfers share */
-    uint64_t send_ns;      /* the earliest time to send the next chunk */
+    struct send_rate rate; /* the rate limit that all outgoing snapshots share */
+    uint64_t send_ns;      /* the earliest time to send the next snapshot chunk */
     /* The number of consecutive snapshots whose transfer took longer than the log is retained. */
     uint32_t outdated_count;
     struct node_receiving receivings[SNAPSHOT_RECEIVING_MAX];
@@ -826,21 +913,27 @@ struct node_snapshots {
     uint64_t refused_ns;
 };
 
-/* The comparison of this node's states with those of the other members (peers/digests.c). */
+/* The comparison of the hashes of this node's applied state with those of the other members
+ * (peers/digests.c). */
 struct node_digest_state {
-    bool is_diverged;     /* true if a replica has diverged; the node then serves no client */
-    bool is_marked;       /* true if the data directory is marked as diverged */
-    bool has_new;         /* true if there are digests that a peer may not have received */
-    uint64_t deadline_ns; /* when to send digests that were delayed */
+    /* true if a local replica's state differs from the other replicas'; the node then serves no
+     * client */
+    bool is_diverged;
+    /* true if the data directory records that its state differs from the other replicas' */
+    bool is_marked;
+    bool has_new;         /* true if there are state hashes that a peer may not have received */
+    uint64_t deadline_ns; /* when to send the state hashes whose sending was delayed */
 };
 
 /* The requests of all groups (requests/). */
 struct node_requests {
     struct node_load clients;
-    struct node_load admin;  /* the requests of group 0, which have limits of their own */
-    uint32_t renewals_count; /* lease touches and renewals that use their reserved slots */
-    uint64_t check_ns;       /* when to next check the requests for timeouts */
-    bool has_new;            /* true if a request needs another pass over the groups */
+    struct node_load admin; /* the requests of the metadata group 0, which have separate limits */
+    /* the number of requests that keep leases alive and use the slots reserved for them */
+    uint32_t renewals_count;
+    uint64_t check_ns; /* when to next check the requests for timeouts */
+    /* true if a request can progress, so the event loop must visit the groups again */
+    bool has_new;
     struct write_list writes_ending;
     struct read_list reads_ending;
 };
@@ -859,10 +952,11 @@ struct node {
     bool is_abandoned; /* true if the node is being closed because its start has failed */
     bool is_draining;
 
-    /* the applied placement, or that of the genesis; NULL without a cluster */
+    /* The applied cluster layout (members and location of replicas), or the initial layout; NULL
+     * without a cluster. */
     struct placement *placement;
     uint32_t peers_count;
-    /* The members, including this node, according to the newest known placement. */
+    /* The members, including this node, according to the newest known cluster layout. */
     struct node_peer peers[RAFT_MEMBERS_MAX];
     struct node_reports reports;
     struct node_digest_state digests;
@@ -900,7 +994,7 @@ struct node {
     struct node_metrics metrics;
 };
 
-/* Returns a byte limit, divided by options.limits_divisor. */
+/* Returns a byte limit, scaled down by options.limits_divisor. */
 static inline uint64_t node_limit(const struct node *node, uint64_t bytes)
 {
     return bytes / TL_MAX(node->options.limits_divisor, 1u);

@@ -1,11 +1,11 @@
 /* leader.c - decides when a leader transfers leadership, and to which voter.
  *
- * A node that is being stopped, or has diverged, transfers the leadership of its groups, and so
- * does a damaged replica, which behaves like a diverged node here. The node repeats this with a
- * pause after each attempt. A node that is being stopped waits at most NODE_HAND_OVER_MAX_NS. A
- * diverged node sends nothing as a leader during the pauses, so that the others elect a leader if
- * the attempt has failed. A leader that is being removed transfers leadership before its
- * configuration changes.
+ * A node transfers the leadership of its groups if it is being stopped, or has diverged (its state
+ * differs from the other replicas'). So does a damaged replica, which behaves like a diverged node
+ * here. The node repeats this with a pause after each attempt. A node that is being stopped waits
+ * at most NODE_HAND_OVER_MAX_NS. A diverged node sends nothing as a leader during the pauses, so
+ * that the others elect a leader if the attempt has failed. A leader that is being removed
+ * transfers leadership before its configuration changes.
  *
  * In a sharded cluster each tablet has a preferred leader, which is the same for a whole shard.
  * Another leader transfers leadership to it when it has been connected for a while. Only one tablet
@@ -28,7 +28,8 @@
 
 /* The pause between two transfer attempts of a leader without free space for new data. */
 #define NO_SPACE_PAUSE_NS 3000000000ull
-/* A successor's free space must exceed free_bytes_min by one part in this many. */
+/* A leader without free space transfers leadership only to a voter whose free space exceeds the
+ * configured minimum by that minimum divided by this number. */
 #define NO_SPACE_MARGIN_SHARE 4u
 
 #define PREFER_CHECK_NS 1000000000ull
@@ -49,7 +50,7 @@ static bool is_incoming(const struct raft_conf *conf, raft_id id)
 enum transfer_verdict node_check_successor(const struct raft_status *status, raft_id target)
 {
     TL_ASSERT(target != RAFT_ID_NONE);
-    TL_ASSERT(status->role == RAFT_LEADER); /* only a leader knows its peers */
+    TL_ASSERT(status->role == RAFT_LEADER); /* only a leader tracks the progress of its peers */
     if (!is_incoming(&status->conf, target)) return TRANSFER_NOT_VOTER;
     for (uint32_t i = 0; i < status->peers_count; i++) {
         const struct raft_peer_status *peer = &status->peers[i];
@@ -79,8 +80,8 @@ static bool is_better(struct node *node, const struct raft_peer_status *peer,
     return peer->match > best->match;
 }
 
-/* Returns whether the placement keeps the replica as a voter. For a tablet, the tablet's list of
- * replicas must want it too. */
+/* Returns whether the cluster layout keeps the replica as a voter: its member is a voter and, in a
+ * sharded group, the replica is not being moved away. */
 static bool stays(const struct node_group *group, raft_id replica)
 {
     TL_ASSERT(replica != group->replica.id);
@@ -110,9 +111,9 @@ raft_id node_group_successor(struct node_group *group, const struct raft_status 
     return best != NULL ? best->id : RAFT_ID_NONE;
 }
 
-/* ---- a node that is being stopped, or has diverged ---- */
+/* ---- a node that is stopping, or whose state differs from the other replicas' ---- */
 
-/* Returns whether the group has another active voter, so that a transfer may succeed. */
+/* Returns whether the group has another active voter, so that a leadership transfer may succeed. */
 static bool has_other_voter(const struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER);
@@ -124,11 +125,11 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
     return false;
 }
 
-/* Returns the time between two transfer attempts, each of which takes an election timeout. The
- * attempts are separated by pauses, because the group accepts no proposals during an attempt, and
- * several nodes may be stopping at once. A diverged node does not know which others have diverged,
- * and could always choose such a successor. So it stays silent (mute() in host/core.c) for longer
- * than the two election timeouts that a follower waits at most. */
+/* Returns the time from the start of one leadership transfer attempt to the next. An attempt takes
+ * an election timeout and blocks proposals, so a pause follows. A replica that is damaged, or whose
+ * state differs from the others', pauses longer and sends no heartbeats meanwhile (mute() in
+ * host/core.c). The followers then elect a leader themselves, even if this node keeps choosing a
+ * target that cannot lead either. */
 static uint64_t handover_interval_ns(const struct node_group *group)
 {
     const struct node *node = group->node;
@@ -207,12 +208,13 @@ static raft_id draw_successor(struct node *node, const struct raft_status *statu
     return drawn;
 }
 
-/* A leader that is being removed transfers leadership first, for two reasons. If it proposed its
- * own removal, it might be the only node that knows that the entry is committed. And once it has
- * left a data group, it no longer knows that group's configuration, which the leader of group 0
- * needs. If no remaining member can replace such a leader, another member that is being removed may
- * do so. (With shards, all members know the tablets' configurations from reports.) The transfer is
- * repeated, because the node may be elected again. */
+/* Transfers leadership away from a leader that is being removed, before the removal, for two
+ * reasons. If the leader proposed its own removal, it might be the only node that knows that the
+ * entry is committed. And once it has left a data group, it no longer knows that group's
+ * configuration, which the leader of group 0 needs. If no remaining member can take over group 0,
+ * another member that is being removed may do so. (With shards, all members know the data groups'
+ * configurations from status reports.) The transfer is repeated, because the node may be elected
+ * again. */
 bool node_group_leave(struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER);
@@ -250,7 +252,8 @@ void node_group_yield(struct node_group *group)
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.space_retry_ns)
         return;
     if (node_group_space_lack(group, node->self) == TL_OK) return;
-    /* Without a quorum that has free space, another leader would refuse new data too. */
+    /* Stay leader unless a quorum has free space, because another leader would refuse new data
+     * too. */
     if (node_group_quorum_space(group, true) != TL_OK) return;
     struct raft_status status;
     raft_get_status(group->raft, &status);
@@ -284,8 +287,8 @@ static bool is_preferable(struct node *node, const struct raft_status *status, r
            node_check_successor(status, replica) == TRANSFER_DONE;
 }
 
-/* Transfers the tablet's leadership to its preferred leader if possible. Returns true if a transfer
- * has begun or was already in progress. */
+/* Transfers the group's leadership to the replica that the cluster layout prefers, if possible.
+ * Returns true if a transfer has begun or was already in progress. */
 static bool hand_to_preferred(struct node_group *group)
 {
     TL_ASSERT(group->id >= 1 && group->id <= TABLETS_COUNT);
@@ -296,7 +299,7 @@ static bool hand_to_preferred(struct node_group *group)
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return true;
     if (preferred == NULL || preferred->store == node->self) return false;
-    /* A snapshot is being sent, and the next leader would have to begin it again. */
+    /* Stay leader while sending a snapshot, because the next leader would have to send it again. */
     if (node_send_is_using(group)) return false;
     raft_id replica = raft_id_of_replica(preferred->store, preferred->joined);
     if (node_group_is_damaged_at(group, preferred->store)) return false;

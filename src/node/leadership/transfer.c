@@ -30,7 +30,7 @@ enum transfer_state {
     TRANSFER_STATE_MOVING = 2,
 };
 
-/* A transfer request that a peer has forwarded to this node. */
+/* A request to transfer leadership that a peer has forwarded to this node. */
 struct inbound_transfer {
     struct node_leader_transfer transfer;
     raft_id peer;
@@ -79,7 +79,7 @@ static void finish(struct node_leader_transfer *transfer, enum tl_err err)
 /* ---- verdicts ---- */
 
 static const struct {
-    const char *code; /* NULL if the verdict is not a refusal */
+    const char *code; /* the error code for clients; NULL for outcomes that are not refusals */
     const char *reason;
 } refusals[TRANSFER_VERDICTS_COUNT] = {
     [TRANSFER_NOT_VOTER] = {"not_a_voter", "the node does not vote, or is being removed"},
@@ -107,7 +107,8 @@ static enum transfer_verdict verdict_of(const struct node_leader_transfer_report
 static void finish_with(struct node_leader_transfer *transfer, enum transfer_verdict verdict,
                         raft_id to)
 {
-    TL_ASSERT(verdict < TRANSFER_VERDICTS_COUNT); /* the decoder has checked a peer's verdict */
+    /* a value from a peer was range-checked when decoded */
+    TL_ASSERT(verdict < TRANSFER_VERDICTS_COUNT);
     struct node_leader_transfer_report *report = &transfer->report;
     report->is_changed = verdict == TRANSFER_DONE;
     report->to = to;
@@ -118,8 +119,8 @@ static void finish_with(struct node_leader_transfer *transfer, enum transfer_ver
 
 /* ---- the steps ---- */
 
-/* Returns whether to delay a refusal that may be temporary, because a new leader may not have
- * received messages from its peers yet. */
+/* Returns whether to retry a leadership transfer instead of refusing it now. The obstacle may be
+ * temporary, because a new leader may not have received messages from its peers yet. */
 static bool may_be_temporary(const struct node_leader_transfer *transfer,
                              enum transfer_verdict verdict)
 {
@@ -130,7 +131,7 @@ static bool may_be_temporary(const struct node_leader_transfer *transfer,
     return is_temporary && node->now_ns - transfer->begun_ns < node->options.election_timeout_ns;
 }
 
-/* Starts or refuses the transfer on the group's leader. */
+/* Starts or refuses a requested leadership transfer. This node must be the group's leader. */
 static void begin_moving(struct node_group *group, struct node_leader_transfer *transfer)
 {
     struct node *node = group->node;
@@ -187,7 +188,7 @@ static void ask_leader(struct node_group *group, struct node_leader_transfer *tr
     };
     if (!node->io.send(node->io.context, group->leader.id, PEER_CLASS_FORWARD,
                        leader_transfer_encode(&request))) {
-        /* The request was not sent, so it is safe to retry. */
+        /* The request was not sent to the leader, so it is safe to retry. */
         transfer->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
         return;
     }
@@ -221,8 +222,8 @@ static void seek(struct node_group *group, struct node_leader_transfer *transfer
     }
 }
 
-/* Ends a forwarded transfer once this node sees the requested new leader, because the old leader's
- * reply may be lost with its connection. */
+/* Ends a leadership transfer that was forwarded to the leader, once this node sees the requested
+ * new leader. The old leader's reply may be lost with its connection. */
 static void watch_asked(struct node_group *group, struct node_leader_transfer *transfer)
 {
     TL_ASSERT(transfer->state == TRANSFER_STATE_ASKED);
@@ -289,10 +290,11 @@ static void step(struct node_leader_transfer *transfer)
     }
 }
 
-/* ---- entry points and the step of each turn ---- */
+/* ---- entry points, and the periodic step ---- */
 
-/* Advances the transfers until one ends, and returns whether one has ended. The caller then begins
- * again at the head of the list, because on_done may start and cancel other transfers. */
+/* Advances the requested leadership transfers until one ends, and returns whether one has ended.
+ * The caller then begins again at the head of the list, because the completion callback may start
+ * and cancel other transfers. */
 static bool step_one(struct node *node)
 {
     for (struct node_leader_transfer *transfer = node->leadership.transfers.first; transfer != NULL;
@@ -318,8 +320,8 @@ uint64_t node_leader_transfers_deadline(const struct node *node)
 {
     uint64_t deadline_ns = NODE_NEVER;
     if (node->leadership.is_leaving && node->now_ns < node->leadership.leaving_until_ns) {
-        /* Check at every heartbeat, so that the handover begins soon after a voter has caught
-         * up. */
+        /* Wake up at every heartbeat interval, so that a stopping node transfers leadership soon
+         * after a voter has caught up. */
         deadline_ns = TL_MIN(node->now_ns + node->options.heartbeat_interval_ns,
                              node->leadership.leaving_until_ns);
     }
@@ -352,8 +354,8 @@ static void start(struct node *node, struct node_leader_transfer *transfer)
     transfer_check(node, transfer);
 }
 
-/* Sets the transfer's target to the member with its address. Prefers the voter, because a store
- * that is about to replace the voter has the same address. */
+/* Sets the target of a leadership transfer to the member with the requested address. Prefers a
+ * voter, because a new member that is about to replace that voter has the same address. */
 static void find_target(struct node *node, struct node_leader_transfer *transfer)
 {
     transfer->target = RAFT_ID_NONE;
@@ -405,7 +407,8 @@ static void send_reply(struct node *node, raft_id peer, const struct leader_tran
 {
     if (node->is_failed) return;
     node->metrics.frames_sent_count++;
-    /* If the reply is lost, the other node learns the next leader, or reaches its deadline. */
+    /* Ignore the result of sending: if the reply is lost, the requesting node learns the next
+     * leader, or times out. */
     (void)node->io.send(node->io.context, peer, PEER_CLASS_FORWARD,
                         leader_transfer_reply_encode(reply));
 }
