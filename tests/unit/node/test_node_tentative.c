@@ -381,7 +381,8 @@ Test(node_tentative, deleted_key_is_not_created_again_when_the_record_has_gone)
     heal(site);
     expect_everywhere(cluster, "a", "-");
     expect_counts(site, 0, 1);
-    cr_assert_not_null(strstr(site->warning, "its outcome is no longer known"), "%s", site->warning);
+    cr_assert_not_null(strstr(site->warning, "its outcome is no longer known"), "%s",
+                       site->warning);
     cluster_destroy(cluster);
 }
 
