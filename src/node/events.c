@@ -155,7 +155,7 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     node_enter(node);
     TL_ASSERT(job->is_in_flight);
     job->is_in_flight = false;
-    if (node->is_failed) return; /* node_close() releases the job's contents */
+    if (node->is_failed) return; /* the job's resources are freed when the node is closed */
     if (job->is_for_client) {
         node_backup_done(node, TL_CONTAINER_OF(job, struct node_backup, job), err, fault);
     } else if (job == &node->scrub.job) {
@@ -302,7 +302,7 @@ static enum tl_err frame_take(struct node *node, struct node_peer *peer, enum fr
         return node_on_fetch_reply(node, peer->id, payload);
     case FRAME_REPAIR:
         return node_on_repair(node, peer->id, payload);
-    case FRAME_HELLO: /* these types are handled by the transport (src/net) */
+    case FRAME_HELLO: /* these frame types are handled by the network layer */
     case FRAME_BOOTSTRAP:
     case FRAME_PART_FIRST:
     case FRAME_PART_NEXT:

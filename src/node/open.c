@@ -53,7 +53,8 @@ static void copy_options(struct node *node, const struct node_options *options)
     node->options.address = text_copy(options->address);
     node->options.peer_address = text_copy(options->peer_address);
     node->options.data_dir = text_copy(options->data_dir);
-    node->options.view = NULL; /* node_open() copies these addresses to node->bootstrap.view */
+    /* the initial member addresses are copied separately, by node_open() */
+    node->options.view = NULL;
     node->options.join = NULL;
     node->options.bootstrap_refusal = NULL;
 }
@@ -118,9 +119,10 @@ static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
     return err == TL_OK ? delete_leftovers(node, out_fault) : err;
 }
 
-/* Reads the genesis (the cluster's initial configuration) from the first log entry of group 0, or
- * from the group's applied configuration if that is still the first one. Returns TL_ERR_NOT_FOUND
- * if neither exists any more; the stored cluster layout then contains the same information. */
+/* Reads the genesis (the cluster's initial configuration) from the first log entry of the metadata
+ * group, or from the group's applied configuration if that is still the first one. Returns
+ * TL_ERR_NOT_FOUND if neither exists any more; the stored cluster layout then contains the same
+ * information. */
 static enum tl_err recover_genesis(struct node *node, struct tl_fault *out_fault)
 {
     const struct node_group *group = node->groups[0];
@@ -169,9 +171,9 @@ static enum tl_err recover_group(struct node *node, raft_group id, uint32_t *cou
     enum tl_err err = log_store_recover(node->store.log, id, &info, out_fault);
     if (err != TL_OK) return err;
     if (!info.exists) {
-        /* A missing log is normal if the node has no cluster yet, or no replica of this sharded
-         * group. Only the log determines which replicas exist, because the recovered cluster layout
-         * may be outdated. */
+        /* A missing log is normal if the node has no cluster yet, or if the group's replicas are on
+         * other nodes. Only the log determines which replicas exist, because the recovered cluster
+         * layout may be outdated. */
         if (id == 0 || node_is_sharded(node)) return TL_OK;
         tl_fault_set(out_fault, data_dir_path(node->store.data_dir), id, 0,
                      "the group's log is missing");
@@ -202,7 +204,7 @@ static enum tl_err recover_past(struct node_group *group, struct tl_fault *out_f
 static void recover_peer_address(struct node *node)
 {
     const struct placement_member *found = placement_find(node->placement, node->self);
-    if (found == NULL) return; /* a new member that has not applied its own addition yet */
+    if (found == NULL) return; /* this node is new, and not yet in its stored cluster layout */
     char *known = text_copy(found->member.peer_address);
     free((char *)node->options.peer_address);
     node->options.peer_address = known;

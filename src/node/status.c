@@ -205,8 +205,9 @@ static void name_all_stores(const struct node *node, struct raft_status *status)
 
 /* Returns whether the replica has received all of the group's data. That is true for a voter. It is
  * true for another replica if its log has reached a configuration from after its own addition, and
- * it has applied all that it knows to be committed. In a sharded group, that configuration need not
- * list the replica, because a replica is removed from the configuration before it is destroyed. */
+ * it has applied all that it knows to be committed. In a tablet (a Raft group with 1/24 of the
+ * keys), that configuration need not list the replica, because a replica is removed from the
+ * configuration before it is destroyed. */
 static bool is_filled(const struct node_group *group, const struct raft_status *raft)
 {
     if (raft_conf_is_voter(&raft->conf, group->replica.id)) return true;
@@ -314,7 +315,8 @@ uint32_t node_get_transfers(const struct node *node,
     for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
         const struct node_receiving *receiving = &node->snapshots.receivings[i];
         if (receiving->state == RECEIVING_FREE || receiving->state == RECEIVING_DROPPING) continue;
-        if (receiving->peer == node->self) continue; /* a local defragmentation is not a transfer */
+        /* skip a local copy of a table, made to defragment it */
+        if (receiving->peer == node->self) continue;
         describe_receiving(node, receiving, &out_transfers[count++]);
     }
     _Static_assert(NODE_TRANSFERS_MAX == SNAPSHOT_SENDING_MAX + SNAPSHOT_RECEIVING_MAX,

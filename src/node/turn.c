@@ -255,7 +255,7 @@ void node_turn(struct node *node)
 {
     node_enter(node);
     if (node->is_failed) return;
-    /* saved because node->now_ns can advance during this function */
+    /* the start time of this call, saved because node->now_ns can advance during it */
     uint64_t began_ns = node->now_ns;
     node_check(node);
     node_check_log_commit(node);

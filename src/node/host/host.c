@@ -18,17 +18,21 @@ void node_group_check(const struct node_group *group)
     TL_ASSERT(group->replica.id != RAFT_ID_NONE);
     TL_ASSERT(group->id < node->routes_count);
     TL_ASSERT(group->core.output == NULL);
-    TL_ASSERT(group->flush.durable_index <= group->state.group.index); /* (2) */
-    TL_ASSERT(group->log.base_index <= group->flush.durable_index);    /* (2) */
-    TL_ASSERT(group->state.group.index <= group->core.applicable);     /* (2) */
-    TL_ASSERT(group->core.applicable <= group->core.commit);           /* (2) */
+    /* (2) only applied entries are flushed */
+    TL_ASSERT(group->flush.durable_index <= group->state.group.index);
+    /* (2) only flushed entries leave the log */
+    TL_ASSERT(group->log.base_index <= group->flush.durable_index);
+    /* (2) apply stays within Raft's limit */
+    TL_ASSERT(group->state.group.index <= group->core.applicable);
+    /* (2) only committed entries are applied */
+    TL_ASSERT(group->core.applicable <= group->core.commit);
     if (group->log.install != NULL) TL_ASSERT(group->snapshot.installing != NULL);
     if (group->snapshot.installing != NULL)
         TL_ASSERT(group->snapshot.installing->group == group->id);
     if (group->apply.replay_ahead != NULL)
         TL_ASSERT(group->apply.replay_ahead->read.group == group->id);
     if (group->replica.is_muted)
-        TL_ASSERT(group->id > 0); /* every member has a replica of group 0 */
+        TL_ASSERT(group->id > 0); /* the metadata group's replica is never destroyed */
     if (group->apply.replay != NULL) TL_ASSERT(!group->apply.replay->is_in_flight);
 }
 
@@ -37,8 +41,8 @@ static void check_counts(const struct node *node)
 {
     TL_ASSERT(node->requests.clients.count <= NODE_REQUESTS_MAX);
     TL_ASSERT(node->requests.admin.count <= NODE_ADMIN_REQUESTS_MAX);
-    if (node->requests.clients.count == 0) TL_ASSERT(node->requests.clients.bytes == 0); /* (1) */
-    if (node->requests.admin.count == 0) TL_ASSERT(node->requests.admin.bytes == 0);     /* (1) */
+    if (node->requests.clients.count == 0) TL_ASSERT(node->requests.clients.bytes == 0);
+    if (node->requests.admin.count == 0) TL_ASSERT(node->requests.admin.bytes == 0);
     TL_ASSERT(node->requests.renewals_count <= NODE_RENEWALS_MAX);
     TL_ASSERT(node->forwards.slots_free_count <= NODE_SLOTS_MAX);
     TL_ASSERT(node->peers_count <= RAFT_MEMBERS_MAX);
@@ -57,12 +61,13 @@ static void check_groups(const struct node *node)
     TL_ASSERT(node->routes_count <= NODE_GROUPS_MAX);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         node_group_check(node->groups[i]);
-        if (i > 0) TL_ASSERT(node->groups[i - 1]->id < node->groups[i]->id); /* (4) */
+        if (i > 0) TL_ASSERT(node->groups[i - 1]->id < node->groups[i]->id); /* (4) sorted by id */
     }
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         const struct node_group *group = node->groups[i];
-        TL_ASSERT(group->raft == NULL);                  /* (4) */
-        TL_ASSERT(group->writes.proposed.first == NULL); /* (4) */
+        TL_ASSERT(group->raft == NULL); /* (4) the remaining groups have no local replica */
+        /* (4) only a local replica proposes writes */
+        TL_ASSERT(group->writes.proposed.first == NULL);
         TL_ASSERT(group->reads.linearizable.first == NULL);
         TL_ASSERT(group->reads.causal.first == NULL);
     }

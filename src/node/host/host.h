@@ -16,11 +16,11 @@ void node_execute(struct node *node);
 struct raft *node_group_input(struct node_group *group);
 
 /* ---- host.c ---- */
-/* Asserts the node's invariants (state.h). Called between two events of a node that has not
- * failed. */
+/* Asserts the invariants of the node's request counts, groups and peers. Called between two events
+ * of a node that has not failed. */
 void node_check(const struct node *node);
-/* Asserts one replica's invariants (state.h). May be called at any time except while the output of
- * a Raft core is being executed. */
+/* Asserts one replica's invariants, such as the order of its log indexes. May be called at any time
+ * except while the output of a Raft core is being executed. */
 void node_group_check(const struct node_group *group);
 /* Updates node->now_ns from the clock. Every entry point of the node calls this first. */
 void node_enter(struct node *node);
@@ -54,10 +54,11 @@ struct node_group *node_find_route(const struct node *node, raft_group id);
 bool node_is_sharded(const struct node *node);
 struct node_peer *node_find_peer(struct node *node, raft_id id);
 /* Converts a replica id from a Raft core to the id of the member (store) that has the replica. The
- * cores of sharded data groups use replica ids (genesis.h), and all other code uses store ids.
- * Without shards, and in group 0, the two are equal. */
+ * two differ only in the data groups of a cluster whose keys are split over several Raft groups
+ * (genesis.h). All code outside the Raft cores uses member ids. */
 raft_id node_store_of(const struct node *node, raft_id replica);
-/* Returns the id by which the group's Raft core knows the replica on the member `store`. */
+/* Returns the id by which the group's Raft core knows the replica on the member whose id is
+ * `store`. */
 raft_id node_group_replica(const struct node_group *group, raft_id store);
 /* Returns whether this node's replica is a voter in its newest configuration. */
 bool node_group_votes(const struct node_group *group);

@@ -23,12 +23,13 @@ static void batches_check(const struct node *node)
     const struct node_batch *oldest = node->commits.oldest;
     const struct node_batch *newest = node->commits.newest;
     TL_ASSERT((oldest == NULL) == (newest == NULL));
-    TL_ASSERT(node->commits.slow_sequence <= node->commits.sequence);    /* (2) */
-    TL_ASSERT(node->commits.overdue_sequence <= node->commits.sequence); /* (2) */
+    TL_ASSERT(node->commits.slow_sequence <= node->commits.sequence);
+    TL_ASSERT(node->commits.overdue_sequence <= node->commits.sequence);
     if (newest == NULL) return;
     TL_ASSERT(newest->next == NULL);
-    TL_ASSERT(newest->log.sequence == node->commits.sequence); /* (1) */
-    TL_ASSERT(oldest->log.sequence <= newest->log.sequence);   /* (1) */
+    /* (1) the newest batch has the last number */
+    TL_ASSERT(newest->log.sequence == node->commits.sequence);
+    TL_ASSERT(oldest->log.sequence <= newest->log.sequence); /* (1) batches are numbered in order */
     TL_ASSERT(oldest->log.issued_ns <= newest->log.issued_ns);
 }
 

@@ -191,7 +191,8 @@ struct node_fetches {
     struct buf *rows;  /* buffer for the rows that local reads return; NULL until first used */
     struct {
         raft_id peer;
-        uint32_t count; /* the peer's reads that this node is executing; 0 if the slot is free */
+        /* the number of the peer's reads that this node is executing; 0 if the slot is free */
+        uint32_t count;
     } inbound[RAFT_MEMBERS_MAX];
 };
 
@@ -273,7 +274,7 @@ enum sending_state {
     SENDING_CUTTING,
     SENDING_OFFERING,
     SENDING_CHUNKS,
-    SENDING_RELEASING, /* the transfer has ended; its snapshot is being released */
+    SENDING_RELEASING, /* the snapshot has been sent or abandoned, and is being freed */
 };
 
 /* The failed attempts to send a group's snapshots to one peer. */
@@ -318,7 +319,7 @@ enum receiving_state {
     RECEIVING_FINISHING,
     RECEIVING_READY,
     RECEIVING_INSTALLING,
-    RECEIVING_DROPPING, /* canceled; the partly or completely built table is being deleted */
+    RECEIVING_DROPPING, /* receiving was canceled; the table built so far is being deleted */
 };
 
 struct node_receiving {
@@ -420,10 +421,11 @@ struct node_peer {
     uint32_t log_commit_age_ms;
     /* the peer's last reported free space; unused in this node's own entry */
     struct node_space space;
-    uint64_t heard_ns;    /* when the peer's last frame arrived, or when it became a member */
-    uint64_t up_since_ns; /* when the raft connection came up; 0 while it is down */
-    bool is_refusing;     /* true if the peer refuses connections, so its process has ended */
-    bool is_gone;         /* true if the peer was last logged as down */
+    uint64_t heard_ns; /* when the peer's last frame arrived, or when it became a member */
+    /* when the connection for Raft messages to the peer came up; 0 while it is down */
+    uint64_t up_since_ns;
+    bool is_refusing; /* true if the peer refuses connections, so its process has ended */
+    bool is_gone;     /* true if the peer was last logged as down */
     /* the version of the cluster layout that the peer has applied, as last reported */
     uint64_t placement_epoch;
     /* The revision of the metadata group (group 0) that the peer last reported as applied; unused
@@ -472,11 +474,12 @@ struct group_digests {
     raft_index diverged_at;
 };
 
-/* The latest periodic status report from the leader of a data group, in a sharded cluster
- * (peers/reports.c). */
+/* The latest periodic status report from the leader of a data group, in a cluster whose keys are
+ * split over several Raft groups (peers/reports.c). */
 struct received_report {
     struct report_group content;
-    raft_id from; /* the sender, or RAFT_ID_NONE if no report has arrived */
+    /* the node that sent the status report, or RAFT_ID_NONE if no report has arrived */
+    raft_id from;
     uint64_t received_ns;
 };
 
@@ -513,17 +516,17 @@ struct group_core {
 /* The group's leader, as far as this node knows. If this node has no replica of the group, the
  * leader is taken to be the sender of the group's last status report. */
 struct group_leader {
-    raft_id id; /* the leader's store id (its id as a member), or RAFT_ID_NONE if unknown */
+    raft_id id; /* the member id of the group's leader, or RAFT_ID_NONE if unknown */
     uint64_t since_ns;
     /* true if an append or heartbeat has come from the leader since the last turn of the event
      * loop */
     bool has_sent;
-    /* The latest time such that this replica has applied all entries committed by then; 0 if
-     * none. */
+    /* The latest time at which this replica is known to have been up to date: it has applied all
+     * entries committed by then. 0 if it never was. */
     uint64_t caught_up_ns;
-    /* The time at which the leader announced a commit index (target_index, in target_term) that
-     * this replica has not applied yet. */
-    uint64_t target_ns; /* 0 if the replica is not catching up with an announced commit index */
+    /* The time at which the leader announced a commit index that this replica has not applied yet;
+     * 0 if there is no such index. The announced index and its term follow. */
+    uint64_t target_ns;
     raft_index target_index;
     raft_term target_term;
 };
@@ -580,16 +583,19 @@ struct group_snapshot {
 
 /* When a leader may next try to transfer its leadership (leadership/leader.c). */
 struct group_transfer {
-    /* the earliest time at which a node that must not stay leader tries the next transfer */
+    /* the earliest time at which a node that must not stay leader next tries to transfer
+     * leadership */
     uint64_t retry_ns;
-    /* the earliest time at which a leader without free space tries the next transfer */
+    /* the earliest time at which a leader without free disk space next tries to transfer
+     * leadership */
     uint64_t space_retry_ns;
 };
 
 /* The replica's log (host/core.c). */
 struct group_log {
     raft_index base_index;
-    raft_index keep_from; /* the first entry that a snapshot transfer needs, or 0 */
+    /* the first log entry that must be kept for a peer that is sent a snapshot, or 0 */
+    raft_index keep_from;
     /* true if no log entry may be deleted, because the table will be replaced by an older copy */
     bool is_held;
     bool is_verifying;
@@ -748,7 +754,8 @@ struct node_bootstrap {
     struct node_joiner joiners[NODE_JOINERS_MAX];
 };
 
-/* Changes of the members and shards by request of operators (cluster/change.c). */
+/* The list of operators' requests to change the cluster's members or shards (sets of nodes), which
+ * cluster/change.c executes. */
 struct change_list {
     struct node_change *first;
     struct node_change *last;
@@ -756,10 +763,11 @@ struct change_list {
 struct node_changes {
     struct change_list list;
     uint32_t count;
-    /* the change that a running loop over the list visits next; NULL at the end or outside a
-     * loop */
+    /* the membership change request that a running loop over all such requests visits next; NULL at
+     * the end or outside a loop */
     struct node_change *next;
-    uint64_t check_ns; /* when to next check the waiting changes of members and shards */
+    /* when to next check the waiting requests to change the cluster's membership */
+    uint64_t check_ns;
 };
 
 /* Transfers of leadership: by request of operators (leadership/transfer.c), or by decision of this
@@ -769,10 +777,11 @@ struct transfer_list {
     struct node_leader_transfer *last;
 };
 struct node_leadership {
-    struct transfer_list transfers; /* the transfers that operators have requested */
+    struct transfer_list transfers; /* the leadership transfers that operators have requested */
     uint32_t transfers_count;
     uint64_t transfers_ended_count;
-    uint64_t transfer_sequence; /* the id of the last transfer request sent to a leader */
+    /* the id of the last leadership transfer request that was forwarded to a leader */
+    uint64_t transfer_sequence;
     bool is_leaving; /* true if the node is stopping and hands over the leadership of its groups */
     uint64_t leaving_until_ns;
     uint64_t prefer_ns; /* when to next check whether a group should move to its preferred leader */
@@ -804,7 +813,7 @@ struct log_query_list {
 };
 struct node_log_queries {
     struct log_query_list queue; /* the queries in order of arrival, including the one being read */
-    uint32_t count;              /* the number of log queries from clients */
+    uint32_t count;              /* the number of queries from clients that read the Raft log */
     bool is_reading;    /* true while the log is being read, possibly for a canceled query */
     uint64_t damage_ns; /* when the node will exit because its log is damaged, or 0 */
     struct tl_fault damage;
@@ -841,19 +850,21 @@ struct node_membership {
     /* true if the row with the cluster layout is undamaged but cannot be decoded, which is then so
      * on every replica */
     bool is_row_invalid;
-    /* group 0's applied index when the cluster layout was last read from it */
+    /* the metadata group's applied index when the cluster layout was last read from that group */
     raft_index placement_index;
-    struct restore restore; /* the state of a restore from a backup (row RESTORE_KEY) */
+    struct restore restore; /* the progress of restoring the cluster from a backup */
     /* a newer cluster layout from another member, not yet applied; or NULL */
     struct placement *hint;
     bool is_writing;
     /* the write of a change to the cluster layout that this node has decided itself */
     struct node_write write;
     bool has_new_peers; /* true if the network layer has yet to be told of changed members */
-    uint64_t check_ns;  /* when node_member_step() is next due */
+    uint64_t check_ns;  /* when the cluster's membership is next checked */
     uint64_t ask_ns; /* when to next ask other nodes for the cluster layout, or send it to them */
-    uint64_t leader_lost_ns; /* since when group 0 has had no known leader; 0 while it has one */
-    uint64_t leads_since_ns; /* since when this node has led group 0; valid while it leads */
+    /* since when the metadata group has had no known leader; 0 while it has one */
+    uint64_t leader_lost_ns;
+    /* since when this node has led the metadata group; valid while it leads */
+    uint64_t leads_since_ns;
 };
 
 /* The progress of the node's startup, and whether another cluster lists this node's address as a
@@ -884,7 +895,8 @@ struct node_reports {
     uint64_t sent_ns; /* when the last status report was sent to peers; 0 to send a report now */
     /* when the next status report is due; NODE_NEVER if no peer accepts reports */
     uint64_t deadline_ns;
-    /* Counts of this node's client requests for each data group; group 1 is at index 0. */
+    /* Counts of this node's client requests for each data group; the first data group is at index
+     * 0. */
     uint64_t window_ns; /* when the current window for counting requests began */
     uint64_t reads_counts[TABLETS_COUNT];
     uint64_t writes_counts[TABLETS_COUNT];
@@ -903,7 +915,7 @@ struct node_snapshots {
     struct node_sending sendings[SNAPSHOT_SENDING_MAX];
     struct send_rate rate; /* the rate limit that all outgoing snapshots share */
     uint64_t send_ns;      /* the earliest time to send the next snapshot chunk */
-    /* The number of consecutive snapshots whose transfer took longer than the log is retained. */
+    /* The number of consecutive snapshots that took longer to send than the log is retained. */
     uint32_t outdated_count;
     struct node_receiving receivings[SNAPSHOT_RECEIVING_MAX];
     struct node_backup backups[NODE_BACKUPS_MAX];
@@ -969,9 +981,9 @@ struct node {
     struct node_leadership leadership;
     struct node_replica_job replica_job;
 
-    /* `groups` begins with the groups_count groups that have a replica on this node, ordered by id;
-     * group 0 is one of them. The groups without a replica follow, whose writes are forwarded.
-     * There are routes_count groups in total. */
+    /* `groups` begins with the groups_count Raft groups that have a replica on this node, ordered
+     * by id; the metadata group (id 0) is one of them. The groups without a replica follow, whose
+     * writes are forwarded. There are routes_count groups in total. */
     uint32_t groups_count; /* number of local replicas; 0 until this node is a member */
     uint32_t routes_count;
     struct node_group *groups[NODE_GROUPS_MAX];

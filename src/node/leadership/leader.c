@@ -7,7 +7,8 @@
  * that the others elect a leader if the attempt has failed. A leader that is being removed
  * transfers leadership before its configuration changes.
  *
- * In a sharded cluster each tablet has a preferred leader, which is the same for a whole shard.
+ * If the keys are split over tablets (Raft groups with 1/24 of the keys each), each tablet has a
+ * preferred leader, which is the same for all tablets of a shard (a set of nodes).
  * Another leader transfers leadership to it when it has been connected for a while. Only one tablet
  * at a time does so, because a group accepts no proposals during a transfer.
  *
@@ -23,10 +24,10 @@
 
 #define NODE_LOG_COMMIT_HEALTHY_MS 100u
 
-/* The pause between two transfer attempts of a leader that is being removed. */
+/* The pause between two leadership transfer attempts of a leader that is being removed. */
 #define LEAVING_PAUSE_NS 1000000000ull
 
-/* The pause between two transfer attempts of a leader without free space for new data. */
+/* The pause between two leadership transfer attempts of a leader without free disk space. */
 #define NO_SPACE_PAUSE_NS 3000000000ull
 /* A leader without free space transfers leadership only to a voter whose free space exceeds the
  * configured minimum by that minimum divided by this number. */
@@ -80,8 +81,8 @@ static bool is_better(struct node *node, const struct raft_peer_status *peer,
     return peer->match > best->match;
 }
 
-/* Returns whether the cluster layout keeps the replica as a voter: its member is a voter and, in a
- * sharded group, the replica is not being moved away. */
+/* Returns whether the cluster layout keeps the replica as a voter: its member is a voter, and the
+ * replica is not being moved to another node. */
 static bool stays(const struct node_group *group, raft_id replica)
 {
     TL_ASSERT(replica != group->replica.id);
@@ -211,10 +212,10 @@ static raft_id draw_successor(struct node *node, const struct raft_status *statu
 /* Transfers leadership away from a leader that is being removed, before the removal, for two
  * reasons. If the leader proposed its own removal, it might be the only node that knows that the
  * entry is committed. And once it has left a data group, it no longer knows that group's
- * configuration, which the leader of group 0 needs. If no remaining member can take over group 0,
- * another member that is being removed may do so. (With shards, all members know the data groups'
- * configurations from status reports.) The transfer is repeated, because the node may be elected
- * again. */
+ * configuration, which the leader of the metadata group needs. If no remaining member can lead the
+ * metadata group, another member that is being removed may do so. (If the keys are split over
+ * several groups, all members know their configurations from status reports.) The leadership
+ * transfer is repeated, because the node may be elected again. */
 bool node_group_leave(struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER);
@@ -288,7 +289,7 @@ static bool is_preferable(struct node *node, const struct raft_status *status, r
 }
 
 /* Transfers the group's leadership to the replica that the cluster layout prefers, if possible.
- * Returns true if a transfer has begun or was already in progress. */
+ * Returns true if a leadership transfer has begun or was already in progress. */
 static bool hand_to_preferred(struct node_group *group)
 {
     TL_ASSERT(group->id >= 1 && group->id <= TABLETS_COUNT);

@@ -13,10 +13,10 @@ raft_id node_group_successor(struct node_group *group, const struct raft_status 
 /* Transfers the group's leadership if this node lacks free space and another voter has enough. */
 void node_group_yield(struct node_group *group);
 /* Transfers the leadership of one data group to the replica that the cluster layout prefers as its
- * leader, if there is such a group. Does nothing in an unsharded cluster. */
+ * leader, if there is such a group. Does nothing unless the keys are split over several groups. */
 void node_prefer_leaders(struct node *node);
-/* Transfers the group's leadership if this leader is being removed. Returns true if a transfer is
- * in progress. */
+/* Transfers the group's leadership if this leader is being removed. Returns true if a leadership
+ * transfer is in progress. */
 bool node_group_leave(struct node_group *group, const struct raft_status *status);
 /* Returns TRANSFER_DONE if the target can become leader, or else the reason why it cannot. */
 enum transfer_verdict node_check_successor(const struct raft_status *status, raft_id target);

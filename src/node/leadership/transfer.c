@@ -46,12 +46,13 @@ static void transfer_check(const struct node *node, const struct node_leader_tra
     case TRANSFER_STATE_SEEKING:
         break;
     case TRANSFER_STATE_ASKED:
-        TL_ASSERT(!transfer->is_inbound); /* (1) */
+        TL_ASSERT(!transfer->is_inbound); /* (1) a peer's request is not forwarded again */
         TL_ASSERT(transfer->asked != RAFT_ID_NONE);
-        TL_ASSERT(transfer->asked != node->self); /* (1) */
+        /* (1) a request is never forwarded to this node */
+        TL_ASSERT(transfer->asked != node->self);
         break;
     case TRANSFER_STATE_MOVING:
-        TL_ASSERT(!transfer->is_dry_run); /* (2) */
+        TL_ASSERT(!transfer->is_dry_run); /* (2) a dry run never moves leadership */
         TL_ASSERT(transfer->target != RAFT_ID_NONE);
         TL_ASSERT(transfer->target != node->self);
         break;
@@ -107,7 +108,7 @@ static enum transfer_verdict verdict_of(const struct node_leader_transfer_report
 static void finish_with(struct node_leader_transfer *transfer, enum transfer_verdict verdict,
                         raft_id to)
 {
-    /* a value from a peer was range-checked when decoded */
+    /* a verdict from a peer was range-checked when its reply was decoded */
     TL_ASSERT(verdict < TRANSFER_VERDICTS_COUNT);
     struct node_leader_transfer_report *report = &transfer->report;
     report->is_changed = verdict == TRANSFER_DONE;
@@ -163,7 +164,7 @@ static void begin_moving(struct node_group *group, struct node_leader_transfer *
         node_log(node, LOG_LEVEL_INFO, "transfer", "group=%u to=%s", group->id,
                  node_member(node, store) != NULL ? node_member(node, store)->address : "-");
         enum tl_err err = raft_transfer(group->raft, target);
-        TL_ASSERT(err == TL_OK); /* this node leads, and the target remains a voter */
+        TL_ASSERT(err == TL_OK); /* this node leads, and the intended leader remains a voter */
         transfer->target = store;
         transfer->state = TRANSFER_STATE_MOVING;
     } else {
@@ -175,8 +176,8 @@ static void ask_leader(struct node_group *group, struct node_leader_transfer *tr
 {
     struct node *node = group->node;
     TL_ASSERT(group->leader.id != RAFT_ID_NONE);
-    TL_ASSERT(group->leader.id != node->self); /* (1) */
-    TL_ASSERT(!transfer->is_inbound);          /* (1) */
+    TL_ASSERT(group->leader.id != node->self); /* (1) a request is never forwarded to this node */
+    TL_ASSERT(!transfer->is_inbound);          /* (1) a peer's request is not forwarded again */
     if (node->now_ns < transfer->retry_ns) return;
     uint64_t left_ms = (transfer->deadline_ns - node->now_ns) / 1000000;
     const struct leader_transfer request = {
@@ -241,7 +242,7 @@ static bool has_timeout_now(const struct node *node, const struct raft_status *s
         if (node_store_of(node, status->peers[i].id) == target)
             return status->peers[i].has_timeout_now;
     }
-    return true; /* the target is no longer a member, so assume it got a TIMEOUT_NOW */
+    return true; /* the intended leader has left the cluster; assume it was told to campaign */
 }
 
 static void watch_moving(struct node_group *group, struct node_leader_transfer *transfer)
