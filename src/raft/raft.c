@@ -1,4 +1,4 @@
-/* raft.c - one core: life cycle, dispatch of inputs, output, invariants.
+/* raft.c - the Raft state machine of one replica: life cycle, inputs, output, invariants.
  *
  * Invariants, asserted in every build; the asserts name them:
  *
@@ -13,7 +13,7 @@
  *   L1  a leader appends only: its last index does not fall while it leads a term
  *   L2  no entry at or below the commit index is truncated
  *   L3  the entry at min(commit, durable) and all entries above it are in memory (or it is the
- *       base)
+ *       base, the newest entry that compaction has deleted)
  *   L4  no entry of the log has a term above the current one
  *   M1  the active configuration is the newest in the log; the committed one is the newest at or
  *       below the commit index (raft_check_membership)
@@ -22,13 +22,13 @@
  *   P1  match < next, match <= last, and match does not fall within a term; P2 to P4 of a leader's
  *       peers are in raft_replication.c
  *   S1  only a follower installs a snapshot, and it does not campaign until that is done
- *   O1  what an output lets the host apply and serve does not fall from one output to the next
- *   D1  what the disk will hold after the ops in flight is a prefix of the log, or is being
+ *   O1  what an output lets the caller apply and serve does not fall from one output to the next
+ *   D1  what the disk will hold after the writes in flight is a prefix of the log, or is being
  *       truncated to one (raft_ops_check)
- *   D2  the hard state in the newest op is never ahead of the core (raft_ops_check)
+ *   D2  the term, vote and commit index being written are never ahead of memory (raft_ops_check)
  *
  * A message is processed in three stages: its addresses are checked, its term is compared, and it
- * is dispatched by type. Entries are sent at the end of the turn (raft_output).
+ * is dispatched by type. Entries are sent when the caller calls raft_output().
  */
 
 #include "raft_internal.h"
@@ -58,36 +58,41 @@ static void check_role(const struct raft *raft)
 {
     switch (raft->role) {
     case RAFT_LEADER:
-        TL_ASSERT(raft->leader == raft->self); /* T3 */
-        TL_ASSERT(raft->vote == raft->self);   /* T2 */
+        TL_ASSERT(raft->leader == raft->self); /* T3: no other node leads in this term */
+        TL_ASSERT(raft->vote == raft->self);   /* T2: the node has voted for itself */
         break;
     case RAFT_CANDIDATE:
-        TL_ASSERT(raft->vote == raft->self); /* T2 */
+        TL_ASSERT(raft->vote == raft->self); /* T2: the node has voted for itself */
         if (raft->has_own_vote) {
-            TL_ASSERT(raft->ops.durable_term == raft->term); /* T2 */
-            TL_ASSERT(raft->ops.durable_vote == raft->self); /* T2 */
+            /* T2: a candidate counts its own vote only once the term and vote are durable. */
+            TL_ASSERT(raft->ops.durable_term == raft->term);
+            TL_ASSERT(raft->ops.durable_vote == raft->self);
         }
-        TL_ASSERT(raft->leader == RAFT_ID_NONE); /* T4 */
+        TL_ASSERT(raft->leader == RAFT_ID_NONE); /* T4: a campaigning node knows no leader */
         break;
     case RAFT_PRECANDIDATE:
-        TL_ASSERT(raft->leader == RAFT_ID_NONE); /* T4 */
+        TL_ASSERT(raft->leader == RAFT_ID_NONE); /* T4: a campaigning node knows no leader */
         break;
     case RAFT_FOLLOWER:
-        TL_ASSERT(raft->leader != raft->self); /* T3 */
+        TL_ASSERT(raft->leader != raft->self); /* T3: a follower is not its own leader */
         break;
     }
-    if (raft->role != RAFT_LEADER) TL_ASSERT(raft->transfer.target == RAFT_ID_NONE);      /* T4 */
-    if (raft->role != RAFT_FOLLOWER) TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE); /* S1 */
+    /* T4: only a leader has a leadership transfer in progress. */
+    if (raft->role != RAFT_LEADER) TL_ASSERT(raft->transfer.target == RAFT_ID_NONE);
+    /* S1: only a follower installs a snapshot. */
+    if (raft->role != RAFT_FOLLOWER) TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE);
 }
 
 /* Asserts the invariants that hold between any two calls into the Raft core. */
 static void raft_check(struct raft *raft)
 {
-    check_monotone(raft); /* T1, C1, C2, L1 */
+    check_monotone(raft); /* T1, C1, C2, L1: term, commit and applied index never decrease */
     check_role(raft);
-    TL_ASSERT(raft->commit <= raft->log.last);                                    /* C1 */
-    TL_ASSERT(raft->applied <= TL_MIN(raft->commit, raft->ops.durable));          /* C2 */
-    TL_ASSERT(raft_log_has(&raft->log, TL_MIN(raft->commit, raft->ops.durable))); /* L3 */
+    TL_ASSERT(raft->commit <= raft->log.last); /* C1: only entries in the log are committed */
+    /* C2: only committed and durable entries are applied. */
+    TL_ASSERT(raft->applied <= TL_MIN(raft->commit, raft->ops.durable));
+    /* L3: the term and hash of the newest committed and durable entry are in memory. */
+    TL_ASSERT(raft_log_has(&raft->log, TL_MIN(raft->commit, raft->ops.durable)));
     TL_ASSERT(raft->log.base.index <= raft->applied);
     if (raft->commit == raft->log.last) TL_ASSERT(raft->uncommitted_bytes == 0);
     raft_check_membership(raft);
@@ -95,8 +100,10 @@ static void raft_check(struct raft *raft)
         return;
     }
     for (uint32_t i = 0; i < raft->peers_count; i++) {
-        TL_ASSERT(raft->peers[i].match < raft->peers[i].next); /* P1 */
-        TL_ASSERT(raft->peers[i].match <= raft->log.last);     /* P1 */
+        /* P1: the next entry to send is after the last one that the peer has acknowledged. */
+        TL_ASSERT(raft->peers[i].match < raft->peers[i].next);
+        /* P1: a peer acknowledges only existing entries. */
+        TL_ASSERT(raft->peers[i].match <= raft->log.last);
         TL_ASSERT(raft->peers[i].next <= raft->log.last + 1);
     }
 }
@@ -148,7 +155,8 @@ struct raft *raft_create(const struct raft_options *options)
     raft->leader_commit = raft->commit;
     raft_log_init(&raft->log, &options->base, options->entries, options->entries_count,
                   options->last_index, or_default(options->cache_bytes_max, RAFT_CACHE_BYTES_MAX));
-    TL_ASSERT(raft_log_term(&raft->log, raft->log.last) <= raft->term); /* L4 */
+    /* L4: no entry has a term above the current term. */
+    TL_ASSERT(raft_log_term(&raft->log, raft->log.last) <= raft->term);
     for (raft_index i = raft->commit + 1; i <= raft->log.last; i++) {
         raft->uncommitted_bytes += raft_log_entry(&raft->log, i)->count;
     }
@@ -233,7 +241,7 @@ void raft_update_evictable(struct raft *raft)
 void raft_commit_to(struct raft *raft, raft_index index)
 {
     TL_ASSERT(index > raft->commit);
-    TL_ASSERT(index <= raft->log.last); /* C1 */
+    TL_ASSERT(index <= raft->log.last); /* C1: only entries in the log are committed */
     for (raft_index i = raft->commit + 1; i <= index; i++) {
         uint32_t bytes = raft_log_entry(&raft->log, i)->count;
         TL_ASSERT(raft->uncommitted_bytes >= bytes);
@@ -247,8 +255,8 @@ void raft_commit_to(struct raft *raft, raft_index index)
 
 void raft_truncate(struct raft *raft, raft_index from)
 {
-    TL_ASSERT(raft->role != RAFT_LEADER); /* L1 */
-    TL_ASSERT(from > raft->commit);       /* L2 */
+    TL_ASSERT(raft->role != RAFT_LEADER); /* L1: a leader never truncates its log */
+    TL_ASSERT(from > raft->commit);       /* L2: committed entries are never truncated */
     for (raft_index i = from; i <= raft->log.last; i++) {
         uint32_t bytes = raft_log_entry(&raft->log, i)->count;
         TL_ASSERT(raft->uncommitted_bytes >= bytes);
@@ -419,7 +427,8 @@ enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
 {
     raft_check(raft);
     TL_ASSERT(entry_type_of(entry) != ENTRY_GENESIS);
-    TL_ASSERT(entry_type_of(entry) != ENTRY_CONF); /* use raft_propose_conf() */
+    /* Configuration entries must be proposed with raft_propose_conf(). */
+    TL_ASSERT(entry_type_of(entry) != ENTRY_CONF);
     enum tl_err err = raft_may_propose(raft, entry->count);
     if (err != TL_OK) {
         return err;
@@ -456,7 +465,8 @@ void raft_applied(struct raft *raft, raft_index index)
 {
     raft_check(raft);
     TL_ASSERT(index >= raft->applied);
-    TL_ASSERT(index <= TL_MIN(raft->commit, raft->ops.durable)); /* C2 */
+    /* C2: only committed and durable entries are applied. */
+    TL_ASSERT(index <= TL_MIN(raft->commit, raft->ops.durable));
     /* No entry may be applied while a snapshot is replacing the applied state. */
     TL_ASSERT(raft->install.state != RAFT_INSTALL_ISSUED);
     raft->applied = index;
@@ -526,8 +536,8 @@ static uint64_t deadline_of(const struct raft *raft)
     return deadline_ns;
 }
 
-/* Copies the commit, apply and read positions into the output, and asserts that none decreases
- * (invariant O1). */
+/* Copies the commit index, the highest index that may be applied, and the progress of linearizable
+ * reads into the output. Asserts that none of them decreases (invariant O1). */
 static void output_progress(const struct raft *raft, struct raft_output *output)
 {
     raft_index applicable = TL_MIN(raft->commit, raft->ops.durable);

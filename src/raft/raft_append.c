@@ -3,8 +3,8 @@
  * What an append may do to the log, entry by entry:
  *
  *     at or below commit      nothing: it is the same entry (leader completeness)
- *     held, same term         nothing: it is the same entry, and its chain hash must be equal, too
- *     held, other term        the log is truncated from there, and the entry appended
+ *     present, same term      nothing: it is the same entry, and its chain hash must be equal, too
+ *     present, other term     the log is truncated from there, and the entry appended
  *     after the last          the entry is appended
  *
  * The log is truncated for no other reason, because appends arrive late, twice and out of order.
@@ -244,7 +244,8 @@ void raft_step_heartbeat(struct raft *raft, const struct raft_message *heartbeat
 {
     TL_ASSERT(heartbeat->term == raft->term);
     raft_hear_leader(raft, heartbeat->from);
-    /* Record the leader's commit index. An earlier version sends 0 in heartbeat->index. */
+    /* Record the leader's commit index, which is in heartbeat->index. Leaders that run an older
+     * release send 0 there, so heartbeat->commit is used as a lower bound. */
     raft->leader_commit = TL_MAX(raft->leader_commit, TL_MAX(heartbeat->index, heartbeat->commit));
     /* Commit only as far as this log is known to match the leader's. */
     raft_index commit = TL_MIN(heartbeat->commit, raft_common_index(raft));

@@ -67,7 +67,8 @@ void raft_reset_election_timer(struct raft *raft)
 
 static void set_leader(struct raft *raft, raft_id leader)
 {
-    TL_ASSERT((leader == raft->self) == (raft->role == RAFT_LEADER)); /* T3 */
+    /* T3: the known leader is this node exactly when this node has the leader role. */
+    TL_ASSERT((leader == raft->self) == (raft->role == RAFT_LEADER));
     if (raft->leader == leader) {
         return;
     }
@@ -188,7 +189,8 @@ static struct raft_message vote_request(const struct raft *raft, enum raft_messa
 static void become_candidate(struct raft *raft, bool is_forced)
 {
     TL_ASSERT(raft->role != RAFT_LEADER);
-    TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE); /* S1 */
+    /* S1: a node does not campaign while it installs a snapshot. */
+    TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE);
     set_term(raft, raft->term + 1);
     raft->vote = raft->self;
     raft->elections_started_count++;
@@ -206,7 +208,7 @@ static void become_candidate(struct raft *raft, bool is_forced)
 static void become_leader(struct raft *raft)
 {
     TL_ASSERT(raft->role == RAFT_CANDIDATE);
-    TL_ASSERT(raft->vote == raft->self); /* T2 */
+    TL_ASSERT(raft->vote == raft->self); /* T2: a leader has voted for itself */
     raft->role = RAFT_LEADER;
     raft->conf_handed_over_index = 0;
     raft->elections_won_count++;

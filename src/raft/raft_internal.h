@@ -1,17 +1,17 @@
-/* raft_internal.h - the state of a core, shared by the files of src/raft.
+/* raft_internal.h - the Raft state of one replica (the "core"), shared by the files of src/raft.
  *
  * raft.c              life cycle, dispatch, output, invariants
  * raft_conf.c         quorums
  * raft_log.c          entries in memory
- * raft_op.c           append ops in flight, and messages that wait for them
+ * raft_op.c           log writes in flight, and messages that wait for them
  * raft_election.c     roles, votes, timers
  * raft_append.c       the follower's side of replication
  * raft_replication.c  the leader's side, commitment, heartbeats
- * raft_read.c         read rounds
+ * raft_read.c         linearizable reads
  * raft_snapshot.c     peers that need a snapshot, installing one
  * raft_transfer.c     leadership transfer, by request or because of a slow disk
  * raft_membership.c   the configuration at each position of the log, and its changes
- * Thread: pure.
+ * This code does no I/O and uses no threads.
  */
 
 #ifndef TL_RAFT_INTERNAL_H
@@ -57,9 +57,10 @@
 /* ---- the log in memory (raft_log.c) ---- */
 
 struct raft_log {
-    struct raft_base base; /* newest entry deleted from disk */
-    struct buf **ring;     /* RAFT_LOG_RING_ENTRIES slots, entry i in slot i modulo that; owned */
-    raft_index first;      /* index of the oldest entry in memory; last + 1 if there is none */
+    struct raft_base base; /* position of the newest entry that compaction has deleted */
+    /* Owned array of RAFT_LOG_RING_ENTRIES entries, indexed by log index modulo that size. */
+    struct buf **ring;
+    raft_index first; /* index of the oldest entry in memory; last + 1 if there is none */
     raft_index last;
     raft_index evictable; /* the newest entry that may be dropped from memory */
     uint64_t evictable_bytes;
@@ -106,9 +107,10 @@ struct raft_op {
     struct raft_append_op op;
     /* Slots that this write uses in the ring of entry pointers, including skipped slots. */
     uint32_t pointers_count;
-    uint32_t after_count;  /* number of messages to send when this write is durable */
-    raft_index last;       /* the last index of the log on disk after this write */
-    raft_index valid_last; /* the last index at which disk and memory agree after this write */
+    uint32_t after_count; /* number of messages to send when this write is durable */
+    raft_index last;      /* the last index of the log on disk after this write */
+    /* The last index at which the logs on disk and in memory agree after this write. */
+    raft_index valid_last;
 };
 
 struct raft_ops {
@@ -135,7 +137,7 @@ struct raft_ops {
     struct raft_hard_state hard_issued;
     raft_term durable_term; /* the term that is durable on disk */
     raft_id durable_vote;
-    raft_index durable; /* the last index at which disk and memory agree */
+    raft_index durable; /* the last index at which the logs on disk and in memory agree */
 };
 
 /* ---- snapshots (raft_snapshot.c) ---- */
@@ -171,7 +173,7 @@ struct raft_peer {
     uint64_t probe_bytes;  /* the size of the entries in the probing append */
     /* True if the peer has confirmed that it lacks entries that compaction has deleted here. */
     bool is_snapshot_due;
-    bool is_snapshot_asked; /* true if the core has asked its caller to send the peer a snapshot */
+    bool is_snapshot_asked; /* true if Raft has asked its caller to send the peer a snapshot */
     bool is_append_due;     /* true if an append must be sent even without entries */
     bool is_chain_broken;   /* true if the peer has reported that the log hashes differ */
     raft_index match_at_heartbeat;
@@ -183,7 +185,8 @@ struct raft_peer {
     uint64_t round_ns;      /* when the peer's current round of catching up with the log began */
     uint64_t round_took_ns; /* duration of the peer's previous round of catching up with the log */
     raft_index commit_sent; /* the highest commit index that this leader has sent to the peer */
-    raft_term timeout_now_term; /* the term of the last TIMEOUT_NOW sent to the peer */
+    /* The term in which this node last told the peer to campaign at once (TIMEOUT_NOW). */
+    raft_term timeout_now_term;
 
     uint64_t sequence_sent;
     uint64_t sequence_acked;
@@ -218,8 +221,8 @@ struct raft_peer {
 /* ---- reads (raft_read.c) ---- */
 
 struct raft_reads {
-    uint64_t wanted; /* number of the newest batch of linearizable reads */
-    /* The newest batch of reads whose read index has been requested; valid if is_asking. */
+    uint64_t wanted; /* number of the newest batch of linearizable reads (batches count from 1) */
+    /* The newest batch of reads whose read index this node is waiting for, if it is waiting. */
     uint64_t asked;
     uint64_t done; /* the newest batch of reads whose read index is known */
     raft_index index;
@@ -228,7 +231,9 @@ struct raft_reads {
     /* Fields that a follower uses. */
     uint64_t asked_ns;
     bool is_retry_due;
-    uint64_t context;       /* id of the last read request; never used twice (etcd #20418) */
+    /* Id of the last read index request sent to the leader. Ids are never reused, because a late
+     * reply would then confirm newer reads (etcd #20418). */
+    uint64_t context;
     uint64_t context_first; /* id of the oldest read request whose reply is still accepted */
     /* The newest batch of reads that each recent read request covers, indexed by request id modulo
      * the array size. */
@@ -312,9 +317,12 @@ struct raft {
     uint64_t leading_began_ns;
     uint64_t leading_last_time_us; /* time of the log's last entry when this node was elected */
     struct {
-        raft_id target; /* RAFT_ID_NONE if no transfer is in progress */
+        /* The node that is to take over leadership; RAFT_ID_NONE if no leadership transfer is in
+         * progress. */
+        raft_id target;
         uint64_t deadline_ns;
-        uint64_t next_ns; /* the earliest time for the next TIMEOUT_NOW */
+        /* The earliest time to tell the next leader again to campaign (TIMEOUT_NOW). */
+        uint64_t next_ns;
     } transfer;
     uint64_t disk_began_ns; /* when the oldest unfinished local log write began; 0 if none */
     /* When a slow disk last made this node transfer leadership; 0 if never. */
@@ -354,7 +362,8 @@ struct raft {
     uint64_t disk_stalls_count;
     uint64_t installs_count;
 
-    /* The values at the last raft_check(), for the invariants T1, C1, C2 and L1 of raft.c. */
+    /* The values at the previous invariant check, kept to assert that the term and the indexes do
+     * not decrease, and that the vote does not change within a term. */
     struct {
         raft_term term;
         raft_id vote;
@@ -366,7 +375,8 @@ struct raft {
 };
 
 /* raft.c */
-struct raft_peer *raft_peer_find(struct raft *raft, raft_id id); /* NULL if `id` is not a peer */
+/* Returns the state kept for the member `id`, or NULL if it is not a peer. */
+struct raft_peer *raft_peer_find(struct raft *raft, raft_id id);
 const struct raft_peer *raft_peer_find_const(const struct raft *raft, raft_id id);
 struct raft_message raft_message_make(const struct raft *raft, enum raft_message_type type,
                                       raft_id to);

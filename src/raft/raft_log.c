@@ -30,12 +30,16 @@ static struct buf **slot(const struct raft_log *log, raft_index index)
 
 static void raft_log_check(const struct raft_log *log)
 {
-    TL_ASSERT(log->first <= log->last + 1);                         /* (1) */
-    TL_ASSERT(log->last - log->first + 1 <= RAFT_LOG_RING_ENTRIES); /* (1) */
-    TL_ASSERT(log->base.index <= log->last);                        /* (1) */
-    TL_ASSERT(log->evictable + 1 >= log->first);                    /* (2) */
-    TL_ASSERT(log->evictable <= log->last);                         /* (2) */
-    TL_ASSERT(log->evictable_bytes <= log->bytes);                  /* (3) */
+    /* (1) The entries in memory fit the ring, and the log does not end before its last compacted
+     * entry. */
+    TL_ASSERT(log->first <= log->last + 1);
+    TL_ASSERT(log->last - log->first + 1 <= RAFT_LOG_RING_ENTRIES);
+    TL_ASSERT(log->base.index <= log->last);
+    /* (2) The entries that may be dropped from memory are a prefix of those in memory. */
+    TL_ASSERT(log->evictable + 1 >= log->first);
+    TL_ASSERT(log->evictable <= log->last);
+    /* (3) The total size includes the entries that may be dropped from memory. */
+    TL_ASSERT(log->evictable_bytes <= log->bytes);
 }
 
 void raft_log_init(struct raft_log *log, const struct raft_base *base, struct buf *const *entries,
@@ -55,7 +59,7 @@ void raft_log_init(struct raft_log *log, const struct raft_base *base, struct bu
     log->ring = calloc(RAFT_LOG_RING_ENTRIES, sizeof *log->ring);
     TL_ASSERT(log->ring != NULL);
     for (uint32_t i = 0; i < entries_count; i++) {
-        TL_ASSERT(entry_index(entries[i]) == log->first + i); /* (4) */
+        TL_ASSERT(entry_index(entries[i]) == log->first + i); /* (4) indexes are consecutive */
         if (i > 0) TL_ASSERT(entry_term(entries[i]) >= entry_term(entries[i - 1]));
         *slot(log, log->first + i) = buf_acquire(entries[i]);
         log->bytes += entries[i]->count;
@@ -124,7 +128,8 @@ static void drop_from(struct raft_log *log, raft_index from)
     TL_ASSERT(from >= log->first);
     for (raft_index i = from; i <= log->last; i++) {
         struct buf *entry = TL_TAKE(slot(log, i));
-        TL_ASSERT(log->bytes >= entry->count); /* (3) */
+        /* (3) the total size includes every entry in memory. */
+        TL_ASSERT(log->bytes >= entry->count);
         log->bytes -= entry->count;
         buf_release(entry);
     }
@@ -133,8 +138,9 @@ static void drop_from(struct raft_log *log, raft_index from)
 void raft_log_append(struct raft_log *log, struct buf *entry)
 {
     raft_log_check(log);
-    TL_ASSERT(entry_index(entry) == log->last + 1);                /* (4) */
-    TL_ASSERT(entry_term(entry) >= raft_log_term(log, log->last)); /* (4) */
+    /* (4) Along the log, indexes are consecutive and terms never decrease. */
+    TL_ASSERT(entry_index(entry) == log->last + 1);
+    TL_ASSERT(entry_term(entry) >= raft_log_term(log, log->last));
     if (log->last - log->first + 1 == RAFT_LOG_RING_ENTRIES) {
         evict_first(log);
     }

@@ -31,20 +31,23 @@ static struct raft_conf conf_of(const struct buf *entry)
 {
     struct raft_conf conf;
     enum tl_err err = conf_payload_decode(entry_payload(entry), &conf);
-    TL_ASSERT(err == TL_OK); /* created locally, or checked by raft_is_entry_valid() */
+    /* Decoding cannot fail: the entry was created by this node, or validated when it arrived. */
+    TL_ASSERT(err == TL_OK);
     return conf;
 }
 
 void raft_check_membership(const struct raft *raft)
 {
-    TL_ASSERT(raft->conf_committed_index <= raft->commit);     /* M1 */
-    TL_ASSERT(raft->conf_committed_index <= raft->conf_index); /* M1 */
-    TL_ASSERT(raft->conf_index <= raft->log.last);             /* M1 */
+    /* M1: the committed configuration's index is at most the commit index and the active
+     * configuration's index, which is within the log. */
+    TL_ASSERT(raft->conf_committed_index <= raft->commit);
+    TL_ASSERT(raft->conf_committed_index <= raft->conf_index);
+    TL_ASSERT(raft->conf_index <= raft->log.last);
     const struct buf *entry = raft_log_entry(&raft->log, raft->conf_index);
-    if (entry != NULL && raft->conf_index > raft->log.base.index)
-        TL_ASSERT(is_conf(entry)); /* M1 */
+    if (entry != NULL && raft->conf_index > raft->log.base.index) TL_ASSERT(is_conf(entry));
     if (raft->conf_index <= raft->commit) {
-        TL_ASSERT(raft->conf_committed_index == raft->conf_index); /* M1 */
+        /* M1: once committed, the active configuration is also the committed configuration. */
+        TL_ASSERT(raft->conf_committed_index == raft->conf_index);
     }
 }
 
@@ -117,7 +120,7 @@ static const struct buf *find_conf(const struct raft *raft, raft_index first, ra
     TL_ASSERT(first > 0);
     for (raft_index i = last; i >= first; i--) {
         const struct buf *entry = raft_log_entry(&raft->log, i);
-        TL_ASSERT(entry != NULL); /* L3 */
+        TL_ASSERT(entry != NULL); /* L3: uncommitted entries are always in memory */
         if (is_conf(entry)) {
             return entry;
         }
@@ -143,7 +146,7 @@ void raft_membership_init(struct raft *raft, const struct raft_conf *conf)
 
 void raft_append_entry(struct raft *raft, struct buf *entry)
 {
-    TL_ASSERT(entry_term(entry) <= raft->term); /* L4 */
+    TL_ASSERT(entry_term(entry) <= raft->term); /* L4: no entry is from a future term */
     raft->uncommitted_bytes += entry->count;
     raft_log_append(&raft->log, entry);
     if (is_conf(entry)) {
@@ -157,8 +160,10 @@ raft_index raft_append_own(struct raft *raft, struct buf *entry, uint64_t time_u
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
     if (is_conf(entry)) {
-        TL_ASSERT(raft->conf_index <= raft->commit);                      /* M2 */
-        TL_ASSERT(raft_log_term(&raft->log, raft->commit) == raft->term); /* M2 */
+        /* M2: a leader appends a configuration only after it has committed the previous
+         * configuration and an entry of its own term. */
+        TL_ASSERT(raft->conf_index <= raft->commit);
+        TL_ASSERT(raft_log_term(&raft->log, raft->commit) == raft->term);
         /* The log must not grow during a leadership transfer. */
         TL_ASSERT(raft->transfer.target == RAFT_ID_NONE);
     }
@@ -188,7 +193,8 @@ void raft_membership_on_install(struct raft *raft, const struct raft_conf *conf)
 
 void raft_membership_on_truncate(struct raft *raft, raft_index from)
 {
-    TL_ASSERT(from > raft->conf_committed_index); /* L2 */
+    /* L2: a committed configuration is never truncated. */
+    TL_ASSERT(from > raft->conf_committed_index);
     if (raft->conf_index >= from) find_active(raft);
 }
 

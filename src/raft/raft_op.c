@@ -1,4 +1,4 @@
-/* raft_op.c - append ops in flight, and the messages that wait for them.
+/* raft_op.c - log writes ("ops") in flight, and the messages that wait for them.
  *
  *     decided, not issued ---raft_ops_issue()---> in flight (FIFO) ---raft_ops_done()---> durable
  *
@@ -42,18 +42,26 @@ static struct raft_message *after_at(struct raft_ops *ops, uint32_t position)
 static void raft_ops_check(const struct raft *raft)
 {
     const struct raft_ops *ops = &raft->ops;
-    TL_ASSERT(ops->count <= RAFT_OPS_IN_FLIGHT_MAX);                                    /* (1) */
-    TL_ASSERT(ops->pointers_used <= RAFT_OP_POINTERS_MAX);                              /* (1) */
-    TL_ASSERT(ops->after_next_count <= ops->after_count);                               /* (1) */
-    TL_ASSERT(ops->after_count <= RAFT_AFTER_MESSAGES_MAX);                             /* (1) */
-    TL_ASSERT(ops->issued_last <= raft->log.last);                                      /* (2) */
-    TL_ASSERT(ops->durable <= ops->issued_last);                                        /* (2) */
-    TL_ASSERT(ops->hard_issued.term <= raft->term);                                     /* (4) */
-    TL_ASSERT(ops->hard_issued.commit <= ops->issued_last);                             /* (4) */
-    TL_ASSERT(ops->durable_term <= ops->hard_issued.term);                              /* (4) */
-    if (ops->truncate_from != 0) TL_ASSERT(ops->truncate_from == ops->issued_last + 1); /* (3) */
-    if (ops->count == 0) TL_ASSERT(ops->durable == ops->issued_last);                   /* (2) */
-    if (raft->install.state == RAFT_INSTALL_ISSUED) TL_ASSERT(ops->count > 0);          /* (5) */
+    /* (1) The queues of log writes, entries and waiting messages stay within their limits. */
+    TL_ASSERT(ops->count <= RAFT_OPS_IN_FLIGHT_MAX);
+    TL_ASSERT(ops->pointers_used <= RAFT_OP_POINTERS_MAX);
+    TL_ASSERT(ops->after_next_count <= ops->after_count);
+    TL_ASSERT(ops->after_count <= RAFT_AFTER_MESSAGES_MAX);
+    /* (2) Durable entries are a prefix of those handed to the log writer, which are a prefix of the
+     * log. */
+    TL_ASSERT(ops->issued_last <= raft->log.last);
+    TL_ASSERT(ops->durable <= ops->issued_last);
+    /* (4) The term on disk is not ahead of the term being written, nor that of the current term.
+     * The commit index being written covers only entries handed to the log writer. */
+    TL_ASSERT(ops->hard_issued.term <= raft->term);
+    TL_ASSERT(ops->hard_issued.commit <= ops->issued_last);
+    TL_ASSERT(ops->durable_term <= ops->hard_issued.term);
+    /* (3) A pending truncation begins right after the last entry handed to the log writer. */
+    if (ops->truncate_from != 0) TL_ASSERT(ops->truncate_from == ops->issued_last + 1);
+    /* (2) With no log write in flight, every entry handed to the log writer is durable. */
+    if (ops->count == 0) TL_ASSERT(ops->durable == ops->issued_last);
+    /* (5) While a snapshot is being installed, its log write is in flight. */
+    if (raft->install.state == RAFT_INSTALL_ISSUED) TL_ASSERT(ops->count > 0);
 }
 
 void raft_ops_init(struct raft *raft, const struct raft_options *options)
@@ -109,7 +117,7 @@ void raft_ops_on_truncate(struct raft *raft, raft_index from)
     ops->durable = TL_MIN(ops->durable, from - 1);
     if (ops->issued_last >= from) {
         ops->issued_last = from - 1;
-        ops->truncate_from = from; /* lower than any earlier pending truncation */
+        ops->truncate_from = from; /* the new truncation is below any earlier pending one */
     }
 }
 
@@ -326,7 +334,8 @@ void raft_ops_done(struct raft *raft, uint64_t sequence)
         raft_install_done(raft);
     }
     for (uint32_t i = 0; i < op->after_count; i++) {
-        TL_ASSERT(ops->after_count > ops->after_next_count); /* (1) */
+        /* (1) The queue of waiting messages contains the messages of the completed log write. */
+        TL_ASSERT(ops->after_count > ops->after_next_count);
         release_message(raft, after_at(ops, 0));
         ops->after_first = (ops->after_first + 1) % RAFT_AFTER_MESSAGES_MAX;
         ops->after_count--;

@@ -5,17 +5,19 @@
  *
  *     leader    round begun: read index := commit (after an own-term commit), sequence + 1
  *               confirmed:   a quorum has echoed a sequence >= the round's, in this term
- *     follower  asks its leader with a fresh token; its read joins the leader's gathering round
+ *     follower  asks its leader with a new request id; its read joins the leader's gathering round
  *
  * The echo is the reply to a message that was sent after all reads of the round had arrived, so at
  * some moment in between this node was the leader of the newest term: no write above its commit
- * index could have been acknowledged before. The argument needs no clock. A token is never used for
- * two tries: a late reply to the first would confirm reads that arrived after it (etcd #20418).
- * That holds across restarts, too, so tokens count up from a random number.
+ * index could have been acknowledged before. The argument needs no clock. A request id is never
+ * used twice: a late reply to the first would confirm reads that arrived after it (etcd #20418).
+ * That holds across restarts, too, so request ids count up from a random number.
  *
- * Invariants: (1) done <= asked <= wanted, and done < asked while a reply is awaited (2) only a
- * leader has a quorum round in flight; its sequence was sent, its index is committed (3) a token
- * that still counts is not newer than the last one sent (4) rounds and tries began in the past
+ * Invariants:
+ * (1) done <= asked <= wanted, and done < asked while a reply is awaited
+ * (2) only a leader has a quorum round in flight; its sequence was sent, its index is committed
+ * (3) replies are accepted only for request ids that have been issued
+ * (4) rounds and requests began in the past
  */
 
 #include "raft_internal.h"
@@ -23,19 +25,26 @@
 static void raft_reads_check(const struct raft *raft)
 {
     const struct raft_reads *reads = &raft->reads;
-    TL_ASSERT(reads->done <= reads->wanted); /* (1) */
+    /* (1) Batches of reads are numbered in order, and only existing batches complete. */
+    TL_ASSERT(reads->done <= reads->wanted);
     if (reads->is_asking) {
-        TL_ASSERT(reads->asked > reads->done);    /* (1) */
-        TL_ASSERT(reads->asked <= reads->wanted); /* (1) */
+        /* (1) A pending read index request is for an existing batch of reads that is not
+         * complete. */
+        TL_ASSERT(reads->asked > reads->done);
+        TL_ASSERT(reads->asked <= reads->wanted);
     }
     if (reads->is_round) {
-        TL_ASSERT(raft->role == RAFT_LEADER);                /* (2) */
-        TL_ASSERT(reads->round_sequence <= reads->sequence); /* (2) */
-        TL_ASSERT(reads->round_index <= raft->commit);       /* (2) */
+        /* (2) Only a leader asks a quorum to confirm reads, with a sequence number that it has
+         * issued and a committed read index. */
+        TL_ASSERT(raft->role == RAFT_LEADER);
+        TL_ASSERT(reads->round_sequence <= reads->sequence);
+        TL_ASSERT(reads->round_index <= raft->commit);
     }
-    TL_ASSERT(reads->context_first <= reads->context + 1); /* (3) */
-    TL_ASSERT(reads->asked_ns <= raft->now_ns);            /* (4) */
-    TL_ASSERT(reads->round_ns <= raft->now_ns);            /* (4) */
+    /* (3) Replies are accepted only for read request ids that have been issued. */
+    TL_ASSERT(reads->context_first <= reads->context + 1);
+    /* (4) The last read request and the last leadership check did not begin in the future. */
+    TL_ASSERT(reads->asked_ns <= raft->now_ns);
+    TL_ASSERT(reads->round_ns <= raft->now_ns);
 }
 
 /* Chooses a random id for the first read request. A leader may still reply to a request from before

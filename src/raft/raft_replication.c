@@ -31,20 +31,24 @@ static void raft_peer_check(const struct raft *raft, const struct raft_peer *pee
     if (raft->role != RAFT_LEADER) {
         return; /* only a leader keeps its peers' replication state up to date */
     }
-    TL_ASSERT(peer->match < peer->next);         /* P1 */
-    TL_ASSERT(peer->next <= raft->log.last + 1); /* P1 */
+    /* P1: a peer's next index is above its match index, and at most one past the log's end. */
+    TL_ASSERT(peer->match < peer->next);
+    TL_ASSERT(peer->next <= raft->log.last + 1);
     TL_ASSERT(peer->inflight_count <= RAFT_INFLIGHT_MESSAGES_MAX);
     if (peer->inflight_count > 0) {
         uint32_t newest = peer->inflight_first + peer->inflight_count - 1;
-        TL_ASSERT(peer->state == RAFT_REPLICATE); /* P2 */
+        TL_ASSERT(peer->state == RAFT_REPLICATE); /* P2: only this state pipelines appends */
         TL_ASSERT(peer->inflight[newest % RAFT_INFLIGHT_MESSAGES_MAX].last == peer->next - 1);
     } else {
         TL_ASSERT(peer->inflight_bytes == 0);
     }
-    TL_ASSERT(!peer->is_paused || peer->state == RAFT_PROBE); /* P3 */
-    TL_ASSERT(peer->commit_sent <= raft->commit);             /* P4 */
-    TL_ASSERT(peer->sequence_sent <= raft->reads.sequence);   /* P4 */
-    TL_ASSERT(peer->heard_ns <= raft->now_ns);                /* P4 */
+    /* P3: sending pauses only while the leader probes for the index where the logs match. */
+    TL_ASSERT(!peer->is_paused || peer->state == RAFT_PROBE);
+    /* P4: the commit index, sequence number and time recorded for a peer are never ahead of the
+     * leader's own. */
+    TL_ASSERT(peer->commit_sent <= raft->commit);
+    TL_ASSERT(peer->sequence_sent <= raft->reads.sequence);
+    TL_ASSERT(peer->heard_ns <= raft->now_ns);
 }
 
 /* ---- the window of unacknowledged appends ---- */
@@ -323,7 +327,7 @@ static void step_chain_mismatch(struct raft *raft, struct raft_peer *peer,
 
 static void step_ack(struct raft *raft, struct raft_peer *peer, raft_index match)
 {
-    TL_ASSERT(match <= raft->log.last); /* P1 */
+    TL_ASSERT(match <= raft->log.last); /* P1: a peer acknowledges only existing entries */
     inflight_free_to(peer, match);
     if (match > peer->match) {
         peer->match = match;
@@ -402,7 +406,7 @@ void raft_send_heartbeat(struct raft *raft, struct raft_peer *peer)
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
     struct raft_message message = raft_message_make(raft, RAFT_HEARTBEAT, peer->id);
-    message.index = raft->commit; /* tells a follower that lags how far it lags */
+    message.index = raft->commit; /* the full commit index shows a follower how far it lags */
     message.commit = TL_MIN(raft->commit, peer->match);
     message.sequence = raft->reads.sequence;
     peer->sequence_sent = raft->reads.sequence;

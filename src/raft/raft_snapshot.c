@@ -118,7 +118,7 @@ enum tl_err raft_snapshot_install(struct raft *raft, raft_id sender, const struc
     if (raft->role != RAFT_FOLLOWER || base->term > raft->term) {
         raft_become_follower(raft, TL_MAX(raft->term, base->term), RAFT_ID_NONE);
     }
-    TL_ASSERT(raft->role == RAFT_FOLLOWER); /* S1 */
+    TL_ASSERT(raft->role == RAFT_FOLLOWER); /* S1: only a follower installs a snapshot */
     raft->install.state = RAFT_INSTALL_WANTED;
     raft->install.install =
         (struct raft_install){.base = *base, .conf = *conf, .keeps_suffix = keeps_suffix};
@@ -130,9 +130,9 @@ void raft_install_done(struct raft *raft)
     const struct raft_install *install = &raft->install.install;
     const struct raft_base *base = &install->base;
     TL_ASSERT(raft->install.state == RAFT_INSTALL_ISSUED);
-    TL_ASSERT(raft->role == RAFT_FOLLOWER); /* S1 */
-    TL_ASSERT(base->index > raft->applied); /* C2 */
-    TL_ASSERT(base->term <= raft->term);    /* L4 */
+    TL_ASSERT(raft->role == RAFT_FOLLOWER); /* S1: only a follower installs a snapshot */
+    TL_ASSERT(base->index > raft->applied); /* C2: the applied index never decreases */
+    TL_ASSERT(base->term <= raft->term);    /* L4: no entry is from a future term */
     raft->install.state = RAFT_INSTALL_NONE;
     raft->installs_count++;
 

@@ -32,7 +32,7 @@ static bool has_healthy_disk(const struct raft *raft, const struct raft_peer *pe
            raft->now_ns - peer->disk_heard_ns <= RAFT_DISK_REPORT_NS;
 }
 
-/* Returns the active voter that can take over soonest, or RAFT_ID_NONE if there is none. */
+/* Returns the active voter that can take over leadership soonest, or RAFT_ID_NONE. */
 static raft_id best_target(const struct raft *raft)
 {
     const struct raft_peer *best = NULL;
@@ -56,7 +56,7 @@ static raft_id best_target(const struct raft *raft)
 
 static void begin(struct raft *raft, raft_id target)
 {
-    TL_ASSERT(raft->role == RAFT_LEADER); /* T4 */
+    TL_ASSERT(raft->role == RAFT_LEADER); /* T4: only a leader transfers leadership */
     TL_ASSERT(target != raft->self);
     TL_ASSERT(raft_conf_is_incoming(&raft->conf, target));
     if (raft->transfer.target == target) {
@@ -86,15 +86,15 @@ enum tl_err raft_transfer(struct raft *raft, raft_id target)
     return TL_OK;
 }
 
-/* Sends TIMEOUT_NOW once the target has the whole log. Proposals are refused during a transfer, so
- * the last entry does not change. */
+/* Sends TIMEOUT_NOW to the target of a leadership transfer once it has the whole log. Proposals are
+ * refused during the transfer, so the last entry does not change. */
 void raft_transfer_step(struct raft *raft)
 {
     raft_id target = raft->transfer.target;
     if (target == RAFT_ID_NONE || raft->now_ns < raft->transfer.next_ns) {
         return;
     }
-    TL_ASSERT(raft->role == RAFT_LEADER); /* T4 */
+    TL_ASSERT(raft->role == RAFT_LEADER); /* T4: only a leader transfers leadership */
     struct raft_peer *peer = raft_peer_find(raft, target);
     TL_ASSERT(peer != NULL);
     if (peer->match < raft->log.last) {
@@ -196,8 +196,8 @@ uint64_t raft_transfer_deadline_ns(const struct raft *raft)
     TL_ASSERT(raft->role == RAFT_LEADER);
     uint64_t deadline_ns = UINT64_MAX;
     if (raft->transfer.target != RAFT_ID_NONE) {
-        /* An overdue TIMEOUT_NOW needs no timer: it is sent when the transfer's target acknowledges
-         * the last entry. */
+        /* An overdue TIMEOUT_NOW needs no timer: it is sent when the target of the leadership
+         * transfer acknowledges the last entry. */
         deadline_ns =
             TL_MIN(raft->transfer.deadline_ns, later_than(raft->transfer.next_ns, raft->now_ns));
     }
