@@ -69,7 +69,8 @@ struct admission_entry *admission_choose_victim(const struct admission *admissio
         if (admission->source_counts[entry->source] <= most_count) continue;
         victim = entry;
         most_count = admission->source_counts[entry->source];
-        if (2 * most_count >= admission->count) break; /* no other address can have more */
+        /* This address has at least half of the connections, so no other can have more. */
+        if (2 * most_count >= admission->count) break;
     }
     TL_ASSERT(victim != NULL);
     return victim;

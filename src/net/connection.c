@@ -121,7 +121,7 @@ static const union socket_address *connection_where(const struct connection *con
 
 void connection_worked(struct connection *connection)
 {
-    /* Only connections that this node opened have an endpoint. */
+    /* Only connections that this node opened have an endpoint (a cached DNS result). */
     if (connection->endpoint != NULL) {
         endpoint_worked(connection->endpoint, connection_where(connection));
     }
@@ -178,7 +178,8 @@ void connection_end(struct connection *connection, enum connection_end how)
     } else if (probed != NULL) {
         peer_on_probe_end(probed, how);
     } else if (connection->purpose == CONNECTION_ASK) {
-        /* Tell the node, by passing NULL, that its bootstrap message got no reply. */
+        /* Tell the node, by passing NULL, that its message about forming or joining a cluster got
+         * no reply. */
         (void)node_on_bootstrap_reply(transport->node, connection->address, NULL);
         pump_wake(transport->pump);
     } else if (connection->purpose == CONNECTION_INQUIRY) {
@@ -279,7 +280,8 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
     struct transport *transport = connection->transport;
     if (connection->state != CONNECTION_UP &&
         connection_line(connection) == CREDENTIALS_LINE_NONE) {
-        connection_reject_secret(connection); /* the secret file has changed during the handshake */
+        /* The file of shared TLS keys has changed during the handshake. */
+        connection_reject_secret(connection);
         return;
     }
     if (connection->state != CONNECTION_UP) {
@@ -414,7 +416,8 @@ static void take_read_share(struct connection *connection, size_t bytes)
     connection->read_bytes += bytes;
     if (connection->read_bytes < READ_BYTES_MAX) return;
     connection_hold_reads(connection);
-    transport->has_held_reads = true; /* transport_work() resumes reading before the next poll */
+    /* transport_work() resumes reading from the socket before the event loop polls again. */
+    transport->has_held_reads = true;
 }
 
 static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
@@ -473,8 +476,8 @@ static void tcp_set_options(struct connection *connection)
     int interval_s = KEEPALIVE_S;
     unsigned user_timeout_ms = PUMP_USER_TIMEOUT_MS;
     unsigned unsent_bytes = CONNECTION_UNSENT_BYTES;
-    /* The next two socket options only speed up the detection of a dead connection, so errors are
-     * ignored. */
+    /* The keepalive interval and TCP_USER_TIMEOUT only speed up the detection of a dead
+     * connection, so errors in setting them are ignored. */
     (void)setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
     (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &user_timeout_ms, sizeof user_timeout_ms);
     /* Limit the unsent bytes in the kernel's buffer. Otherwise it grows to megabytes, which take
@@ -651,7 +654,7 @@ static void name_stranger(struct connection *connection)
     int from_bytes = sizeof from;
     char host[64] = "?";
     if (uv_tcp_getpeername(&connection->tcp, (struct sockaddr *)&from, &from_bytes) == 0) {
-        /* `host` stays "?" on failure. */
+        /* If the IP address cannot be formatted, `host` keeps the placeholder "?". */
         (void)uv_ip_name((struct sockaddr *)&from, host, sizeof host);
     }
     (void)text_format(connection->address, sizeof connection->address, "%s", host);

@@ -26,8 +26,8 @@
 _Static_assert(PART_BYTES <= FRAME_PART_BYTES_MAX, "the peer takes it");
 #define RECORDS_BYTES_MAX (PART_BYTES + FRAME_HEADER_BYTES)
 #define GATHER_PIECES_MAX 32u
-/* The number of bytes after which a connection stops sending until the next round. A fast socket
- * would accept megabytes at once, which take milliseconds to copy. */
+/* The number of bytes after which a connection stops sending and lets the event loop do other work.
+ * A fast socket would accept megabytes at once, which take milliseconds to copy. */
 #define FLUSH_BYTES_MAX (128u * 1024u)
 
 static struct buf *lane_at(const struct lane *lane, uint32_t i)
@@ -86,7 +86,7 @@ bool connection_queue(struct connection *connection, enum connection_lane name, 
     TL_ASSERT(connection->state < CONNECTION_CLOSING);
     TL_ASSERT(frame->count >= FRAME_HEADER_BYTES);
     TL_ASSERT(frame->count <= FRAME_HEADER_BYTES + FRAME_PAYLOAD_BYTES_MAX);
-    if (connection->is_silenced) { /* simulate packet loss */
+    if (connection->is_silenced) { /* a simulated network partition drops the frame */
         buf_release(frame);
         return true;
     }
@@ -339,7 +339,8 @@ static size_t send_encrypted(struct connection *connection)
         connection_end(connection, END_LOST);
         return 0;
     }
-    (void)pieces_consume(connection, pieces, count, bytes); /* dequeue the encrypted bytes */
+    /* Remove the bytes that were just encrypted from the send queues. */
+    (void)pieces_consume(connection, pieces, count, bytes);
     send_records(connection);
     return bytes;
 }

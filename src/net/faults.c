@@ -1,11 +1,12 @@
-/* faults.c - injected faults: broken links, and their effect on connections.
+/* faults.c - injected faults, such as broken links (simulated partitions from another node).
  *
  * A broken link behaves like a network that loses every packet, not like a closed connection: a
  * peer would detect a closed connection earlier than it can detect a real partition. So the
  * connections with that node are silenced. A silenced connection drops all frames in both
  * directions, and ends when the kernel would have closed it. It is never used again, because its
- * stream lacks frames. Once the link is fixed, new connections replace it. Inquiries are not
- * affected, so that an operator can see both sides of a partition, and can end it.
+ * stream lacks frames. Once the link is fixed, new connections replace it. Inquiries (an
+ * operator's requests that one node sends to another) are not affected, so that an operator can see
+ * both sides of a partition, and can end it.
  */
 
 #include <signal.h>
@@ -157,6 +158,7 @@ uint32_t fault_slow_disk_ms(const struct pump *pump)
 void fault_fail_process(struct pump *pump)
 {
     (void)pump;
-    (void)kill(getpid(), SIGKILL); /* cannot fail, and does not return */
+    /* Sending SIGKILL to this process cannot fail, and does not return. */
+    (void)kill(getpid(), SIGKILL);
     _exit(1);
 }

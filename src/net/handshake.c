@@ -171,7 +171,7 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
             return;
         }
         if (err == TL_OK && connection->purpose == CONNECTION_LINK) {
-            /* The peer has refused; this node reconnects later. */
+            /* The peer has refused the handshake; this node reconnects later. */
             connection_end(connection, END_LOST);
             return;
         }

@@ -42,7 +42,8 @@ static int set_options(int fd, const union socket_address *where, bool is_alone)
     int on = 1; /* SO_REUSEADDR lets a restarted node bind despite connections in TIME_WAIT */
     if (setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on) != 0) return -1;
     if (where->any.sa_family != AF_INET6) return 0;
-    int is_v6_only = is_alone ? 0 : 1; /* a host's only socket also accepts IPv4 */
+    /* If this is the only listening socket, let it accept IPv4 as well as IPv6. */
+    int is_v6_only = is_alone ? 0 : 1;
     return setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &is_v6_only, sizeof is_v6_only);
 }
 
@@ -133,7 +134,7 @@ void listen_sockets_describe(const struct listen_sockets *sockets, char out_text
         if (getsockname(sockets->fds[i], &address.any, &bytes) != 0) continue;
         bool is_v6 = address.any.sa_family == AF_INET6;
         const void *binary = is_v6 ? (const void *)&address.v6.sin6_addr : &address.v4.sin_addr;
-        /* If inet_ntop() fails, `host` stays "?". */
+        /* If inet_ntop() cannot format the address, `host` keeps the placeholder "?". */
         (void)inet_ntop(address.any.sa_family, binary, host, sizeof host);
         at += text_format(out_text + at, LISTEN_TEXT_BYTES - at, is_v6 ? "%s[%s]:%u" : "%s%s:%u",
                           at > 0 ? "," : "", host, (unsigned)bound_port(sockets->fds[i]));

@@ -33,7 +33,8 @@ static void write_all(const char *data, size_t count)
         if (written > 0) {
             data += written;
             count -= (size_t)written;
-        } else if (errno == EAGAIN) { /* another process has made stderr non-blocking */
+        } else if (errno == EAGAIN) {
+            /* Stderr is full, and another process has made it non-blocking. */
             struct pollfd stream = {.fd = STDERR_FILENO, .events = POLLOUT};
             (void)poll(&stream, 1, -1);
         } else if (errno != EINTR) {
@@ -61,13 +62,14 @@ static void relay_flush(void)
 {
     const char mark = END_MARK;
     if (atomic_exchange(&relay.is_ending, true)) {
-        (void)sleep(FLUSH_S); /* another thread is flushing, and will end the process */
+        /* Another thread is already flushing the log, and will end the process. */
+        (void)sleep(FLUSH_S);
         return;
     }
     if (write(relay.write_fd, &mark, 1) != 1) return;
     for (uint32_t i = 0; i < FLUSH_S * 1000; i++) {
         if (pthread_tryjoin_np(relay.thread, NULL) == 0) return;
-        (void)usleep(1000); /* waking early is harmless */
+        (void)usleep(1000); /* a sleep that a signal interrupts is harmless */
     }
     (void)pthread_detach(relay.thread); /* the thread ends with the process */
 }

@@ -46,14 +46,14 @@ static void scatter(const struct log_writer *writer, const struct job_list *part
     }
 }
 
-/* Sleeps for the disk delay that fault injection has set, in short steps because the delay may be
- * removed meanwhile. Jobs that were dequeued together share one delay, measured from `since_ns`,
- * because the node exits when a commit takes 20 s. */
+/* Sleeps to simulate a slow disk, in short steps because fault injection may remove the delay
+ * meanwhile. Jobs that were dequeued together share one delay, measured from `since_ns`, so that
+ * the delays do not add up to the 20 s after which the node considers its disk stuck and exits. */
 static void apply_delay(const struct log_writer *writer, uint64_t since_ns)
 {
     const struct timespec slice = {.tv_nsec = 1000000};
     while (clock_boottime_ns() - since_ns < atomic_load(&writer->delay_ms) * 1000000ull) {
-        (void)nanosleep(&slice, NULL); /* waking early is harmless */
+        (void)nanosleep(&slice, NULL); /* a sleep that a signal interrupts is harmless */
     }
 }
 

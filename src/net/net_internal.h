@@ -83,7 +83,8 @@ struct job *job_list_pop(struct job_list *list); /* returns NULL if the list is 
  * share one list and one wake-up handle. */
 struct completions {
     pthread_mutex_t lock;
-    struct job_list done; /* the completed jobs; guarded by `lock` */
+    /* The jobs that worker threads have completed; guarded by the mutex `lock`. */
+    struct job_list done;
     uv_async_t async;
 };
 /* Moves all `jobs` to the list of completed jobs, and wakes the event loop. Called by worker
@@ -115,7 +116,8 @@ struct worker {
 };
 void worker_init(struct worker *worker, const char *name, struct completions *completions,
                  void (*execute)(struct worker *worker, struct job_list *jobs));
-void worker_deinit(struct worker *worker); /* the worker must be joined or never started */
+/* Releases the resources of a worker whose thread was joined or never started. */
+void worker_deinit(struct worker *worker);
 TL_MUST_CHECK enum tl_err worker_start(struct worker *worker);
 void worker_submit(struct worker *worker, struct job *job);
 /* Asks the worker's thread to finish its queued jobs and end. The thread reports its end with a
@@ -130,7 +132,8 @@ _Static_assert(LOG_WRITER_OPS_MAX >= NODE_GROUPS_MAX, "a single batch always fit
 
 struct log_writer {
     struct worker worker;
-    struct log_store *store;   /* borrowed from the node; set before the thread starts */
+    /* The Raft log on disk; borrowed from the node, and set before the thread starts. */
+    struct log_store *store;
     _Atomic uint32_t delay_ms; /* artificial delay of each commit, for fault injection; 0 if none */
     struct log_op ops[LOG_WRITER_OPS_MAX];
 };
@@ -153,8 +156,8 @@ void background_execute(struct worker *worker, struct job_list *jobs);
 /* ---- resolving host names (resolver.c, address_list.c) ---- */
 
 #define ADDRESS_LIST_MAX 8u
-/* The maximum number of cached HOST:PORT addresses: enough for the members, the nodes of --view,
- * and a few nodes that are being added. */
+/* The maximum number of cached HOST:PORT addresses: enough for the cluster's members, the initial
+ * nodes listed in the --view option, and a few nodes that are being added. */
 #define ENDPOINTS_MAX 64u
 /* The time for which the result of a DNS lookup is used without starting a new lookup. */
 #define ENDPOINT_FRESH_NS 1000000000ull
@@ -182,10 +185,11 @@ struct endpoint {
     struct address address;
     bool is_literal; /* true if the host is an IP address and needs no lookup */
     bool is_looking_up;
-    uint64_t looked_up_ns;      /* when the last DNS lookup ended; 0 before the first */
-    struct address_list list;   /* the addresses from the last successful DNS lookup */
-    union socket_address first; /* the address to try first, if DNS still returns it */
-    uint32_t users_count;       /* number of connections that use this endpoint */
+    uint64_t looked_up_ns;    /* when the last DNS lookup ended; 0 before the first */
+    struct address_list list; /* the addresses from the last successful DNS lookup */
+    /* The IP address to try first when connecting, if DNS still returns it. */
+    union socket_address first;
+    uint32_t users_count; /* number of connections that use this cached HOST:PORT address */
     uint64_t used_ns;
 };
 
@@ -193,7 +197,8 @@ struct resolver {
     struct mailbox *mailbox; /* the queue in which DNS lookup threads leave their results */
     uv_async_t async;
     uint32_t endpoints_count;
-    struct endpoint *endpoints[ENDPOINTS_MAX]; /* owned */
+    /* The cache of resolved HOST:PORT addresses; the resolver owns the entries. */
+    struct endpoint *endpoints[ENDPOINTS_MAX];
 };
 
 struct transport;
@@ -236,8 +241,9 @@ enum connection_state {
 };
 
 enum connection_end {
-    END_LOST,     /* closed, reset, timed out, unreachable */
-    END_REFUSED,  /* refused at every reachable address, so no process listens */
+    /* The connection was closed by the peer, was reset or timed out, or the peer is unreachable. */
+    END_LOST,
+    END_REFUSED,  /* connecting was refused at every reachable address, so no process listens */
     END_REJECTED, /* closed by this node because of what the peer has sent */
     END_DONE,     /* closed normally, because the connection has served its purpose */
 };
@@ -269,8 +275,9 @@ struct lane {
     struct buf **frames;
     uint32_t first;
     uint32_t count;
-    size_t bytes;  /* total size of the queued frames */
-    size_t offset; /* bytes of the first frame that are sent, not counting a partly sent fragment */
+    size_t bytes; /* total size of the queued frames */
+    /* Bytes already sent of the queue's first frame, not counting a partly sent fragment. */
+    size_t offset;
 };
 
 /* A range of bytes that must be sent without interruption: either the rest of a queued frame, or
@@ -289,24 +296,27 @@ struct connection {
     enum connection_purpose purpose;
     enum connection_state state;
     struct transport *transport; /* borrowed; outlives the connection */
-    struct link *link; /* the state of the peer channel that this connection serves, or NULL */
+    /* The slot for one of a peer's three connections that this connection fills, or NULL. */
+    struct link *link;
     /* The peer whose port this connection tests for a listening process, or NULL. */
     struct peer *probed;
     /* The address to connect to, or the remote host of an accepted connection. */
     char address[ADDRESS_BYTES_MAX];
     struct connection *next; /* next connection in transport->connections */
     struct connection *previous;
-    /* The only message of a single-request connection (a bootstrap message or an inquiry); owned by
-     * the connection until it is queued for sending. */
+    /* The only message of a connection that carries a single request (to form or join a cluster, or
+     * an operator's request to another node); owned by the connection until it is queued. */
     struct buf *greeting;
     uint64_t inquiry_id;
     uint32_t features; /* protocol features that both sides support; set by the handshake */
     uint64_t up_since_ns;
-    bool is_silenced; /* true if an injected fault (faults.c) drops all of its frames */
+    /* True if a simulated network partition drops all frames of this connection. */
+    bool is_silenced;
     /* This connection's entry in the list of accepted connections that have not completed the
      * handshake. */
     struct admission_entry stranger;
-    struct tls *tls; /* owned; NULL for plaintext */
+    /* The connection's TLS session, which it owns; NULL if the connection is not encrypted. */
+    struct tls *tls;
     /* True if this connection is opened to replace a working one to the same peer. */
     bool is_successor;
     /* True if the peer has sent its last frame on this connection, and continues on the connection
@@ -318,9 +328,11 @@ struct connection {
      * closing. */
     struct endpoint *endpoint;
     struct address_list addresses;
-    uint32_t first;       /* index of the address that is tried first */
-    uint32_t tried_count; /* number of addresses tried, including the current one */
-    bool is_refused;      /* true if an address has refused the connection */
+    uint32_t first; /* index, among the host's IP addresses, of the one that is tried first */
+    /* Number of the host's IP addresses tried so far, including the current one. */
+    uint32_t tried_count;
+    /* True if the attempt to connect was refused at one of the host's IP addresses. */
+    bool is_refused;
     bool is_lost; /* true if connecting failed other than by a refusal, such as by a timeout */
 
     /* The number of open libuv handles; the connection is freed when it reaches 0. Connect and
@@ -332,7 +344,8 @@ struct connection {
     uv_connect_t connect_request;
     uv_write_t write_request;
 
-    /* The state of receiving. The first received_count bytes of the buffer are not yet handled. */
+    /* The following fields hold the state of receiving. The first `received_count` bytes of the
+     * receive buffer are not yet handled. */
     bool has_received;
     uint8_t *received;
     size_t received_capacity;
@@ -341,12 +354,14 @@ struct connection {
     struct reassembly reassembly;
     uint64_t partial_since_ns; /* when the incomplete frame began to arrive; 0 if there is none */
     uint64_t partial_bytes;    /* bytes received since the incomplete frame began to arrive */
-    /* The number of the sending and reading round in which the socket was last read. */
+    /* The value of the transport's counter of I/O rounds when the socket was last read. It is used
+     * to limit the bytes read per round. */
     uint64_t read_turn;
-    size_t read_bytes; /* bytes read from the socket in the round of the last read */
+    /* Bytes read from the socket in the current I/O round, counted to limit them. */
+    size_t read_bytes;
     bool is_read_held; /* true while reading from the socket is paused */
 
-    /* The state of sending. */
+    /* The following fields hold the frames to send, and the progress of sending them. */
     struct lane lanes[CONNECTION_LANES_COUNT];
     struct piece piece;  /* the frame or fragment that is partly sent, if any */
     bool is_writing;     /* true while an asynchronous libuv write is in progress */
@@ -388,9 +403,9 @@ void connection_resume_reads(struct connection *connection);
 /* Continues a TLS handshake that was postponed to limit the time that the event loop spends on
  * handshakes. May close the connection. */
 void connection_resume_handshake(struct connection *connection);
-/* Stops reading until connection_resume_reads(). */
+/* Stops reading from the connection's socket until connection_resume_reads() is called. */
 void connection_hold_reads(struct connection *connection);
-/* Grows the buffer of received bytes to at least this capacity. */
+/* Grows the connection's receive buffer to at least `capacity` bytes. */
 void connection_reserve(struct connection *connection, size_t capacity);
 /* Sets a timer that closes the connection as lost after `timeout_ms`. */
 void connection_set_deadline(struct connection *connection, uint64_t timeout_ms);
@@ -405,17 +420,17 @@ void connection_queue_clear(struct connection *connection);
 /* Returns whether the kernel has accepted all frames that were queued. */
 bool connection_is_flushed(const struct connection *connection);
 
-/* Starts TLS on a connection that this node has opened, if the node has a secret. May end the
- * connection. */
+/* Starts TLS on a connection that this node has opened, if the node has a cluster secret (the
+ * shared key for TLS). Closes the connection on failure. */
 void connection_tls_begin(struct connection *connection);
-/* Adds `count` newly read bytes to the received bytes, and decrypts them if the connection uses
- * TLS. May end the connection. */
+/* Adds `count` newly read bytes to the connection's receive buffer, and decrypts them if the
+ * connection uses TLS. May close the connection. */
 void connection_take_bytes(struct connection *connection, size_t count);
-/* Continues the TLS handshake, and decrypts the session's pending input into the received bytes.
- * May end the connection. */
+/* Continues the TLS handshake, and decrypts pending input into the connection's receive buffer. May
+ * close the connection. */
 void connection_tls_continue(struct connection *connection);
-/* Returns which line of the secret file holds the secret that the connection uses. The TLS
- * handshake must be complete. */
+/* Returns which line of the secret file (the cluster's shared TLS keys, one per line) holds the key
+ * that the connection uses. The TLS handshake must be complete. */
 enum credentials_line connection_line(const struct connection *connection);
 void connection_reject_secret(struct connection *connection);
 
@@ -424,20 +439,20 @@ void connection_reject_secret(struct connection *connection);
 void handshake_begin(struct connection *connection);
 /* Handles a complete frame with a valid checksum that arrives before the handshake is complete. */
 void handshake_on_frame(struct connection *connection, enum frame_type type, struct bytes payload);
-/* Queues a second hello message, which tells the peer that no more frames follow on a connection
- * that has been replaced. Returns false if the send queue is full. */
+/* Queues a second hello (handshake message), which tells the peer that no more frames follow on a
+ * connection that has been replaced. Returns false if the send queue is full. */
 bool handshake_finish(struct connection *connection);
 
-/* The handlers for inquiries, which are single requests between members on a connection of their
- * own: for a received request, for its reply, and for a connection that closed without a reply. */
+/* The following functions handle an inquiry (an operator's request that one node sends to another):
+ * a received request, its reply, and a connection that closed without a reply. */
 void inquiry_on_frame(struct connection *connection, struct bytes payload);
 void inquiry_on_reply(struct connection *connection, struct bytes payload);
 void inquiry_on_lost(const struct connection *connection);
 
 /* ---- peers (peer.c) ---- */
 
-/* The minimum age of a lost connection for reconnecting at once. After a shorter connection the
- * back-off applies, because the next one may also fail right after its handshake. */
+/* If a lost connection had been up for at least this long, the node reconnects at once. Otherwise
+ * it waits, because the next connection may also fail right after its handshake. */
 #define LINK_SETTLED_NS 1000000000ull
 
 struct link {
@@ -458,10 +473,12 @@ struct peer {
     struct transport *transport; /* borrowed; outlives the peer */
     struct member member;
     raft_id id;
-    /* True if this node has the smaller store id, and so opens the connections. */
+    /* True if this node opens the connections to the peer, which it does if its store id (the id of
+     * its data directory) is smaller than the peer's. */
     bool is_connector;
     bool is_removed;
-    /* True if the peer's last handshake announced no support for inquiry requests. */
+    /* True if the peer's last handshake showed that it does not support inquiries (an operator's
+     * requests that one node sends to another). */
     bool lacks_inquiries;
     uint32_t timers_open_count;
     struct connection *probe;
@@ -472,15 +489,15 @@ struct peer *peer_create(struct transport *transport, const struct member *membe
 /* Closes the peer's connections, tells the node that the established ones are down, and frees the
  * peer once its timers have closed. */
 void peer_destroy(struct peer *peer);
-/* Makes a connection that has completed its handshake the current one of `link`. With
- * `is_successor`, both sides have agreed that it replaces the previous one without losing
- * frames. */
+/* Starts to use a connection that has completed its handshake for `link`, one of the three channels
+ * to a peer. `is_successor` is true if both sides have agreed that the connection replaces the
+ * previous one without losing frames. */
 void link_on_up(struct link *link, struct connection *connection, bool is_successor);
-/* Returns whether the link's connection can be replaced now: it is established, and no earlier
- * replacement is in progress. */
+/* Returns whether the connection of `link` (a channel to a peer) can be replaced now: it is
+ * established, and no earlier replacement is in progress. */
 bool link_accepts_successor(const struct link *link);
-/* Opens a replacement for the link's connection if this node has opened the connection and its
- * secret is no longer the current one (the first line of the secret file). */
+/* Opens a replacement for the connection of `link` (a channel to a peer) if this node has opened
+ * the connection and its TLS key is no longer the first in the secret file. */
 void link_maybe_renew(struct link *link);
 /* Returns whether the connection's received frames must wait, because frames may still arrive on
  * the connection that it has replaced. */
@@ -488,9 +505,11 @@ bool link_holds_back(const struct connection *connection);
 /* Records that the peer has sent its last frame on the connection. Returns false if the connection
  * is not being replaced, which is a protocol error. */
 bool link_on_peer_finished(struct link *link, struct connection *connection);
-/* Closes the link's replaced connection if both sides have sent their last frames. */
+/* Closes the old, replaced connection of `link` (a channel to a peer) if both sides have sent their
+ * last frames on it. */
 void link_maybe_retire(struct link *link);
-/* Handles the end of the link's connection, or of an attempt to connect. */
+/* Handles the end of the connection of `link` (a channel to a peer), or of an attempt to
+ * connect. */
 void link_on_end(struct link *link, struct connection *connection, enum connection_end how);
 void peer_on_probe_end(struct peer *peer, enum connection_end how);
 
@@ -505,15 +524,17 @@ struct transport {
     uint32_t magic;
     struct pump *pump;
     uv_loop_t *loop;
-    struct node *node;                     /* the local node; NULL until node_open() has returned */
-    const struct credentials *credentials; /* NULL if the node has no secret file */
+    struct node *node; /* the local node; NULL until node_open() has returned */
+    /* The cluster's shared TLS keys; NULL if the node has no file of such keys. */
+    const struct credentials *credentials;
     struct resolver resolver;
     uint32_t listeners_count;
     uv_tcp_t listeners[LISTEN_SOCKETS_MAX];
     bool is_closing;
 
     struct store_id self;
-    struct store_id cluster_id; /* zero until the node belongs to a cluster */
+    /* The id of this node's cluster; zero until the node belongs to a cluster. */
+    struct store_id cluster_id;
     /* True if the member list has changed and the list of peers has yet to be updated to match
      * it. */
     bool is_members_changed;
@@ -521,18 +542,20 @@ struct transport {
     struct member members[RAFT_MEMBERS_MAX];
 
     uint32_t peers_count;
-    struct peer *peers[RAFT_MEMBERS_MAX]; /* owned */
+    /* The other members and the connections to them; the transport owns the entries. */
+    struct peer *peers[RAFT_MEMBERS_MAX];
 
     struct connection *connections; /* list of all connections that are not being closed */
     uint64_t turn; /* number of sending and reading rounds (transport_work() calls) so far */
     /* True if some connection may have paused reading and needs to be resumed. */
     bool has_held_reads;
     struct connection *dirty; /* connections with frames to send */
-    /* Connections that have reached the limit of bytes sent at a time, and continue in the next
-     * round. */
+    /* Connections that have sent as many bytes as one transport_work() call allows, and continue in
+     * the next call. */
     struct connection *dirty_later;
     struct admission strangers;
-    /* Connections for bootstrap messages that have yet to start connecting. */
+    /* Connections that will carry a message about forming or joining a cluster, and have yet to
+     * start connecting. */
     struct connection *asks;
 
     uint64_t refusal_logged_ns;
@@ -541,8 +564,8 @@ struct transport {
     struct inquiry_handlers inquiries;
 
     struct broken_links broken;
-    /* The nodes given by --view and --join, so that fault injection can name them before the
-     * cluster has members. */
+    /* The nodes listed in the --view and --join command-line options, so that fault injection can
+     * name them before the cluster has members. */
     uint32_t view_count;
     struct member view[RAFT_MEMBERS_MAX + 1];
 };
@@ -552,17 +575,18 @@ struct transport {
 TL_MUST_CHECK enum tl_err transport_start(struct transport *transport,
                                           struct listen_sockets *sockets);
 void transport_close(struct transport *transport);
-/* Connects to new peers, and sends the queued bootstrap messages and frames. Called after the node
- * has processed its pending events. */
+/* Connects to new peers, and sends the queued frames and messages about forming or joining a
+ * cluster. Called after the node has processed its pending events. */
 void transport_work(struct transport *transport);
 /* Continues the TLS handshakes that were postponed. Called once per event loop iteration. */
 void transport_resume_handshakes(struct transport *transport);
-/* Applies a changed secret file: closes or replaces the connections that use an old secret. */
+/* Closes or replaces the connections that use an old TLS key. Called after the secret file, which
+ * holds the cluster's shared keys, has changed. */
 void transport_apply_secrets(struct transport *transport);
 struct peer *transport_find(struct transport *transport, raft_id id);
 void transport_mark_dirty(struct transport *transport, struct connection *connection);
-/* Schedules the rest of the connection's frames for the next round of sending, after the connection
- * has reached the limit of bytes sent at a time. */
+/* Schedules the connection's remaining frames for the next transport_work() call, after the
+ * connection has sent as many bytes as one call allows. */
 void transport_flush_later(struct transport *transport, struct connection *connection);
 void transport_forget(struct transport *transport, struct connection *connection);
 void transport_log_refusal(struct transport *transport, const char *address, const char *reason);
@@ -591,9 +615,9 @@ enum pump_stage {
 struct pump {
     uint32_t magic;
     enum pump_stage stage;
-    uv_loop_t *loop; /* borrowed from the caller */
+    uv_loop_t *loop; /* the libuv event loop that runs the node; borrowed from the caller */
     struct node *node;
-    void (*on_storage_failure)(void); /* may be NULL */
+    void (*on_storage_failure)(void); /* the callback for a fatal storage error; may be NULL */
 
     /* The following fields schedule the calls of node_turn(), which processes pending events. */
     uv_check_t check; /* the libuv handle that runs the node after each poll for I/O */
@@ -606,7 +630,8 @@ struct pump {
     uint64_t deadline_ns;   /* when the node must run next; UINT64_MAX for never */
     uint64_t armed_ns;      /* when the kernel timer is set to fire; UINT64_MAX if it is not set */
     uint64_t work_since_ns; /* when work began in this event loop iteration; 0 if it has not */
-    /* How long fault injection makes the event loop sleep next; 0 if not at all. */
+    /* The duration of the next simulated pause of the event loop, for fault injection; 0 if none is
+     * requested. */
     uint32_t pause_ms;
     /* The event loop thread's CPU time at the start of this iteration; initially 0. */
     uint64_t cpu_ns;
@@ -624,8 +649,8 @@ struct pump {
     struct pump_metrics metrics;
 
     /* The following fields are used while the node shuts down. */
-    /* The callback for when the node has transferred its leaderships before a shutdown; NULL unless
-     * that transfer is in progress. */
+    /* The function to call once the node has transferred its Raft leaderships to other nodes before
+     * a shutdown; NULL unless those leadership transfers are in progress. */
     void (*on_handed_over)(void *context);
     void *on_handed_over_context;
     uv_timer_t stop_timer;

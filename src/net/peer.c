@@ -116,7 +116,8 @@ struct peer *peer_create(struct transport *transport, const struct member *membe
         link->class = (enum peer_class)i;
         link->peer = peer;
         link->backoff_ms = PUMP_BACKOFF_MIN_MS;
-        /* A peer that was never connected is not reported as down. */
+        /* Mark the refusal as already reported, so that a peer that was never connected is not
+         * reported as down. */
         link->is_refusal_reported = true;
         int rc = uv_timer_init(transport->loop, &link->backoff);
         TL_ASSERT(rc == 0);

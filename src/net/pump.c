@@ -154,7 +154,8 @@ static void workers_join(struct pump *pump)
 static void handles_close(struct pump *pump)
 {
     pump->stage = PUMP_CLOSING;
-    pump_hold(pump); /* keeps shutdown from completing before all the closes below have begun */
+    /* Keeps shutdown from completing until this function has started to close every handle. */
+    pump_hold(pump);
     transport_close(&pump->transport);
     turns_close(pump);
     pump_close_handle(pump, (uv_handle_t *)&pump->stop_timer);
@@ -177,7 +178,7 @@ void pump_abandon(struct pump *pump)
     pump->on_stopped = ignore_stopped;
     handles_close(pump);
     while (pump->stage != PUMP_CLOSED) {
-        /* uv_run() only returns whether handles are left. */
+        /* The result of uv_run() is ignored: it only tells whether active handles are left. */
         (void)uv_run(pump->loop, UV_RUN_NOWAIT);
     }
     log_reader_destroy(TL_TAKE(&pump->background.reader));
@@ -334,7 +335,8 @@ void pump_stop(struct pump *pump, uint64_t timeout_ns, void (*on_stopped)(void *
 static void jobs_discard(struct job_list *list)
 {
     for (struct job *job; (job = job_list_pop(list)) != NULL;) {
-        if (job->kind != JOB_WORKER_ENDED) { /* JOB_WORKER_ENDED is embedded in its worker */
+        /* A JOB_WORKER_ENDED job is part of its worker's struct, so it is not freed. */
+        if (job->kind != JOB_WORKER_ENDED) {
             free(job);
         }
     }

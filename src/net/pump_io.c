@@ -71,7 +71,8 @@ static void io_random(void *context, void *out_bytes, size_t count)
     uint8_t *at = out_bytes;
     while (count > 0) {
         ssize_t got = getrandom(at, count, 0);
-        TL_ASSERT(got > 0 || errno == EINTR); /* no other error is possible with a valid buffer */
+        /* With a valid buffer, getrandom() can fail only by being interrupted. */
+        TL_ASSERT(got > 0 || errno == EINTR);
         if (got > 0) {
             at += got;
             count -= (size_t)got;

@@ -101,7 +101,8 @@ static bool lookup_start(struct resolver *resolver, const struct endpoint *endpo
     pthread_t thread;
     if (thread_start(&thread, "name lookup", lookup_main, lookup) != TL_OK) {
         mailbox_lock(resolver->mailbox);
-        mailbox_release(resolver->mailbox); /* drops only the reference taken for the thread */
+        /* Drops the reference that was taken for the DNS thread, which did not start. */
+        mailbox_release(resolver->mailbox);
         free(lookup);
         return false;
     }

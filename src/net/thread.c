@@ -14,12 +14,14 @@ enum tl_err thread_start(pthread_t *out_thread, const char *name, void *(*run)(v
      * process without calling the signal handler. */
     (void)sigdelset(&all, SIGSEGV);
     (void)sigdelset(&all, SIGBUS);
-    int rc = pthread_sigmask(SIG_SETMASK, &all, &present); /* the new thread inherits the mask */
+    /* The new thread inherits this signal mask. */
+    int rc = pthread_sigmask(SIG_SETMASK, &all, &present);
     TL_ASSERT(rc == 0);
     int created = pthread_create(out_thread, NULL, run, context);
     rc = pthread_sigmask(SIG_SETMASK, &present, NULL);
     TL_ASSERT(rc == 0);
     if (created != 0) return TL_ERR_FULL;
-    (void)pthread_setname_np(*out_thread, name); /* the name is only for tools such as top */
+    /* The thread's name is only for tools such as top, so errors are ignored. */
+    (void)pthread_setname_np(*out_thread, name);
     return TL_OK;
 }

@@ -96,7 +96,8 @@ void transport_mark_dirty(struct transport *transport, struct connection *connec
 
 void transport_flush_later(struct transport *transport, struct connection *connection)
 {
-    /* The event loop does not sleep while this list has entries. */
+    /* The event loop does not sleep while a connection is in this list, so the remaining frames are
+     * sent soon. */
     list_push(&transport->dirty_later, connection);
 }
 
@@ -181,9 +182,9 @@ void transport_set_peers(struct transport *transport, const struct store_id *clu
     transport->is_members_changed = true;
 }
 
-/* If a connection to `peer_address` is still waiting for DNS, replaces its unsent bootstrap message
- * with `frame` and returns true. The node repeats the message, so connections would otherwise pile
- * up while name servers do not respond. */
+/* If a connection to `peer_address` is still waiting for DNS, replaces its unsent message (about
+ * forming or joining a cluster) with `frame` and returns true. The node repeats the message, so
+ * connections would otherwise pile up while name servers do not respond. */
 static bool ask_replace(struct transport *transport, const char *peer_address, struct buf *frame)
 {
     for (struct connection *each = transport->connections; each != NULL; each = each->next) {
@@ -277,8 +278,9 @@ void transport_resume_handshakes(struct transport *transport)
     }
 }
 
-/* Closes the established connections whose secret was removed from the secret file, and replaces
- * those whose secret is no longer the first. Other connections are checked on their first frame. */
+/* Closes the established connections whose TLS key was removed from the secret file (the list of
+ * the cluster's shared keys), and replaces those whose key is no longer the first in the file.
+ * Connections still in their handshake are checked on their first frame. */
 void transport_apply_secrets(struct transport *transport)
 {
     for (uint32_t i = 0; i < transport->peers_count; i++) {

@@ -104,7 +104,8 @@ static void record_cpu(struct pump *pump)
 
 static void on_idle(uv_idle_t *handle)
 {
-    (void)handle; /* an active idle handle keeps the poll from blocking */
+    /* The callback does nothing: an active idle handle only keeps the poll from blocking. */
+    (void)handle;
 }
 
 /* Blocks the event loop for the time that fault injection has requested. Signals, too, are handled
@@ -156,7 +157,8 @@ static void on_timer(uv_poll_t *handle, int status, int events)
     uint64_t expirations_count;
     ssize_t got = read(pump->timer_fd, &expirations_count, sizeof expirations_count);
     TL_ASSERT(got == (ssize_t)sizeof expirations_count || errno == EAGAIN || errno == EINTR);
-    /* Only note that the timer is no longer set; on_check() tests the node's deadline next. */
+    /* Record that the kernel timer has fired and is no longer set. The node's deadline is tested
+     * later, by on_check(). */
     pump->armed_ns = UINT64_MAX;
 }
 

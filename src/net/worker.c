@@ -1,4 +1,4 @@
-/* worker.c - a thread with its queue, and the completions for the loop.
+/* worker.c - a worker thread with its job queue, and the list of completed jobs.
  *
  * A job has exactly one owner at a time: the loop creates it, the queue passes it to the thread,
  * and the completions pass it back. Both threads access only the heads of the lists, under a lock
