@@ -1,4 +1,4 @@
-/* fetch.c - fetches: reads of any group, executed by this node or by a peer.
+/* fetch.c - fetches: reads of any Raft group, executed by this node or by a peer.
  *
  *   node_fetch, a peer's FRAME_FETCH
  *        v
@@ -74,7 +74,7 @@ static void schedule_check(struct node *node, uint64_t time_ns)
 static void take_place(struct node *node, const struct node_fetch *fetch)
 {
     bool has_place = node_begin_request(node, fetch->fetch.group, 0);
-    /* A waiting request has just ended, so the limit on waiting requests allows another. */
+    /* Cannot exceed the limit on waiting requests, because one of them has just ended. */
     TL_ASSERT(has_place);
 }
 
@@ -88,16 +88,17 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
     TL_ASSERT(fetch->on_done != NULL);
     switch ((enum fetch_state)fetch->state) {
     case FETCH_ASKED:
-        TL_ASSERT(*slot_of(node, fetch->fetch.request_id) == fetch); /* (1) */
-        TL_ASSERT(!fetch->is_inbound);                               /* (2) */
+        /* (1) A read sent to a peer can be found by its request id. */
+        TL_ASSERT(*slot_of(node, fetch->fetch.request_id) == fetch);
+        TL_ASSERT(!fetch->is_inbound); /* (2) a peer's read is never forwarded */
         TL_ASSERT(fetch->asked != RAFT_ID_NONE);
         TL_ASSERT(fetch->asked != node->self);
         break;
     case FETCH_READY:
-        TL_ASSERT(!fetch_has_range(&fetch->fetch)); /* (3) */
+        TL_ASSERT(!fetch_has_range(&fetch->fetch)); /* (3) key ranges are not read in one step */
         break;
     case FETCH_SCANNING:
-        TL_ASSERT(fetch_has_range(&fetch->fetch)); /* (3) */
+        TL_ASSERT(fetch_has_range(&fetch->fetch)); /* (3) only key ranges are read in time slices */
         break;
     case FETCH_ENDING:
         TL_ASSERT(!fetch_has_result(fetch->outcome));
@@ -106,7 +107,7 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
     case FETCH_READING:
         break;
     case FETCH_IDLE:
-        TL_ASSERT(false); /* a fetch is idle only before it is submitted and after it has ended */
+        TL_ASSERT(false); /* a read request is idle only before submission and after its end */
     }
 }
 
@@ -116,7 +117,7 @@ static void leave_state(struct node *node, struct node_fetch *fetch)
     list_remove(&node->fetches.lists[fetch->state], fetch);
     if (fetch->state == FETCH_ASKED) *slot_of(node, fetch->fetch.request_id) = NULL;
     if (fetch->state == FETCH_READING) {
-        node_read_cancel(node, &fetch->read); /* no effect if the read has already ended */
+        node_read_cancel(node, &fetch->read); /* no effect if the wait for a read index has ended */
         take_place(node, fetch);
     }
     fetch->state = FETCH_IDLE;
@@ -160,7 +161,7 @@ static void finish_later(struct node *node, struct node_fetch *fetch, enum tl_er
 /* Restarts the read request, which will try the next replica after a short delay. */
 static void try_again(struct node *node, struct node_fetch *fetch)
 {
-    TL_ASSERT(!fetch->is_inbound); /* (2) */
+    TL_ASSERT(!fetch->is_inbound); /* (2) a peer's read is never forwarded */
     leave_state(node, fetch);
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
@@ -287,7 +288,7 @@ static raft_id leader_of(const struct node *node, raft_group id)
  * round-robin order. */
 static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
 {
-    TL_ASSERT(!fetch->is_inbound); /* (2) */
+    TL_ASSERT(!fetch->is_inbound); /* (2) a peer's read is never forwarded */
     raft_id stores[RAFT_MEMBERS_MAX];
     raft_group group = fetch->fetch.group;
     uint32_t count = list_stores(node, group, true, stores);
@@ -305,8 +306,8 @@ static raft_id choose_store(struct node *node, const struct node_fetch *fetch)
     return RAFT_ID_NONE;
 }
 
-/* Registers the fetch in the table of requests sent to peers, and returns the request id by which
- * the reply will find it. The table has a slot for every request that can be waiting. */
+/* Registers the read request in the table of requests sent to peers, and returns the request id by
+ * which the reply will find it. The table has a slot for every request that can be waiting. */
 static uint64_t take_slot(struct node *node, struct node_fetch *fetch)
 {
     uint64_t request_id = ++node->forwards.sequence;
@@ -476,7 +477,7 @@ static void take_compacted(struct node *node, struct node_fetch *fetch)
 static void execute_events(struct node *node, struct node_fetch *fetch)
 {
     struct fetch_result result;
-    /* The result if the local replica has been removed since the request was queued. */
+    /* The read fails with this error if the local replica was removed after the read was queued. */
     enum tl_err err = TL_ERR_FOREIGN;
     if (node->digests.is_diverged) {
         err = TL_ERR_DIVERGED;

@@ -34,8 +34,9 @@
 /* The work that watches may do in one iteration of the event loop, about a millisecond. One unit is
  * the cost of inspecting one watch event. */
 #define TURN_WORK 16384
-#define PART_WORK 16 /* the work units charged for changing a watch's state in one Raft group */
-/* The work units charged for one callback, which writes to a client's socket. */
+#define PART_WORK 16 /* work budget used by changing a watch's state in one Raft group */
+/* The share of an event loop iteration's work budget (TURN_WORK) that is used by sending one
+ * message to a watching client. */
 #define MESSAGE_WORK 128
 #define BYTES_PER_WORK 16u
 
@@ -113,7 +114,8 @@ static void make_idle(struct node *node, struct watch_part *part)
 {
     struct group_watches *watches = watches_of(node, part);
     TL_ASSERT(part->state == PART_BEHIND);
-    TL_ASSERT(part->position >= watches->dispatched); /* (1) */
+    /* (1) An idle watch has processed all revisions checked for its group. */
+    TL_ASSERT(part->position >= watches->dispatched);
     part->state = PART_IDLE;
     part->watch->behind &= ~bit_of(part);
     interval_insert(&watches->idle, &part->interval);
@@ -296,7 +298,7 @@ static void advance(struct node *node, struct watch_part *part, uint64_t positio
                     struct bytes events)
 {
     struct node_watch *watch = part->watch;
-    TL_ASSERT(position >= part->position); /* (2) */
+    TL_ASSERT(position >= part->position); /* (2) a watch never goes back to an earlier revision */
     part->position = position;
     if (events.count > 0) watch->is_wanted = false;
     relist(node, watch);
@@ -337,7 +339,7 @@ static bool fetch_events(struct node *node, struct watch_part *part)
         .on_done = on_fetched,
     };
     if (node_fetch(node, &watch->fetch->fetch) == TL_OK) return true;
-    end_fetch(node, watch); /* check_sources() ends the watch if the error persists */
+    end_fetch(node, watch); /* check_sources() ends the watch if fetching keeps failing */
     return false;
 }
 
@@ -487,7 +489,8 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
         };
         if (watches_of(node, part)->parts_count++ > 0) continue;
         watches_of(node, part)->current_ns = node->now_ns;
-        /* Cannot report a stale source of events, because the staleness timer was just reset. */
+        /* check_source() cannot report that the group's events are out of date, because its timer
+         * was just reset. */
         (void)check_source(node, part->group);
     }
     list_push(&node->watches.others, watch);
@@ -509,7 +512,8 @@ uint64_t node_watch_position(const struct node *node, const struct node_watch *w
     TL_ASSERT(watch->parts != NULL && place < watch->groups_count);
     const struct watch_part *part = &watch->parts[place];
     if (part->state != PART_IDLE) return part->position;
-    return TL_MAX(part->position, node->watches.groups[part->group].dispatched); /* (1) */
+    /* (1) An idle watch had no events up to the last revision checked for its group. */
+    return TL_MAX(part->position, node->watches.groups[part->group].dispatched);
 }
 
 void node_watch_close(struct node *node, struct node_watch *watch)

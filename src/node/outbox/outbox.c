@@ -9,11 +9,11 @@
  *    |    applied here: the entry is removed   |
  *    +------------- no result: the group pauses +
  *
- * An entry's mark records that the entry may have been sent; include/trilith/store/outbox.h
- * explains why an entry cannot take effect twice. The entries of a group keep their order. Each
- * entry is sent as a conditional write. If an entry follows an earlier entry for the same key, its
- * condition is set from the earlier entry's result. If an entry is dropped, the later entries for
- * its key are dropped, too.
+ * An entry is one queued write. Its mark, a flag on disk, records that the entry may have been
+ * sent; include/trilith/store/outbox.h explains why an entry cannot take effect twice. The entries
+ * of a group keep their order. Each entry is sent as a conditional write. If an entry follows an
+ * earlier entry for the same key, its condition is set from the earlier entry's result. If an entry
+ * is dropped, the later entries for its key are dropped, too.
  *
  * Reads on this node always see either an entry or its result. If the local replica serves reads,
  * an entry is removed only after that replica has applied the result. Otherwise rows are fetched,
@@ -100,8 +100,8 @@ static void drop(struct node *node, const struct outbox_entry *entry, const char
 static void move_successor(struct node_outbox *outbox, uint64_t number, uint64_t revision)
 {
     struct outbox_entry *next = outbox_successor(&outbox->entries, number);
-    /* Each update of the on-disk queue removes at most one write, so it changes at most one
-     * successor. */
+    /* Each update of the on-disk write queue removes at most one write, so it changes the condition
+     * of at most one later write. */
     TL_ASSERT(outbox->change.moved == 0);
     if (next == NULL) return;
     next->previous = 0;
@@ -295,7 +295,7 @@ static void begin(struct node *node)
     } else if (entry->previous == 0) {
         ask(node, entry);
     } else if (outbox->change.removed == 0) {
-        /* Each update of the on-disk queue removes at most one write. */
+        /* Drop only this write now: each update of the on-disk write queue removes at most one. */
         drop(node, entry, "an earlier write of the same key was dropped");
     }
 }

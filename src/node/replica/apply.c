@@ -227,8 +227,8 @@ void node_group_update_caught_up(struct node_group *group)
         leader->caught_up_ns = leader->target_ns;
         leader->target_ns = 0;
     }
-    /* A leader tracks when it was last up to date only if tentative writes (writes that are
-     * accepted without a quorum) are enabled. */
+    /* A leader tracks when it was last up to date only if writes may be accepted without a
+     * quorum. */
     bool is_leader =
         group->node->options.has_tentative_writes && raft_role_of(group->raft) == RAFT_LEADER;
     if (!leader->has_sent && !is_leader) return;
@@ -253,7 +253,7 @@ void node_group_drop_replay(struct node_group *group)
     struct node_job *ahead = TL_TAKE(&group->apply.replay_ahead);
     if (ahead == NULL) return;
     if (ahead->is_in_flight) {
-        ahead->is_stale = true; /* the job is freed when the read completes */
+        ahead->is_stale = true; /* the unneeded log read is freed when it completes */
     } else {
         node_free_job(node, ahead);
     }

@@ -49,11 +49,14 @@ static void flush_check(const struct node_group *group)
 {
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count <= VIEW_FROZEN_MAX);
-    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index); /* invariant 1 */
-    TL_ASSERT(has_memtable(group) == (group->flush.memtable_began_ns != 0)); /* invariant 2 above */
+    /* (1) The oldest memtable begins at the log index where the table ends. */
+    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index);
+    /* (2) The active memtable has a start time if and only if it is not empty. */
+    TL_ASSERT(has_memtable(group) == (group->flush.memtable_began_ns != 0));
     for (uint32_t i = 0; i < frozen_count; i++) {
         uint64_t before = i > 0 ? group->flush.frozen_order[i - 1] : 0;
-        TL_ASSERT(group->flush.frozen_order[i] > before); /* invariant 3 above */
+        /* (3) Memtables waiting for a flush are numbered from oldest to newest. */
+        TL_ASSERT(group->flush.frozen_order[i] > before);
     }
 }
 

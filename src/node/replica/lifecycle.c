@@ -34,7 +34,8 @@ static enum tl_err check_same_entry(const struct node_group *group,
                                     struct tl_fault *out_fault)
 {
     const struct group_state *state = table_state(group->storage.table);
-    TL_ASSERT(state->index >= info->base.index); /* checked by open_healthy_table() */
+    /* open_healthy_table() has checked that the table is not older than the log's start. */
+    TL_ASSERT(state->index >= info->base.index);
     raft_term term = info->base.term;
     struct hash128 hash = info->base.hash;
     if (state->index > info->base.index) {
@@ -328,8 +329,8 @@ static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_faul
     return err;
 }
 
-/* Sets the replica's id and table number, and resets its Raft timer and the recorded hashes of its
- * applied state. */
+/* Sets the replica's id and the number that identifies its table on disk, and resets its Raft timer
+ * and the recorded hashes of its applied state. */
 static void identify(struct node_group *group, uint64_t joined, uint64_t table_number)
 {
     TL_ASSERT(group->raft == NULL);
@@ -345,7 +346,8 @@ static void report_recovered(struct node_group *group, const struct log_group_in
 {
     struct node *node = group->node;
     raft_index applied = group->state.group.index;
-    TL_ASSERT(info->last_index >= applied); /* checked by check_relations() */
+    /* check_relations() has checked that the table is not ahead of the log. */
+    TL_ASSERT(info->last_index >= applied);
     node->replayed_count += info->last_index - applied;
     node_log(node, LOG_LEVEL_INFO, "recovered", "group=%u applied=%llu last=%llu replay=%llu",
              group->id, (unsigned long long)applied, (unsigned long long)info->last_index,

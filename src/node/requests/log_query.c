@@ -61,8 +61,10 @@ static void query_check(const struct node *node, const struct node_log_query *qu
 {
     TL_ASSERT(query->on_done != NULL);
     TL_ASSERT(query->state != LOG_QUERY_IDLE);
-    TL_ASSERT((query->read != NULL) == (query->state != LOG_QUERY_QUEUED));         /* (1) */
-    if (query->state == LOG_QUERY_READING) TL_ASSERT(node->log_queries.is_reading); /* (2) */
+    /* (1) A query has a read job if and only if it is past the queued state. */
+    TL_ASSERT((query->read != NULL) == (query->state != LOG_QUERY_QUEUED));
+    /* (2) The node records its one running log read, so that no second read starts. */
+    if (query->state == LOG_QUERY_READING) TL_ASSERT(node->log_queries.is_reading);
 }
 
 static void enqueue(struct node *node, struct node_log_query *query)

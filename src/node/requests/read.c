@@ -32,10 +32,11 @@ REQUEST_LIST_DEFINE(read_list, node_read);
 static void read_check(const struct node_read *read)
 {
     TL_ASSERT(read->on_ready != NULL);
-    TL_ASSERT(read->consistency != NODE_LOCAL);                     /* (1) */
-    if (read->state == READ_GATHERING) TL_ASSERT(read->round == 0); /* (2) */
+    TL_ASSERT(read->consistency != NODE_LOCAL); /* (1) a read with local consistency never waits */
+    /* (2) No read index has been requested for the read yet. */
+    if (read->state == READ_GATHERING) TL_ASSERT(read->round == 0);
     if (read->state == READ_ASKED || read->state == READ_CONFIRMED)
-        TL_ASSERT(read->round > 0); /* (2) */
+        TL_ASSERT(read->round > 0); /* (2) a read index has been requested for the read */
 }
 
 static struct read_list *list_of(struct node *node, const struct node_read *read)
@@ -131,8 +132,8 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     read->state = READ_IDLE;
     read->is_tentative = false;
     enum tl_err err = node_admit_request(node);
-    /* A one-node cluster whose address another cluster claims still serves local reads, so that the
-     * operator can export the keys before emptying the data directory. */
+    /* A one-node cluster that another cluster lists as a member still serves local reads, so that
+     * the operator can export the keys before emptying the data directory. */
     if (err == TL_ERR_OTHER_CLUSTER && read->consistency == NODE_LOCAL) err = TL_OK;
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, read->group);
@@ -179,7 +180,7 @@ static void begin_list(struct node_group *group, struct read_list *list, uint64_
         if (read->state != READ_GATHERING) break;
         if (*round == 0) *round = raft_read(group->raft);
         TL_ASSERT(*round > 0);
-        TL_ASSERT(read->round == 0); /* (2) */
+        TL_ASSERT(read->round == 0); /* (2) no read index has been requested for the read yet */
         read->round = *round;
         read->state = READ_ASKED;
     }
@@ -199,7 +200,8 @@ static void ready_list(struct node_group *group, struct read_list *list)
     struct node_read *next = NULL;
     for (struct node_read *read = list->first; read != NULL; read = next) {
         next = read->next;
-        if (next != NULL && next->round > 0) TL_ASSERT(read->round <= next->round); /* (3) */
+        /* (3) Reads are listed in the order of their read index requests. */
+        if (next != NULL && next->round > 0) TL_ASSERT(read->round <= next->round);
         if (read->state == READ_ASKED && read->round <= group->core.reads_ready_round) {
             read->state = READ_CONFIRMED;
             read->read_index = group->core.read_index;

@@ -1,10 +1,11 @@
 /* tentative.c - requests that are served without a quorum (--tentative-writes).
  *
  * This applies only to the causal APIs (/key-value-store, /kvs), never to /v1. The replica on this
- * node must be a voter, belong to its tablet's shard, have been up to date, and have had no contact
- * with a quorum for NODE_TENTATIVE_AFTER_NS. Then
+ * node must be a voter, belong to its tablet's shard (the set of nodes to which its Raft group is
+ * assigned), have been up to date, and have had no contact with a quorum for
+ * NODE_TENTATIVE_AFTER_NS. Then
  *
- *   a read   returns the applied row, or a newer entry of the outbox
+ *   a read   returns the applied row, or a newer entry of the outbox (an on-disk write queue)
  *   a write  is added to the outbox, and acknowledged when its entry is on disk
  *
  * Only queued writes that were never proposed or forwarded are accepted, because any other write
@@ -48,8 +49,8 @@ static uint64_t majority_heard_ns(const struct node *node, const raft_id *voters
     return latest_ns;
 }
 
-/* Returns true if the replica is not being removed, and its tablet (a partition of the keys) is
- * assigned to this node's shard. */
+/* Returns true if the replica is not being removed, and its tablet (a Raft group with a share of
+ * the keys) is assigned to this node's shard (a set of nodes). */
 static bool is_own(const struct node_group *group)
 {
     const struct node *node = group->node;

@@ -15,7 +15,7 @@
  *
  *          QUEUED --no quorum, and it may be tentative--> KEPT --on the disk--> result
  *
- * If only the link to a tablet's leader is down, the write is forwarded to a relay: a member that
+ * If only the link to a group's leader is down, the write is forwarded to a relay: a member that
  * reports that it reaches the leader (peers/reports.c).
  *
  * The outcome is "not executed" only if no copy of the write can be in a log and still be
@@ -28,7 +28,7 @@
  *   1. a write has its entry while it may still be sent, and none while the Raft core owns it.
  *   2. a write has a request id, and the id's slot, exactly while it is FORWARDED.
  *   3. a write of a peer is forwarded only if the peer has asked for a relay, and then only to the
- *      leader. A write that may be in a log is never put into the outbox.
+ *      leader. A write that may be in a log is never accepted without a quorum.
  *   4. the proposed writes of a group are in the order of the log.
  */
 
@@ -101,26 +101,31 @@ static void free_slot(struct node *node, struct node_write *write)
 static void write_check(const struct node *node, const struct node_write *write)
 {
     TL_ASSERT(write->on_done != NULL);
-    TL_ASSERT((write->request_id != 0) == (write->state == WRITE_FORWARDED)); /* (2) */
+    /* (2) Only a write that is forwarded to another node has a request id. */
+    TL_ASSERT((write->request_id != 0) == (write->state == WRITE_FORWARDED));
     switch ((enum write_state)write->state) {
     case WRITE_QUEUED:
-        TL_ASSERT(write->entry != NULL); /* (1) */
+        TL_ASSERT(write->entry != NULL); /* (1) a write that may still be sent owns its log entry */
         break;
     case WRITE_PROPOSED:
-        TL_ASSERT(write->entry == NULL); /* (1) */
+        TL_ASSERT(write->entry == NULL); /* (1) the Raft core owns the entry of a proposed write */
         TL_ASSERT(write->index > 0);
         TL_ASSERT(write->term > 0);
         break;
     case WRITE_FORWARDED:
-        TL_ASSERT(write->entry != NULL);                                              /* (1) */
-        TL_ASSERT(node->forwards.slots[write->request_id % NODE_SLOTS_MAX] == write); /* (2) */
-        TL_ASSERT(!write->is_inbound || write->is_relayed);                           /* (3) */
+        /* (1) A forwarded write keeps its log entry, to be able to resend it. */
+        TL_ASSERT(write->entry != NULL);
+        /* (2) A forwarded write can be found by its request id. */
+        TL_ASSERT(node->forwards.slots[write->request_id % NODE_SLOTS_MAX] == write);
+        /* (3) A peer's write is forwarded only if the peer asked for that. */
+        TL_ASSERT(!write->is_inbound || write->is_relayed);
         TL_ASSERT(write->forwarded_to != RAFT_ID_NONE);
         TL_ASSERT(write->forwarded_to != node->self);
         break;
     case WRITE_KEPT:
         TL_ASSERT(write->is_tentative);
-        TL_ASSERT(!write->may_be_executed); /* (3) */
+        /* (3) A write that may be in a Raft log is never accepted without a quorum. */
+        TL_ASSERT(!write->may_be_executed);
         break;
     case WRITE_ENDING:
         TL_ASSERT(write->outcome != TL_OK);
@@ -380,7 +385,8 @@ static void propose_one(struct node_group *group, struct node_write *write,
     group->writes.turn_bytes += write->entry_bytes;
     const struct node_write *previous = group->writes.proposed.last;
     TL_ASSERT(index > group->core.commit);
-    TL_ASSERT(previous == NULL || previous->term < term || previous->index < index); /* (4) */
+    /* (4) Proposed writes are listed in log order. */
+    TL_ASSERT(previous == NULL || previous->term < term || previous->index < index);
     write->index = index;
     write->term = term;
     write->proposed_ns = node->now_ns;
@@ -559,7 +565,8 @@ void node_group_writes_installed(struct node_group *group)
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.proposed.first; write != NULL; write = next) {
         next = write->next;
-        if (write->index > applied) continue; /* the list is not sorted by index across terms */
+        /* Proposed writes are sorted by index only within a term. */
+        if (write->index > applied) continue;
         node_write_finish_later(group->node, write, TL_ERR_UNKNOWN);
     }
 }

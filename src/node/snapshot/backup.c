@@ -158,7 +158,8 @@ enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read)
     node_enter(node);
     struct node_backup *backup = find(node, read->id);
     if (backup == NULL) return TL_ERR_NOT_FOUND;
-    if (!is_open(backup)) return backup->error; /* invariant 2 above */
+    /* (2) An ended backup keeps its error for later requests. */
+    if (!is_open(backup)) return backup->error;
     if (backup->waiter != NULL) return TL_ERR_BUSY;
     backup->waiter = read;
     backup->used_ns = node->now_ns;
@@ -182,7 +183,8 @@ void node_backup_done(struct node *node, struct node_backup *backup, enum tl_err
 {
     struct node_snapshot_job *job = &backup->job;
     struct buf *chunk = TL_TAKE(&job->chunk);
-    backup->snapshot = TL_TAKE(&job->snapshot); /* invariant 1 above */
+    /* (1) The finished job hands the snapshot back to the backup. */
+    backup->snapshot = TL_TAKE(&job->snapshot);
     if (err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT) {
         node_group_fail(node_find_group(node, backup->group), err, fault);
         err = TL_ERR_DAMAGED;

@@ -87,7 +87,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     struct bytes conf_bytes = bytes_make(info->conf, info->conf_bytes);
     struct raft_conf conf;
     enum tl_err err = conf_payload_decode(conf_bytes, &conf);
-    /* on_offer() has already validated the snapshot's Raft configuration. */
+    /* The snapshot's Raft configuration was validated when the snapshot was offered. */
     TL_ASSERT(err == TL_OK);
     TL_ASSERT(node->flush.group != group);
     err = raft_snapshot_install(raft, node_group_replica(group, receiving->peer), &base, &conf);

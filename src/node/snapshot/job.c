@@ -121,7 +121,7 @@ static bool cut_is_stopped(void *context)
 static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     TL_ASSERT(job->cut_ns_max >= SNAPSHOT_CUT_NS);
-    /* The job's time limit excludes its wait in the queue. */
+    /* The job's time limit counts from now, and so excludes its wait in the queue. */
     job->began_ns = job->io->now_ns(job->io->context);
     job->stop_reason = NULL;
     job->lacks_space = false;

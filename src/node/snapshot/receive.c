@@ -49,12 +49,15 @@ static void receiving_check(const struct node_receiving *receiving)
     TL_ASSERT(receiving->state != RECEIVING_FREE);
     TL_ASSERT(receiving->chunks_first < SNAPSHOT_QUEUE_CHUNKS);
     TL_ASSERT(receiving->chunks_count <= SNAPSHOT_QUEUE_CHUNKS);
-    TL_ASSERT(receiving->stored <= receiving->arrived);            /* invariant 1 above */
-    TL_ASSERT(receiving->arrived <= receiving->info.chunks_count); /* invariant 1 above */
-    TL_ASSERT(receiving->chunks_count <= receiving->arrived);      /* invariant 1 above */
+    /* (1) A chunk is stored only after it has arrived. */
+    TL_ASSERT(receiving->stored <= receiving->arrived);
+    /* (1) No more chunks arrive than the snapshot has. */
+    TL_ASSERT(receiving->arrived <= receiving->info.chunks_count);
+    /* (1) Only chunks that have arrived can be queued. */
+    TL_ASSERT(receiving->chunks_count <= receiving->arrived);
     if (!receiving->job.is_in_flight) return;
-    TL_ASSERT(receiving->stage == NULL); /* invariant 2 above */
-    TL_ASSERT(receiving->table == NULL); /* invariant 2 above */
+    TL_ASSERT(receiving->stage == NULL); /* (2) the running job owns the incomplete new table */
+    TL_ASSERT(receiving->table == NULL); /* (2) the running job owns the finished new table */
 }
 
 void node_receive_reply(struct node *node, const struct node_receiving *receiving,
@@ -89,7 +92,7 @@ static void push(struct node_receiving *receiving, struct bytes chunk)
 }
 
 /* Passes the next queued chunk to the snapshot thread to be written, unless that thread is still
- * busy with this transfer. */
+ * busy with this snapshot. */
 static void work(struct node *node, struct node_receiving *receiving)
 {
     struct node_snapshot_job *job = &receiving->job;
@@ -106,7 +109,7 @@ static void work(struct node *node, struct node_receiving *receiving)
     node_snapshot_give(node, job, is_first ? SNAPSHOT_JOB_STAGE : SNAPSHOT_JOB_WRITE);
 }
 
-/* ---- end of a transfer ---- */
+/* ---- end of a snapshot transfer ---- */
 
 void node_receive_end(struct node *node, struct node_receiving *receiving, const char *reason)
 {
@@ -174,8 +177,8 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
     receiving->table = TL_TAKE(&job->table);
     receiving_check(receiving);
     if (receiving->state == RECEIVING_DROPPING) {
-        /* The transfer was aborted. If its files cannot be deleted now, the next startup deletes
-         * them. */
+        /* The snapshot transfer was aborted. If its files cannot be deleted now, the next startup
+         * deletes them. */
         node_receive_end(node, receiving, NULL);
     } else if (err != TL_OK) {
         failed(node, receiving, err, fault);
@@ -339,8 +342,8 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
     struct node_receiving *receiving = node_receive_find(node, chunk.group);
     if (receiving == NULL || receiving->peer == node->self ||
         !hash_equal(receiving->info.id, chunk.id) || receiving->state == RECEIVING_DROPPING) {
-        /* The chunk belongs to an aborted transfer, or to one from before a restart, so the sender
-         * is told to start again at chunk 0. */
+        /* The chunk belongs to an aborted snapshot transfer, or to one from before a restart, so
+         * the sender is told to start again at chunk 0. */
         const struct snapshot_ack unknown = {
             .group = chunk.group, .reply = SNAPSHOT_REPLY_NEXT, .next = 0, .id = chunk.id};
         reply(node, peer, &unknown);

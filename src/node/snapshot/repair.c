@@ -25,7 +25,7 @@
 static void send(struct node *node, raft_id peer, const struct repair_request *request)
 {
     node->metrics.frames_sent_count++;
-    /* A lost frame does no harm, because the request is repeated. */
+    /* Losing this message does no harm, because the damaged replica repeats its repair request. */
     (void)node->io.send_urgent(node->io.context, peer, repair_request_encode(request));
 }
 

@@ -13,7 +13,7 @@
 #include "snapshot.h"
 
 #define SCRUB_SLICE_BYTES (1024u * 1024u)
-/* The pause between checking two slices of a table, unless the scrub is urgent. */
+/* The pause between checking two portions of a table for damage, unless the check is urgent. */
 #define SCRUB_PAUSE_NS 100000000ull
 /* The delay before checking a table again whose check was abandoned, for example because its file
  * grew too much. */
@@ -22,9 +22,9 @@
 /* The number of bytes by which any table's file may grow while it is checked: enough for two
  * flushes of full memtables. */
 #define SCRUB_GROWTH_BYTES (128u * 1024u * 1024u)
-/* The first scrub begins at a random time within 1/SCRUB_FIRST_SHARE of the scrub interval after
- * startup. A node that is restarted every day is thus still scrubbed, and the nodes do not all
- * scrub at once. */
+/* The first scrub (background check of all data for damage) begins at a random time within
+ * 1/SCRUB_FIRST_SHARE of the scrub interval after startup. A node that is restarted every day is
+ * thus still checked, and the nodes do not all check at once. */
 #define SCRUB_FIRST_SHARE 8u
 
 void node_scrub_init(struct node *node)
@@ -42,8 +42,8 @@ enum tl_err node_scrub(struct node *node, uint64_t *out_number)
     enum tl_err err = node_admit_request(node);
     if (err != TL_OK) return err;
     struct node_scrub *scrub = &node->scrub;
-    /* The caller must wait for a scrub pass that begins after its request, because a running pass
-     * may have missed new damage. */
+    /* The caller must wait for a check of all data that begins after its request, because a running
+     * check may have missed new damage. */
     *out_number = node->metrics.scrubs_count + (scrub->pending != 0 ? 2 : 1);
     scrub->is_requested = true;
     scrub->is_urgent = true;
@@ -81,8 +81,9 @@ static void begin_log(struct node_group *group)
     if (!node_group_is_checking_log(group)) node_group_check_log(group);
 }
 
-/* Starts checking the next group that this scrub pass has not finished. Groups are chosen in
- * round-robin order, so that a group whose check is retried does not hold up the others. */
+/* Starts checking the next group for damage that the current pass over all groups has not finished.
+ * Groups are chosen in round-robin order, so that a group whose check is retried does not hold up
+ * the others. */
 static void begin_group(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
@@ -119,8 +120,8 @@ static void step_table(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
     struct node_group *group = node_find_group(node, scrub->job.group);
-    /* If the table was replaced during the scrub, the new table needs no check, because it was
-     * verified when it was built. */
+    /* If the table was replaced during its check for damage, the new table needs no check, because
+     * it was verified when it was built. */
     bool is_replaced = group->storage.table_number != scrub->table_number;
     if (group->replica.is_muted || group->repair.is_damaged || is_replaced) {
         node_snapshot_job_clear(&scrub->job);

@@ -23,8 +23,8 @@
 
 enum send_outcome { SEND_DONE, SEND_USELESS, SEND_FAILED };
 
-/* Returns the address of the member that holds a replica. `replica` is a Raft replica id, which may
- * differ from the id of the member's store. */
+/* Returns the address of the node that holds a replica. `replica` is a Raft replica id, which may
+ * differ from that node's id. */
 static const char *address_of(const struct node *node, raft_id replica)
 {
     const struct member *member = node_member(node, node_store_of(node, replica));
@@ -68,29 +68,35 @@ static struct node_sending *find_idle(struct node *node)
     return NULL;
 }
 
-/* ---- end of a transfer ---- */
+/* ---- end of a snapshot transfer ---- */
 
-/* Asserts a transfer's invariants, which are listed at the top of this file. They do not hold while
- * the result of a background job is being handled. */
+/* Asserts that the fields of an outgoing snapshot transfer are consistent with its state. Must not
+ * be called while the result of a background job is being handled. */
 static void sending_check(struct node *node, const struct node_sending *sending)
 {
-    if (sending->state != SENDING_IDLE)
-        TL_ASSERT(find(node, sending->group) == sending); /* invariant 4 */
+    /* (4) A group sends only one snapshot at a time. */
+    if (sending->state != SENDING_IDLE) TL_ASSERT(find(node, sending->group) == sending);
     switch (sending->state) {
     case SENDING_IDLE:
         TL_ASSERT(!sending->job.is_in_flight);
-        TL_ASSERT(sending->snapshot == NULL); /* invariant 1 above */
+        /* (1) An idle sender owns no snapshot. */
+        TL_ASSERT(sending->snapshot == NULL);
         break;
     case SENDING_CUTTING:
         TL_ASSERT(sending->job.is_in_flight);
-        TL_ASSERT(sending->keep_from > 0); /* invariant 3 above */
+        /* (3) Log entries after the snapshot are kept while it is sent. */
+        TL_ASSERT(sending->keep_from > 0);
         break;
     case SENDING_OFFERING:
     case SENDING_CHUNKS:
-        TL_ASSERT(sending->job.is_in_flight == (sending->snapshot == NULL)); /* invariant 1 above */
-        TL_ASSERT(sending->keep_from > 0);                                   /* invariant 3 above */
-        TL_ASSERT(sending->acked <= sending->sent);                          /* invariant 2 above */
-        TL_ASSERT(sending->sent <= sending->info.chunks_count);              /* invariant 2 above */
+        /* (1) A background job owns the snapshot while the job runs. */
+        TL_ASSERT(sending->job.is_in_flight == (sending->snapshot == NULL));
+        /* (3) Log entries after the snapshot are kept while it is sent. */
+        TL_ASSERT(sending->keep_from > 0);
+        /* (2) Only chunks that were sent are acknowledged. */
+        TL_ASSERT(sending->acked <= sending->sent);
+        /* (2) No more chunks are sent than the snapshot has. */
+        TL_ASSERT(sending->sent <= sending->info.chunks_count);
         break;
     case SENDING_RELEASING:
         TL_ASSERT(sending->job.is_in_flight);
@@ -181,7 +187,7 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
     }
 }
 
-/* ---- start of a transfer ---- */
+/* ---- start of a snapshot transfer ---- */
 
 static bool has_repair_request(const struct node_group *group)
 {
@@ -235,7 +241,7 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
 }
 
 struct choice {
-    raft_id peer; /* the chosen replica; RAFT_ID_NONE if no peer can be served now */
+    raft_id peer; /* the replica to send a snapshot to; RAFT_ID_NONE if none can get one now */
     bool is_any;  /* true if any peer needs a snapshot */
 };
 
@@ -298,7 +304,7 @@ static void start_next_transfer(struct node *node, struct node_sending *sending)
     }
 }
 
-/* ---- transfer ---- */
+/* ---- sending chunks ---- */
 
 static void offer_again(struct node_sending *sending, uint64_t at_ns)
 {
@@ -321,7 +327,8 @@ static void send_chunk(struct node *node, struct node_sending *sending, uint32_t
 {
     TL_ASSERT(number < sending->info.chunks_count);
     bool is_offer = sending->state == SENDING_OFFERING;
-    if (number != (is_offer ? 0 : sending->sent)) { /* the transfer now needs a different chunk */
+    /* The chunk that was read is no longer the next one to send. */
+    if (number != (is_offer ? 0 : sending->sent)) {
         buf_release(frame);
         return;
     }
@@ -402,8 +409,8 @@ static void begin_chunks(struct node *node, struct node_sending *sending, uint32
     sending->state = SENDING_CHUNKS;
     sending->acked = sending->sent = next;
     sending->progress_ns = node->now_ns;
-    /* The minimum send rate doubles with each transfer that failed because the log entries after
-     * its snapshot were deleted before it finished. */
+    /* The minimum send rate doubles with each snapshot transfer that failed because the log entries
+     * after the snapshot were deleted before it finished. */
     struct node_snapshots *all = &node->snapshots;
     send_rate_begin(&all->rate, SEND_RATE_MIN << all->outdated_count, node->now_ns);
 }
@@ -439,7 +446,7 @@ enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes pay
         sending != NULL && (sending->state == SENDING_OFFERING || sending->state == SENDING_CHUNKS);
     if (!is_open || node_store_of(node, sending->peer) != peer ||
         !hash_equal(sending->info.id, ack.id)) {
-        return TL_OK; /* a late reply, for a transfer that has ended */
+        return TL_OK; /* a late reply, for a snapshot transfer that has ended */
     }
     sending_check(node, sending);
     sending->heard_ns = node->now_ns;
@@ -456,7 +463,7 @@ enum tl_err node_send_on_reply(struct node *node, raft_id peer, struct bytes pay
         /* A busy receiver gets the next offer of the snapshot without backoff, because an offer
          * costs little, and the receiver could be idle during a longer delay. */
         offer_again(sending, node->now_ns + SNAPSHOT_BUSY_NS);
-        /* The next offer is not reported as resuming an interrupted transfer. */
+        /* The next offer of the snapshot is not reported as resuming an interrupted one. */
         sending->offers_count = 0;
         break;
     case SNAPSHOT_REPLY_BROKEN:
@@ -480,7 +487,7 @@ void node_send_link_lost(struct node *node, raft_id peer)
 }
 
 /* Lets a peer that has reconnected get snapshots without the retry delay, except for groups in
- * which two or more transfers in a row have failed. */
+ * which two or more snapshot transfers in a row have failed. */
 void node_send_link_up(struct node_peer *peer)
 {
     for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
@@ -490,7 +497,7 @@ void node_send_link_up(struct node_peer *peer)
 
 /* ---- periodic work in the event loop ---- */
 
-/* Returns true if the transfer's receiver has been disconnected or has not accepted the snapshot
+/* Returns true if the snapshot's receiver has been disconnected or has not accepted the snapshot
  * for SNAPSHOT_LOST_NS, and another peer could be served instead. */
 static bool blocks_other_peer(struct node *node, const struct node_sending *sending)
 {
@@ -501,8 +508,8 @@ static bool blocks_other_peer(struct node *node, const struct node_sending *send
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         bool is_same_group = group->id == sending->group;
-        /* Another group waits for this transfer only if the node cannot start a further
-         * transfer. */
+        /* Another group waits for this snapshot transfer only if the node cannot start a further
+         * one. */
         bool is_waiting =
             is_same_group ? group->snapshot.is_wanted : is_wanted(group) && find_idle(node) == NULL;
         if (!is_waiting) continue;
@@ -513,10 +520,10 @@ static bool blocks_other_peer(struct node *node, const struct node_sending *send
     return false;
 }
 
-/* Returns why the transfer is no longer needed, or NULL if it is needed. Once the peer has stored
- * chunks, the sender continues even if it loses leadership: a snapshot contains only committed
- * entries, and the next leader's snapshot would start again from chunk 0. The peer replies
- * SNAPSHOT_REPLY_STALE if it no longer needs the snapshot. */
+/* Returns why the snapshot transfer is no longer needed, or NULL if it is needed. Once the peer has
+ * stored chunks, the sender continues even if it loses leadership: a snapshot contains only
+ * committed entries, and the next leader's snapshot would start again from chunk 0. The peer
+ * replies SNAPSHOT_REPLY_STALE if it no longer needs the snapshot. */
 static const char *why_unneeded(const struct node_group *group, const struct node_sending *sending,
                                 const struct raft_status *status)
 {
@@ -530,14 +537,15 @@ static const char *why_unneeded(const struct node_group *group, const struct nod
     const struct raft_peer_status *peer = find_status(status, sending->peer);
     if (peer == NULL) return "the peer is no longer a member";
     /* Only RAFT_REPLICATE shows that the peer needs no snapshot. In RAFT_PROBE, a new leader does
-     * not know yet, so the transfer continues. */
+     * not know yet, so it continues to send the snapshot. */
     if (peer->state == RAFT_REPLICATE) return "the peer no longer needs a snapshot";
     return NULL;
 }
 
-/* Returns true if the transfer has made the table's file grow while the disk is nearly full. A node
- * without space for a temporary copy sends the snapshot from an open read transaction, which keeps
- * LMDB from reusing pages. That is allowed so that replicas can always be moved off a full node. */
+/* Returns true if sending the snapshot has made the table's file grow while the disk is nearly
+ * full. A node without space for a temporary copy sends the snapshot from an open read transaction,
+ * which keeps LMDB from reusing pages. That is allowed so that replicas can always be moved off a
+ * full node. */
 static bool fills_disk(const struct node_group *group, const struct node_sending *sending)
 {
     struct node *node = group->node;
@@ -621,9 +629,11 @@ static void maybe_spool(struct node *node, struct node_sending *sending)
 {
     if (sending->job.is_in_flight || sending->flushes_count < SNAPSHOT_UNSPOOLED_FLUSHES_MAX)
         return;
-    /* If there is no space for a temporary copy now, check again after the next flush. */
+    /* If there is no space for a temporary copy of the snapshot now, check again after the next
+     * flush. */
     sending->flushes_count--;
-    TL_ASSERT(sending->snapshot != NULL); /* invariant 1 above */
+    /* (1) The sender owns the snapshot while no background job runs. */
+    TL_ASSERT(sending->snapshot != NULL);
     if (sending->job.is_spooled) return;
     if (!node_snapshot_has_spool_space(node_find_group(node, sending->group))) return;
     sending->job.is_spooled = true;
@@ -650,9 +660,9 @@ static void step(struct node *node, struct node_sending *sending)
     }
 }
 
-/* Advances and starts outgoing transfers, and updates the first entry that each group's log must
- * keep for them. Between two calls a log may keep too many entries, but never too few, because
- * transfers begin only in this function, and then need fewer and fewer entries. */
+/* Advances and starts outgoing snapshot transfers, and updates the first entry that each group's
+ * log must keep for them. Between two calls a log may keep too many entries, but never too few,
+ * because transfers begin only in this function, and then need fewer and fewer entries. */
 void node_send_step(struct node *node)
 {
     for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {

@@ -43,7 +43,7 @@
 
 /* The initial delay before a failed snapshot transfer is retried. */
 #define SNAPSHOT_RETRY_NS 1000000000ull
-/* The maximum number of times that the delay between failed transfers is doubled. */
+/* The maximum number of times that the delay between failed snapshot transfers is doubled. */
 #define SNAPSHOT_RETRY_SHIFT_MAX 4u
 /* The interval between searches for a peer that needs a snapshot. */
 #define SNAPSHOT_CHECK_NS 50000000ull
@@ -54,15 +54,15 @@
 #define SNAPSHOT_BUSY_NS 100000000ull
 /* The time without any reply after which the sender offers the snapshot again. */
 #define SNAPSHOT_REPLY_NS 10000000000ull
-/* The time without progress after which the sender aborts a transfer. */
+/* The time without progress after which the sender aborts a snapshot transfer. */
 #define SNAPSHOT_PROGRESS_NS 60000000000ull
-/* The time after which a sender may abandon an unavailable receiver for another peer. */
+/* The time after which a snapshot's sender may abandon an unavailable receiver for another peer. */
 #define SNAPSHOT_LOST_NS 5000000000ull
-/* The time without a chunk after which the receiver aborts a transfer. */
+/* The time without a chunk after which the receiver aborts a snapshot transfer. */
 #define SNAPSHOT_SILENCE_NS 60000000000ull
-/* The time without a chunk after which the receiver accepts another sender's offer. */
+/* The time without a chunk after which the receiver accepts a snapshot from another sender. */
 #define SNAPSHOT_REPLACE_NS 3000000000ull
-/* The minimum interval between a receiver's warnings about low disk space. */
+/* The minimum interval between warnings that a snapshot was refused for lack of disk space. */
 #define SNAPSHOT_REFUSED_NS 10000000000ull
 /* The maximum time for which the log is kept while a peer catches up after a snapshot. */
 #define SNAPSHOT_CATCH_UP_NS 120000000000ull
@@ -143,7 +143,7 @@ void node_snapshot_job_clear(struct node_snapshot_job *job);
 /* ---- receive.c ---- */
 TL_MUST_CHECK enum tl_err node_receive_on_chunk(struct node *node, raft_id peer,
                                                 struct bytes payload);
-/* Returns the incoming transfer that will replace the group's table, or NULL. */
+/* Returns the incoming snapshot transfer that will replace the group's table, or NULL. */
 struct node_receiving *node_receive_find(struct node *node, raft_group group);
 /* Reserves and initializes one of the node's slots for incoming snapshots; the caller sets the
  * slot's state and info. Returns NULL if no slot is free. */
@@ -155,12 +155,12 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
                        const struct tl_fault *fault);
 void node_receive_reply(struct node *node, const struct node_receiving *receiving,
                         enum snapshot_reply reply, uint32_t next);
-/* Ends an incoming transfer and logs the reason. A NULL reason means that the snapshot has been
- * installed, and its table now belongs to the group. */
+/* Ends an incoming snapshot transfer and logs the reason. A NULL reason means that the snapshot has
+ * been installed, and its table now belongs to the group. */
 void node_receive_end(struct node *node, struct node_receiving *receiving, const char *reason);
 void node_receive_close(struct node *node);
-/* Returns true if the transfer is waiting for a chunk, or for Raft to recognize the sender as the
- * leader. Another snapshot may replace such a transfer. */
+/* Returns true if the incoming snapshot transfer is waiting for a chunk, or for Raft to recognize
+ * the sender as the leader. Another snapshot may replace a transfer that is waiting. */
 bool node_receive_is_waiting(const struct node *node, const struct node_receiving *receiving);
 
 /* ---- send.c ---- */
