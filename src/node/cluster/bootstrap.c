@@ -99,8 +99,8 @@ static bool is_in_view(const struct node *node, const struct member *member)
 }
 
 /* Prepares a node that has moved its damaged data aside to rejoin its cluster, also through the
- * members that it knew before. Such a node never takes part in forming a cluster, or else damage on
- * all nodes would end in a new, empty cluster. */
+ * members that it knew before. Such a node never forms a new cluster; otherwise damage on all nodes
+ * would end in an empty cluster. */
 static void begin_rejoining(struct node *node)
 {
     struct data_dir_members former;
@@ -133,9 +133,9 @@ enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct t
 
 /* ---- writing and accepting a genesis (a cluster's first log entry) ---- */
 
-/* Writes log entry 1 of every Raft group that this store belonged to when the cluster was formed,
- * in one atomic commit. Later membership changes are ignored here, because the other members may
- * need this node's votes. */
+/* Writes log entry 1 of every Raft group that this store (data directory) belonged to when the
+ * cluster was formed, in one atomic commit. Later membership changes are ignored here, because the
+ * other members may need this node's votes. */
 static void write_genesis(struct node *node, const struct genesis *genesis)
 {
     static const struct raft_hard_state hard_state = {.term = 1, .vote = 0, .commit = 1};
@@ -228,11 +228,12 @@ static void maybe_form(struct node *node)
     for (uint32_t i = 1; i < node->options.view_count; i++) {
         genesis.formats = TL_MIN(genesis.formats, node->bootstrap.view[i].formats);
     }
-    /* The log time starts at this node's clock. If that clock is wrong, the leaders slowly correct
-     * the log time (log_time.h). */
+    /* Log entry timestamps start at this node's wall clock. If that clock is wrong, the leaders
+     * slowly correct the timestamps (log_time.h). */
     genesis.time_us = TL_MIN(node->io.clock_us(node->io.context), GENESIS_TIME_MAX_US);
     draw_id(node, &genesis.cluster_id);
-    /* The initial member list (genesis) is invalid only if two members' store ids clash. */
+    /* The initial member list (genesis) is invalid only if two members' data directories have
+     * clashing ids. */
     if (genesis_is_valid(&genesis)) write_genesis(node, &genesis);
 }
 
@@ -269,8 +270,8 @@ static bool has_two_clusters(const struct node *node)
     return other != NULL;
 }
 
-/* Makes this node a member of the cluster whose placement is in the message. Returns false if that
- * placement is invalid or does not list this store. */
+/* Makes this node a member of the cluster whose placement (member list) is in the message. Returns
+ * false if that list is invalid or lacks this node. */
 static bool take_placement(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count == 0);
@@ -297,9 +298,9 @@ static bool take_placement(struct node *node, const struct bootstrap_message *me
     return true;
 }
 
-/* Makes a node that waits to be added join through the sender of the message, as if its options
- * named that member, if the sender's cluster has another store with this node's address. That
- * happens when the disk of an added node was emptied. */
+/* Makes a node that waits to be added join through the sender of the message, if the sender's
+ * cluster lists this node's address with another store (data directory) id. That happens when the
+ * disk of an added node was emptied. */
 static void maybe_join_through(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->options.view_count < TL_COUNT_OF(node->bootstrap.view));
@@ -383,7 +384,7 @@ uint64_t node_bootstrap_deadline(const struct node *node)
 }
 
 /* Returns the join status with which this member replies to a bootstrap message. Begins to admit
- * the sender if it is a new store. */
+ * the sender if it is not a member yet. */
 static enum join_status join_status_for(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -429,8 +430,8 @@ struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
         }
         status = join_status_for(node, &message);
     } else if (message.placement.count > 0 && !take_placement(node, &message)) {
-        /* The received member list is invalid or lacks this store, but may have an earlier store
-         * with this node's address. */
+        /* The received member list is invalid or lacks this node's store (data directory) id, but
+         * may list an earlier store at this node's address. */
         maybe_join_through(node, &message);
     }
     return node_bootstrap_make_reply(node, &message, status);

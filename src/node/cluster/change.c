@@ -37,8 +37,10 @@ enum change_state {
 };
 
 #define CHANGE_NO_QUORUM "shard_without_quorum"
-#define CHANGE_ELECTION_NS 1000000000ull /* how long a change waits for a shard's quorum */
-#define CHANGE_RETRY_NS 200000000ull     /* delay before a change is tried again */
+/* How long a membership or shard change waits for a shard (a set of nodes) to regain its quorum. */
+#define CHANGE_ELECTION_NS 1000000000ull
+/* The delay before a blocked membership or shard change is tried again. */
+#define CHANGE_RETRY_NS 200000000ull
 /* The interval at which a written membership or shard change is checked for completion. Polling is
  * needed because a new Raft configuration does not trigger the check. */
 #define CHANGE_CHECK_NS 50000000ull
@@ -51,17 +53,18 @@ static void change_check(const struct node_change *change)
     case CHANGE_READING:
         break;
     case CHANGE_ASKING:
-        TL_ASSERT(change->kind == NODE_CHANGE_ADD); /* (3) */
+        /* (3) only an addition asks a node for its id. */
+        TL_ASSERT(change->kind == NODE_CHANGE_ADD);
         break;
     case CHANGE_WRITING:
-        TL_ASSERT(!change->is_dry_run); /* (1) */
+        TL_ASSERT(!change->is_dry_run); /* (1) a dry run writes nothing */
         break;
     case CHANGE_WAITING:
         TL_ASSERT(change->retry_ns < change->deadline_ns);
         break;
     case CHANGE_FOLLOWING:
-        TL_ASSERT(!change->is_dry_run);         /* (1) */
-        TL_ASSERT(change->await_until_ns != 0); /* (2) */
+        TL_ASSERT(!change->is_dry_run);         /* (1) a dry run has nothing to wait for */
+        TL_ASSERT(change->await_until_ns != 0); /* (2) the caller asked to wait for completion */
         break;
     }
 }
@@ -115,8 +118,8 @@ static void check_again(struct node *node, uint64_t time_ns)
     node->changes.check_ns = TL_MIN(node->changes.check_ns, time_ns);
 }
 
-/* Returns whether the store is a voter in every Raft group that spans all members. The data groups
- * of a sharded cluster (tablets) are not checked here. */
+/* Returns whether the member `id` is a voter in every Raft group that spans all members. The data
+ * groups of a sharded cluster (tablets) are not checked here. */
 static bool votes_in_all_groups(const struct node *node, raft_id id)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -230,8 +233,8 @@ static bool retry_for_reply(struct node_change *change)
     return change->await_until_ns != 0 && schedule_retry(change);
 }
 
-/* Schedules a retry because a shard has no quorum, usually during an election. Returns false if the
- * change may not wait any longer. */
+/* Schedules a retry of the membership change because a shard (a set of nodes) has no quorum,
+ * usually during an election. Returns false if the change may not wait any longer. */
 static bool retry_for_quorum(struct node_change *change)
 {
     bool may_wait = change->await_until_ns != 0 || change->node->now_ns < change->quorum_until_ns;
@@ -245,7 +248,7 @@ static void refuse_by_verdict(struct node_change *change, enum placement_verdict
     switch (verdict) {
     case PLACEMENT_CHANGED:
     case PLACEMENT_SAME:
-    case PLACEMENT_UNKNOWN: /* the removal has already happened */
+    case PLACEMENT_UNKNOWN: /* the member to be removed is already gone */
         break;
     case PLACEMENT_REMOVED:
         refuse(change, "store_removed",
@@ -271,7 +274,7 @@ static void refuse_by_verdict(struct node_change *change, enum placement_verdict
 static void refuse_by_plan(struct node_change *change, struct plan_result result)
 {
     static const struct {
-        const char *code; /* error code; NULL if the planner accepts the change */
+        const char *code; /* the error code for the operator; NULL if the change is accepted */
         const char *reason;
     } refusals[] = {
         [PLAN_CHANGED] = {NULL, NULL},
@@ -330,7 +333,8 @@ static bool is_holder_able(const struct node_change *change)
     return holder != NULL && is_able(change, store_id_raft(&holder->member.store_id));
 }
 
-/* Returns the bytes that the new member, or the new replicas of tablets, have to receive. */
+/* Returns the bytes that the new member, or the new replicas of tablets (data groups), have to
+ * receive. */
 static uint64_t bytes_to_move(const struct node_change *change, const struct placement *next)
 {
     TL_ASSERT(change->report.is_changed);
@@ -357,8 +361,9 @@ static bool is_same_tablet(const struct tablet *a, const struct tablet *b)
            memcmp(a->replicas, b->replicas, a->replicas_count * sizeof a->replicas[0]) == 0;
 }
 
-/* Returns a bit mask of the tablets (data groups) whose replicas differ in `next`. For a repeated
- * request, returns all tablets with a quorum, because any of them may still be moving replicas. */
+/* Returns a bit mask of the tablets (data groups) whose replicas differ in the planned layout
+ * `next`. For a repeated request, returns all tablets with a quorum, because any of them may still
+ * be moving replicas. */
 static uint32_t find_tablets(const struct node_change *change, const struct placement *next)
 {
     const struct node *node = change->node;
@@ -389,8 +394,8 @@ static void write_change(struct node_change *change, const struct placement *nex
     if (err != TL_OK) finish(change, err);
 }
 
-/* Cancels the removal of the member with the change's address. Several stores may be leaving at one
- * address, of which at most one still runs. */
+/* Cancels the removal of the member with the change's address. Several members may be leaving at
+ * one address, of which at most one still runs. */
 static enum placement_verdict keep_member(struct node_change *change, struct placement *next)
 {
     enum placement_verdict verdict = PLACEMENT_UNKNOWN;
@@ -409,8 +414,8 @@ static enum placement_verdict keep_member(struct node_change *change, struct pla
     return verdict;
 }
 
-/* Applies the addition, removal or canceled removal of a member to the placement `next`, and
- * adjusts its shards. */
+/* Applies the addition, removal or canceled removal of a member to `next`, the planned list of
+ * members and replicas, and adjusts its shards (sets of nodes). */
 static enum placement_verdict plan_members(struct node_change *change, struct placement *next,
                                            const struct member *joiner,
                                            const struct plan_outlook *outlook)
@@ -458,7 +463,8 @@ static bool lacks_quorum(const struct node_change *change)
     return code != NULL && strcmp(code, CHANGE_NO_QUORUM) == 0;
 }
 
-/* Returns whether the change gives the store a replica that it has to receive. */
+/* Returns whether the planned layout `next` gives the member `store` a new replica, whose data it
+ * has to receive. */
 static bool gets_replica(const struct placement *next, raft_id store)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
@@ -488,8 +494,8 @@ static void check_space(struct node_change *change, const struct placement *next
     }
 }
 
-/* Applies the operator's change to the placement `next`, and fills in change->report, including the
- * reason for a refusal. */
+/* Applies the operator's change to `next`, the planned list of members and replicas, and fills in
+ * change->report, including the reason for a refusal. */
 static enum placement_verdict plan_change(struct node_change *change, struct placement *next,
                                           const struct member *joiner)
 {
@@ -517,7 +523,8 @@ static enum placement_verdict plan_change(struct node_change *change, struct pla
 }
 
 /* Refuses to remove a member that has tentative (not yet replicated) writes. Returns true if a
- * retry was scheduled instead, because of such writes or because a shard has no quorum. */
+ * retry was scheduled instead, because of such writes or because a shard (a set of nodes) has no
+ * quorum. */
 static bool retry_if_blocked(struct node_change *change)
 {
     bool has_to_send = has_tentative_writes(change);
@@ -529,8 +536,9 @@ static bool retry_if_blocked(struct node_change *change)
            (lacks_quorum(change) && retry_for_quorum(change));
 }
 
-/* Refuses the operator's change, or writes the new placement. This node must have the newest
- * placement. `joiner` is the node to be added, with its store id, or NULL for other changes. */
+/* Refuses the operator's change, or writes the new placement (list of members and replicas). This
+ * node must have the newest placement. `joiner` is the node to be added, or NULL for other
+ * changes. */
 static void decide(struct node_change *change, const struct member *joiner)
 {
     TL_ASSERT(change->state == CHANGE_READING || change->state == CHANGE_ASKING);
@@ -587,8 +595,8 @@ static void refuse_silent(struct node_change *change)
     finish(change, TL_OK);
 }
 
-/* Handles the addition of an address that a voter already has, so no node has to be asked for its
- * store id. */
+/* Handles a request to add an address that a voter already has, without contacting the node at that
+ * address. */
 static void end_with_holder(struct node_change *change, const struct placement_member *holder)
 {
     TL_ASSERT(holder->role == MEMBER_VOTER);
@@ -655,9 +663,9 @@ static void on_written(struct node_write *write, enum tl_err err, const struct k
     }
 }
 
-/* Refuses to add a store that belongs to another cluster, or was removed from this one. A store
- * that has this cluster's id and is not a member was removed, even if the placement no longer lists
- * it among the most recently removed stores. */
+/* Refuses to add a node that belongs to another cluster, or was removed from this one. A node that
+ * has this cluster's id and is not a member was removed, even if it is no longer in the list of
+ * recently removed members. */
 static void check_cluster_id(struct node_change *change, const struct bootstrap_message *message)
 {
     TL_ASSERT(!store_id_is_zero(&message->cluster_id));

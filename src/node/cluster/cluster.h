@@ -36,22 +36,23 @@ void node_changes_on_removed(struct node *node);
 void node_changes_close(struct node *node);
 
 /* ---- follow.c ---- */
-/* Handles a change of group 0's leader. */
+/* Handles a new leader of group 0, the Raft group that stores the member list. */
 void node_member_leader_changed(struct node *node);
 void node_member_step(struct node *node);
 uint64_t node_member_deadline(const struct node *node);
-/* Logs why this store is not a member of the cluster any more, and ends the process. */
+/* Logs why this node is not a member of the cluster any more, and ends the process. */
 void node_member_removed(struct node *node, const char *reason);
 
 /* ---- members.c ---- */
 /* Sets the initial placement (members and replicas) from the genesis, the cluster's first log
  * entry. Called at bootstrap, and at recovery before the stored placement is read. */
 void node_member_begin(struct node *node, const struct genesis *genesis);
-/* Loads the placement (members and replicas) from the table of group 0. Returns TL_ERR_NOT_FOUND if
- * none is stored yet, or an error of kv_table_get() with details in *out_fault. */
+/* Loads the placement (members and replicas) from the table of group 0, the metadata group. Returns
+ * TL_ERR_NOT_FOUND if none is stored yet, or an error of kv_table_get() with details in
+ * *out_fault. */
 TL_MUST_CHECK enum tl_err node_member_load(struct node *node, struct tl_fault *out_fault);
-/* Reloads the placement (members and replicas) if group 0, which stores it, has applied entries or
- * a snapshot since the last load. */
+/* Reloads the placement (members and replicas) if group 0, the Raft group that stores it, has
+ * applied entries or a snapshot since the last load. */
 void node_member_refresh(struct node *node);
 /* Handles an encoded placement (members and replicas) from another node. Returns true if it is
  * newer than the placement that this node knew. */
@@ -59,27 +60,31 @@ bool node_member_learn_placement(struct node *node, struct bytes encoded);
 /* Returns the newest placement (members and replicas) that this node knows, whether applied from
  * the log or received from another node. The node must belong to a cluster. */
 const struct placement *node_member_newest(const struct node *node);
-/* Writes `placement` in place of the applied placement. on_done gets KV_CONDITION_FAILED if the
- * stored placement has changed meanwhile. Returns the errors of node_write(). */
+/* Proposes `placement` as the cluster's new list of members and replicas. on_done gets
+ * KV_CONDITION_FAILED if the stored list has changed meanwhile. Returns the errors of
+ * node_write(). */
 TL_MUST_CHECK enum tl_err node_member_write(struct node *node, struct node_write *write,
                                             const struct placement *placement);
 /* The members' health and free space, as input for the functions that plan where replicas go. */
 struct member_outlook {
     struct plan_outlook plan;
     const struct node *node;
-    raft_id joiner; /* a new store that has just replied and counts as up, or RAFT_ID_NONE */
+    /* A joining node that has just replied and counts as up, or RAFT_ID_NONE. */
+    raft_id joiner;
 };
-/* Fills *out_outlook, which must not be copied, because it contains pointers to itself. */
+/* Fills *out_outlook with the members' health and free space. The result must not be copied,
+ * because it contains pointers to itself. */
 void node_member_get_outlook(const struct node *node, raft_id joiner,
                              struct member_outlook *out_outlook);
-/* Returns a copy of the applied placement, which the caller frees. */
+/* Returns a copy of the applied placement (members and replicas), which the caller frees. */
 struct placement *node_placement_copy(const struct node *node);
 /* Proposes a new placement (members and replicas) that this node, not an operator, has decided on.
  * Takes ownership of `placement`. */
 void node_member_write_next(struct node *node, struct placement *placement);
 
 /* ---- joiner.c ---- */
-/* Adds a store that has asked to become a member, if possible. Returns the status for the reply. */
+/* Adds a node that has asked to become a member, if possible. Returns the status to send to that
+ * node. */
 enum join_status node_joiner_admit(struct node *node, const struct member *member);
 /* Handles the reply to the message that checks whether a joining node is reachable at its address.
  * `message` is NULL if no valid reply has arrived. */
@@ -87,7 +92,8 @@ void node_joiner_replied(struct node *node, const char *peer_address,
                          const struct bootstrap_message *message);
 
 /* ---- spare.c ---- */
-/* Returns whether the store is a member, and every group has a leader and a quorum without it. */
+/* Returns whether the node with this store (data directory) id is a member, and every Raft group
+ * has a leader and a quorum without it. */
 bool node_can_spare(struct node *node, const struct store_id *store_id);
 
 /* ---- bootstrap_message.c ---- */
@@ -115,8 +121,8 @@ void node_describe_non_members(const struct node *node, char *out_text, size_t t
 /* ---- replicas.c ---- */
 void node_replicas_step(struct node *node);
 uint64_t node_replicas_deadline(const struct node *node);
-/* Schedules a check for replicas to create or destroy, after the placement or a replica on this
- * node has changed. */
+/* Schedules a check for replicas to create or destroy, after the placement (which member holds
+ * which replicas) or a local replica has changed. */
 void node_replicas_wake(struct node *node);
 /* Handles the end of the job that creates a new replica's table or deletes an old replica's
  * table. */

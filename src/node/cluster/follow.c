@@ -14,7 +14,8 @@
 
 #include "trilith/base/crash_point.h"
 
-#define MEMBER_PENDING_NS 100000000ull /* interval of checks while a change is in progress */
+/* The interval of checks while a membership change is in progress. */
+#define MEMBER_PENDING_NS 100000000ull
 
 /* ---- adapting the Raft configurations to the placement ---- */
 
@@ -22,12 +23,12 @@
 struct knowledge {
     struct raft_status group; /* the status of the group that is being examined */
     struct raft_conf confs[NODE_GROUPS_MAX];
-    /* each group's configuration; NULL if it is not known to be committed */
+    /* each Raft group's configuration; NULL if it is not known to be committed */
     const struct raft_conf *known[NODE_GROUPS_MAX];
 };
 
-/* Returns the number of groups, from group 0 on, in which every member of the cluster has a
- * replica. The tablets of a sharded cluster have their own lists of replicas, and do not count. */
+/* Returns the number of Raft groups, counted from id 0, in which every member has a replica. The
+ * tablets (data groups) of a sharded cluster have their own lists of replicas, and do not count. */
 static uint32_t followers_count(const struct node *node)
 {
     TL_ASSERT(node->groups_count > 0);
@@ -79,7 +80,8 @@ static void propose(struct node_group *group, const struct raft_conf *target)
              target->learners_count);
 }
 
-/* Returns whether the Raft configuration has the voters and learners that the placement lists. */
+/* Returns whether the Raft configuration has the voters and learners that the placement (the
+ * cluster's member list) requires. */
 static bool is_settled(const struct placement *placement, const struct raft_conf *conf)
 {
     if (conf->outgoing_count > 0) return false;
@@ -120,7 +122,7 @@ static void follow(struct node_group *group, struct knowledge *knowledge)
 }
 
 /* Proposes the next Raft configuration of a tablet (a data group), if this node leads it and the
- * placement lists other replicas for it. */
+ * placement (the cluster's layout) lists other replicas for it. */
 static void follow_tablet(struct node_group *group)
 {
     TL_ASSERT(group->id >= 1 && group->id <= TABLETS_COUNT);
@@ -148,8 +150,8 @@ static void follow_tablet(struct node_group *group)
 
 /* ---- further tasks of group 0's leader ---- */
 
-/* Returns whether the store has sent nothing for MEMBER_SEAT_SILENT_NS while this node was the
- * leader of group 0, and so would have received its messages. */
+/* Returns whether the member has sent nothing for MEMBER_SEAT_SILENT_NS while this node led group 0
+ * (the metadata group), and so would have received its messages. */
 static bool is_silent(struct node *node, raft_id id)
 {
     if (id == node->self) return false;
@@ -168,8 +170,8 @@ static bool names(const struct report_group *report, raft_id replica)
     return false;
 }
 
-/* Returns whether the tablet has committed a configuration without a replica that is being removed.
- * Then no later configuration contains that replica, and its store may destroy it. */
+/* Returns whether the tablet (a data group) has committed a configuration without a replica that is
+ * being removed. Then no later configuration contains that replica, and its node may destroy it. */
 static bool is_left_out(const void *context, raft_group tablet,
                         const struct tablet_replica *replica)
 {
@@ -291,9 +293,9 @@ static void ask_named(struct node *node)
     }
 }
 
-/* Asks the known nodes for the newest placement, at intervals. A member without a leader may have
- * been removed, or all other members may have new addresses. The message contains this node's
- * placement, in case the others have an older one. */
+/* Asks the known nodes for the newest placement (member list), at intervals. A member without a
+ * leader may have been removed, or all other members may have new addresses. The message contains
+ * this node's placement, in case the others have an older one. */
 static void ask_members(struct node *node)
 {
     TL_ASSERT(node->placement != NULL);

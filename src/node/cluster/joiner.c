@@ -50,9 +50,9 @@ static struct node_joiner *take_slot(struct node *node, const struct member *mem
     return oldest;
 }
 
-/* Checks that the store replies at its peer address. Returns JOIN_STATUS_NONE if it does, _WAIT
- * while the reply is outstanding, _UNREACHED if nothing or another store replies, and _OLD_VERSION
- * if the store does not support the cluster's format version. */
+/* Checks that a joining node replies at its peer address. Returns JOIN_STATUS_NONE if it does,
+ * _WAIT while the reply is outstanding, _UNREACHED if nothing or another node replies, and
+ * _OLD_VERSION if the node does not support the cluster's format version. */
 static enum join_status call_back(struct node *node, const struct member *member)
 {
     /* The id comes from a decoded bootstrap message, and the decoder rejects a zero id. */
@@ -121,7 +121,7 @@ static bool is_of_two(const struct node *node, const raft_id *voters, uint32_t v
            (node_store_of(node, voters[0]) == id || node_store_of(node, voters[1]) == id);
 }
 
-/* Returns whether the store is one of only two voters of some Raft group, which then cannot commit
+/* Returns whether the member is one of only two voters of some Raft group, which then cannot commit
  * without it. Uses the actual Raft configurations, which may lag behind the member list. */
 static bool is_half_of_a_group(const struct node *node, raft_id id)
 {
@@ -135,8 +135,8 @@ static bool is_half_of_a_group(const struct node *node, raft_id id)
     return false;
 }
 
-/* Decides whether a new store may replace the store that has its address. That requires that the
- * old store is down, and that no other new store has just begun to replace it. Returns
+/* Decides whether a joining node may replace the member that has its address. That requires that
+ * the old member is down, and that no other node has just begun to replace it. Returns
  * JOIN_STATUS_NONE if the replacement is allowed. */
 static enum join_status check_replacement(struct node *node, const char *address)
 {

@@ -39,7 +39,8 @@ static void members_check(const struct node *node)
     }
 }
 
-/* Rebuilds the list of peers from the newest placement; remaining members keep their state. */
+/* Rebuilds the list of peers from the newest placement (member list); remaining members keep their
+ * state. */
 static void refresh_peers(struct node *node)
 {
     const struct placement *placement = node_member_newest(node);
@@ -106,7 +107,8 @@ static enum tl_err load_failed(const struct node_group *group, const char *reaso
     return TL_ERR_CORRUPT;
 }
 
-/* Reads and checks a row of group 0. Must be called between kv_table_begin() and kv_table_end(). */
+/* Reads and checks a row of group 0, the metadata group. Must be called between kv_table_begin()
+ * and kv_table_end(). */
 static enum tl_err read_row(struct node_group *group, const char *key, uint64_t *out_revision,
                             struct bytes *out_value, struct tl_fault *out_fault)
 {
@@ -230,7 +232,8 @@ enum tl_err node_member_write(struct node *node, struct node_write *write,
 
 /* ---- the members' health and free space, as input for planning where replicas go ---- */
 
-#define PLAN_SILENT_NS 1000000000ull /* a member that is silent for this time gets no replicas */
+/* A member that has sent nothing for this long is assigned no new replicas. */
+#define PLAN_SILENT_NS 1000000000ull
 
 static bool is_up(const void *context, raft_id store)
 {
@@ -249,8 +252,8 @@ static bool has_quorum(const void *context, raft_group tablet)
     return node_tablet_report(outlook->node, tablet, &report) && report.can_lose >= 0;
 }
 
-/* Returns whether the replica contains the tablet's data. A replica that is only planned, and not
- * in the stored placement yet, is empty. */
+/* Returns whether the replica contains the data of its tablet (data group). A replica that is only
+ * planned, and not in the stored list of replicas yet, is empty. */
 static bool is_filled(const void *context, raft_group tablet, const struct tablet_replica *replica)
 {
     const struct node *node = ((const struct member_outlook *)context)->node;
@@ -279,13 +282,14 @@ void node_member_get_outlook(const struct node *node, raft_id joiner,
     };
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT && node_is_sharded(node); tablet++) {
         struct report_group report;
-        /* The result is ignored, because an outdated tablet size is good enough for planning. */
+        /* The result is ignored, because an outdated size of the tablet (data group) is good enough
+         * for planning. */
         (void)node_tablet_report(node, tablet, &report);
         out_outlook->plan.tablet_bytes[tablet - 1] = report.bytes;
     }
 }
 
-/* Returns the number of new replicas on the store that still wait for their data. */
+/* Returns the number of new replicas on the member `store` that still wait for their data. */
 static uint32_t count_awaited(const struct node *node, raft_id store)
 {
     uint32_t count = 0;
@@ -327,8 +331,8 @@ static void on_placement_written(struct node_write *write, enum tl_err err,
 {
     struct node *node = TL_CONTAINER_OF(write, struct node, membership.write);
     TL_ASSERT(node->membership.is_writing);
-    /* A failed write needs no handling, because the next attempt starts from the stored
-     * placement. */
+    /* A failed write of the member list needs no handling, because the next attempt starts from the
+     * stored list. */
     (void)err;
     (void)result;
     node->membership.is_writing = false;

@@ -19,8 +19,9 @@
 #include <stdlib.h>
 
 #define CAUGHT_UP_AGE_MS 1000u /* a replica is caught up if its state is not older than this */
-/* How long a starting node waits for the leaders of group 0 and of other shards' groups that it
- * replicates. Their first messages may arrive later than those of its own shard's leaders. */
+/* How long a starting node waits for the leaders of group 0 (the metadata group) and of groups that
+ * it replicates for other shards (sets of nodes). Their first messages may arrive later than those
+ * of its own shard's leaders. */
 #define LEADER_WAIT_NS 1000000000ull
 /* How long a new one-node cluster waits for a message from another cluster that lists its address
  * as a member, and how long it remembers such a message. Such messages are sent once per
@@ -39,7 +40,7 @@ static uint64_t bit_of(raft_group group)
 /* Bit masks of the Raft groups that should have a replica on this node. */
 struct wanted {
     uint64_t all;
-    uint64_t own; /* only the data groups of this node's own shard */
+    uint64_t own; /* only the data groups of this node's own shard (set of nodes) */
 };
 
 /* Returns whether this node's replica votes in a committed configuration that is not joint. In a
@@ -93,7 +94,7 @@ static struct wanted survey(const struct node *node, struct node_readiness *read
     return wanted;
 }
 
-/* Returns whether another store with this node's address is still a member. */
+/* Returns whether an earlier store (data directory) at this node's address is still a member. */
 static bool has_predecessor(const struct node *node)
 {
     for (uint32_t i = 0; i < node->peers_count; i++) {
@@ -159,7 +160,7 @@ static void set_group_reason(struct node_readiness *readiness, uint64_t groups)
 }
 
 /* Sets readiness->reason if a starting node is not ready yet. Returns true if the node lacks only
- * leaders of groups outside its own shard, for which it waits a limited time. */
+ * leaders of groups outside its own shard (set of nodes), for which it waits a limited time. */
 static bool assess_start(const struct node *node, struct wanted wanted,
                          struct node_readiness *readiness)
 {
@@ -187,7 +188,7 @@ static bool assess_start(const struct node *node, struct wanted wanted,
 }
 
 /* Decides whether the node is ready, and fills *out_readiness. Returns true if a starting node
- * lacks only leaders of groups outside its own shard. */
+ * lacks only leaders of groups outside its own shard (set of nodes). */
 static bool assess(const struct node *node, struct node_readiness *out_readiness)
 {
     *out_readiness = (struct node_readiness){.group = UINT32_MAX};

@@ -198,7 +198,7 @@ static void begin_destroying(struct node_group *group)
     struct node_replica_job *replica_job = &node->replica_job;
     replica_job_check(replica_job);
     TL_ASSERT(replica_job->state == REPLICA_JOB_NONE);
-    TL_ASSERT(group->id > 0); /* every member has a replica of group 0 */
+    TL_ASSERT(group->id > 0); /* group 0 (metadata) is on every member, and is never destroyed */
     replica_job->state = REPLICA_JOB_DESTROYING;
     replica_job->group = group;
     replica_job->joined = group->replica.joined;
@@ -232,7 +232,8 @@ static void table_deleted(struct node *node, enum tl_err err, const struct tl_fa
     replica_job->state = REPLICA_JOB_NONE;
     node_replicas_wake(node);
     if (err == TL_OK) return;
-    /* The log store no longer lists the table, so the next start tries to delete it again. */
+    /* The table is no longer in the stored list of replicas, so the next start tries to delete it
+     * again. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",
              replica_job->job.dir, node_snapshot_reason(err, fault));
 }

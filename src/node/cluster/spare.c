@@ -1,7 +1,8 @@
-/* spare.c - decides whether the cluster can do without a store whose log is damaged.
+/* spare.c - decides whether the cluster can do without a member whose log is damaged.
  *
- * A leader on another store has every committed entry, and a quorum without the store can replace
- * the store. The damaged node asks a member before it sets its files aside (trilithd/set_aside.c).
+ * A leader on another member has every committed entry, and a quorum without the damaged member can
+ * replace it. The damaged node asks a member before it moves its files aside
+ * (trilithd/set_aside.c).
  */
 
 #include "cluster.h"

@@ -172,13 +172,15 @@ static void record_difference(struct node_group *group, struct node_digest_ring 
 
 static void digests_check(const struct node_group *group)
 {
-    TL_ASSERT(group->digests.rings[0].id == group->node->self); /* (1) */
+    /* (1) the first ring buffer holds this node's own state hashes. */
+    TL_ASSERT(group->digests.rings[0].id == group->node->self);
     TL_ASSERT(group->digests.index <= group->state.group.index);
     TL_ASSERT(group->digests.index % group->node->options.digest_interval == 0);
-    if (group->digests.index > 0) { /* (1) */
+    if (group->digests.index > 0) { /* (1) this node's latest state hash is in its ring buffer */
         TL_ASSERT(find_point(&group->digests.rings[0], group, group->digests.index) != NULL);
     }
-    if (group->digests.diverged_at != 0) TL_ASSERT(group->node->digests.is_diverged); /* (2) */
+    /* (2) if one replica's state differs from the other replicas', the whole node is flagged. */
+    if (group->digests.diverged_at != 0) TL_ASSERT(group->node->digests.is_diverged);
 }
 
 /* Compares the hash of this replica's state at log index `index` with a peer's, if both are

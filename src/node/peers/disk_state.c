@@ -30,8 +30,8 @@ static void send(struct node *node, raft_id peer, const struct disk_state *disk_
 {
     node->metrics.frames_sent_count++;
     struct buf *frame = disk_state_encode(disk_state);
-    /* A send error is ignored, because the frame is sent again on the next connection. The frame
-     * uses the same queue as votes, so that they cannot overtake it. */
+    /* A send error is ignored, because the report of this node's disk state is sent again on the
+     * next connection. It uses the same queue as votes, so that they cannot overtake it. */
     (void)node->io.send_urgent(node->io.context, peer, frame);
 }
 
@@ -122,8 +122,8 @@ void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
     promises_check(peer);
 }
 
-/* Returns true if the store has destroyed this replica or a later one. The ids of a store's
- * replicas increase, and wrap around. */
+/* Returns true if the member `store` has destroyed this replica or a later one. The ids of a
+ * member's replicas increase, and wrap around. */
 static bool is_destroyed(raft_id store, raft_id replica, const struct disk_state_replica *known)
 {
     const uint64_t range = UINT64_C(1) << RAFT_ID_REPLICA_BITS;
@@ -154,8 +154,9 @@ static bool breaks_promises(const struct node_peer *peer, const struct node_prom
     return false;
 }
 
-/* Marks the data directory as an old copy, so that it is never used again. This process may have
- * stored a newer term, which would keep the peers from recognizing the old copy after a restart. */
+/* Records in the data directory that it was restored from an old copy, so that it is never used
+ * again. This process may have stored a newer term, which would keep the peers from recognizing the
+ * old copy after a restart. */
 static void mark_refused(struct node *node)
 {
     struct tl_fault fault;
@@ -196,7 +197,8 @@ enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer, struct
     if (err != TL_OK) return err;
     *out_is_refused = disk_state.is_refused && disk_state.incarnation == node->incarnation;
     if (*out_is_refused) mark_refused(node);
-    /* A refusal describes this node's disk, not the peer's. */
+    /* A peer's refusal says that this node's disk is an old copy; it carries no state of the peer's
+     * disk to check. */
     if (disk_state.is_refused) return TL_OK;
     bool is_old_copy = false;
     for (uint32_t i = 0; i < peer->promises_count; i++) {

@@ -1,9 +1,9 @@
 /* formats.c - the format version that the cluster uses, and the versions that its members support
  * (formats.h).
  *
- * The "mark" is the format version that a group has recorded in its log. The mark in group 0
- * applies to the whole cluster. The leader of each data group copies it into its own log, so no
- * step of an upgrade depends on the node that received the operator's request.
+ * The "mark" is the format version that a group has recorded in its log. The mark in group 0 (the
+ * metadata group) applies to the whole cluster. The leader of each data group copies it into its
+ * own log, so no step of an upgrade depends on the node that received the operator's request.
  */
 
 #include "peers.h"

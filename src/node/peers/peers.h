@@ -73,8 +73,8 @@ void node_reports_wake(struct node *node);
 void node_reports_step(struct node *node);
 /* Fills *out_report with the term, configuration and size of a data group that this node leads. */
 void node_group_report(const struct node_group *group, struct report_group *out_report);
-/* Gets the latest report of the tablet's leader, which may be this node. Returns false if there is
- * no recent report. */
+/* Gets the latest status report from the leader of a tablet (data group), which may be this node.
+ * Returns false if there is no recent report. */
 bool node_tablet_report(const struct node *node, raft_group tablet,
                         struct report_group *out_report);
 /* Returns a member that can forward requests to the group's leader. Returns RAFT_ID_NONE if this
@@ -86,27 +86,29 @@ raft_id node_group_find_relay(const struct node_group *group);
 bool node_group_reaches_leader(const struct node_group *group);
 /* Returns true if this node has a replica of the group that may serve client reads. */
 bool node_group_serves(const struct node_group *group);
-/* Returns true if the tablet's voters are exactly the replicas in the placement. Replicas on
- * members that are down may be missing. */
+/* Returns true if the voters of the tablet (data group) are exactly the replicas that the cluster
+ * has assigned to it. Replicas on members that are down may be missing. */
 bool node_tablet_is_settled(const struct node *node, raft_group tablet);
-/* Returns true if the replica is a voter, and so has the tablet's data, or if that is unknown. */
+/* Returns true if the replica is a voter, and so has the data of its tablet (data group), or if
+ * that is unknown. */
 bool node_tablet_is_filled(const struct node *node, raft_group tablet,
                            const struct tablet_replica *replica);
-/* Returns the number of the tablet's new replicas that are not voters yet. Replicas on members that
- * are down are not counted. */
+/* Returns the number of new replicas of the tablet (data group) that are not voters yet. Replicas
+ * on members that are down are not counted. */
 uint32_t node_tablet_count_filling(const struct node *node, raft_group tablet);
-/* Sets the read and write rates in *status to the sums over all members for that tablet. */
+/* Sets the read and write rates in *status to the sums over all members for that tablet (data
+ * group). */
 void node_tablet_sum_rates(const struct node *node, struct node_tablet_status *status);
 TL_MUST_CHECK enum tl_err node_on_report(struct node *node, struct node_peer *peer,
                                          struct bytes payload);
 /* Records that a frame from the peer has arrived. */
 void node_peer_hear(struct node *node, struct node_peer *peer);
 bool node_peer_is_up(const struct node *node, const struct node_peer *peer);
-/* Returns true if this node, and every member that is up and not being removed, has applied a
- * placement of this epoch or a later one. */
+/* Returns true if this node, and every member that is up and not being removed, has applied version
+ * `epoch` or later of the placement (the list of members and replicas). */
 bool node_has_applied(const struct node *node, uint64_t epoch);
 
-/* Returns whether the store has reported that its table of the group is damaged. */
+/* Returns whether the given member has reported that its table of the group is damaged. */
 bool node_group_is_damaged_at(const struct node_group *group, raft_id store);
 /* Returns true if the peer is connected and has a replica of the group that is not known to be
  * damaged or to differ from this node's. The group must have a replica on this node. */

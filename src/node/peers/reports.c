@@ -8,12 +8,13 @@
 
 #include "peers.h"
 
-/* The minimum and maximum interval between reports. With heartbeats every 50 ms, reports are about
- * 100 ms apart. */
+/* The minimum and maximum interval between status reports to the peers. With heartbeats every 50
+ * ms, reports are about 100 ms apart. */
 #define REPORT_EARLY_NS 75000000ull
 #define REPORT_LATE_NS 150000000ull
 
-#define REPORT_FRESH_NS 1000000000ull /* the maximum age of a report that counts as recent */
+/* The maximum age at which a peer's periodic status report counts as recent. */
+#define REPORT_FRESH_NS 1000000000ull
 
 #define RATE_WINDOW_MS 2000u
 

@@ -121,8 +121,8 @@ bool node_command_is_placement(raft_group group, const struct command *command)
     return group == 0 && bytes_equal(command->key, bytes_of(PLACEMENT_KEY));
 }
 
-/* Returns whether the command may need more disk space. Commands of group 0 never count, because
- * that group has only a few small rows. */
+/* Returns whether the command may need more disk space. Commands of group 0 (the metadata group)
+ * never count, because it has only a few small rows. */
 bool node_command_may_grow(raft_group group, const struct command *command)
 {
     if (group == 0) return false;

@@ -1,4 +1,4 @@
-/* interval_tree.c - see interval_tree.h. */
+/* interval_tree.c - a randomized search tree (treap) that finds key ranges containing a key. */
 
 #include "interval_tree.h"
 

@@ -17,7 +17,8 @@ struct interval {
      * tree. */
     const struct event_filter *range;
     uint64_t priority; /* a random number, which balances the tree */
-    /* `children` and `highest` are private to interval_tree.c. */
+    /* The left and right subtrees, and the range with the highest end in this subtree. Only
+     * interval_tree.c uses these two fields. */
     struct interval *children[2];
     const struct event_filter *highest;
 };

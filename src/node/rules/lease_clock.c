@@ -1,4 +1,4 @@
-/* lease_clock.c - see lease_clock.h. */
+/* lease_clock.c - the clock by which keys and leases expire, which never runs fast. */
 
 #include "lease_clock.h"
 

@@ -1,4 +1,4 @@
-/* log_time.c - log time from the monotonic clock of the leader. */
+/* log_time.c - derives log entries' timestamps (log time) from the leader's monotonic clock. */
 
 #include "log_time.h"
 

@@ -241,7 +241,8 @@ static bool is_learner(const struct raft_conf *conf, raft_id id)
     return contains(conf->learners, conf->learners_count, id);
 }
 
-/* Returns true if `id` is a voter of every data group, and no configuration is joint or unknown. */
+/* Returns true if `id` is a voter of every data group, and no group's Raft configuration is joint
+ * or unknown. */
 static bool votes_in_data_groups(const struct placement_outlook *outlook, raft_id id)
 {
     TL_ASSERT(outlook->group == 0);
@@ -381,9 +382,9 @@ static bool has_same_ids(const raft_id *a, uint32_t a_count, const raft_id *b, u
     return true;
 }
 
-/* Returns true if a Raft configuration must be committed only to record the placement's new epoch
- * (version number). That is the case if a leaving member is not in the configuration, because a
- * leader with an older placement could still add that member. */
+/* Returns true if a Raft configuration must be committed only to record the new epoch (version) of
+ * the placement (member list). That is the case if a leaving member is not in the configuration,
+ * because a leader with an older placement could still add that member. */
 static bool needs_fence(const struct placement *placement, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);
@@ -457,7 +458,7 @@ static bool is_wanted(const struct tablet *tablet, raft_id id)
 }
 
 /* Adds the current voters of a tablet (a data group) to the configuration `target`. Replicas that
- * are being removed are left out only if enough voters remain, as in keep_voters(). */
+ * are being removed are left out only if enough other voters remain. */
 static void keep_replicas(const struct tablet *tablet, const struct raft_conf *conf,
                           struct raft_conf *target)
 {
@@ -474,9 +475,9 @@ static void keep_replicas(const struct tablet *tablet, const struct raft_conf *c
     TL_ASSERT(target->voters_count > 0);
 }
 
-/* Returns true if a tablet's Raft configuration must be committed again only to record the
- * placement's new epoch (version number), because a leader with an older placement could still add
- * a replica that has been removed. */
+/* Returns true if the Raft configuration of a tablet (a data group) must be committed again only to
+ * record the new epoch (version) of the placement (list of replicas), because a leader with an
+ * older placement could still add a replica that has been removed. */
 static bool needs_replica_fence(const struct tablet *tablet, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);
@@ -496,7 +497,8 @@ bool placement_follow_tablet(const struct placement *placement,
     const struct tablet *tablet = tablet_of(placement, outlook->group);
     TL_ASSERT(conf->outgoing_count == 0);
     TL_ASSERT(conf->voters_count > 0);
-    /* This node's copy of the placement is older than the group's Raft configuration. */
+    /* This node's placement (list of members and replicas) is older than the group's Raft
+     * configuration. */
     if (conf->epoch > placement->epoch) return false;
     struct raft_conf target = {.epoch = placement->epoch};
     for (uint32_t i = 0; i < tablet->replicas_count; i++) {

@@ -12,10 +12,11 @@
 
 #include "trilith/node/placement_change.h"
 
-/* The minimum number of running members that a plan leaves in a shard. */
+/* The minimum number of running members in a shard (a set of nodes that replicate the same data
+ * groups). */
 #define SHARD_MEMBERS_MIN 2u
-/* The wanted number of running replicas of a tablet, including guests (replicas on members of other
- * shards). */
+/* The wanted number of running replicas of a tablet (data group), including those on members
+ * outside its shard (its assigned set of nodes). */
 #define REPLICAS_UP_MIN 3u
 
 /* A set of cluster members as a bit mask; bit i stands for placement->members[i]. */
@@ -24,10 +25,13 @@ typedef uint32_t member_set;
 struct plan {
     member_set members; /* the voters, which excludes leaving members and learners */
     member_set up;      /* the voters that are up */
-    uint32_t shards;    /* a bit set of the shard numbers in use */
+    uint32_t shards;    /* a bit set of the numbers of the existing shards (sets of nodes) */
     uint32_t replicas_count;
-    member_set own[TABLETS_COUNT + 1]; /* the members of each shard; own[0] is not used */
-    uint32_t tablets[TABLETS_COUNT];   /* the shard that each tablet (data group) is assigned to */
+    /* The members of each shard (set of nodes), by shard number; numbers start at 1. */
+    member_set own[TABLETS_COUNT + 1];
+    /* For each tablet (data group), the number of the shard (set of nodes) that it is assigned
+     * to. */
+    uint32_t tablets[TABLETS_COUNT];
     member_set guests[TABLETS_COUNT];
     /* For each tablet (data group), true if it has no quorum, so that its replicas cannot
      * change. */
@@ -118,7 +122,7 @@ static void remove_shard(struct plan *plan, uint32_t shard)
     plan->own[shard] = 0;
 }
 
-/* Returns the shard with the fewest members; the highest number wins a tie. */
+/* Returns the shard (set of nodes) with the fewest members; the highest number wins a tie. */
 static uint32_t smallest_shard(const struct plan *plan)
 {
     uint32_t smallest = 0;
@@ -132,7 +136,7 @@ static uint32_t smallest_shard(const struct plan *plan)
     return smallest;
 }
 
-/* Returns the members that belong to no shard. */
+/* Returns the members that belong to no shard (a set of nodes that replicate the same data). */
 static member_set unassigned(const struct plan *plan)
 {
     member_set rest = plan->members;
@@ -140,8 +144,8 @@ static member_set unassigned(const struct plan *plan)
     return rest;
 }
 
-/* Returns the shard's position when the shards are sorted by decreasing size, and then by
- * number. */
+/* Returns the position of a shard (set of nodes) when the shards are sorted by decreasing size, and
+ * then by number. */
 static uint32_t rank_of(const struct plan *plan, uint32_t shard)
 {
     TL_ASSERT(has_shard(plan, shard));
@@ -157,14 +161,17 @@ static uint32_t rank_of(const struct plan *plan, uint32_t shard)
 
 static void plan_check(const struct plan *plan)
 {
-    TL_ASSERT((plan->up & ~plan->members) == 0); /* invariant 1 above */
+    TL_ASSERT((plan->up & ~plan->members) == 0); /* (1) only voters count as up */
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
-        TL_ASSERT((plan->own[shard] & ~plan->members) == 0);           /* invariant 1 above */
-        if (!has_shard(plan, shard)) TL_ASSERT(plan->own[shard] == 0); /* invariant 2 above */
+        /* (1) only voters belong to a shard (set of nodes). */
+        TL_ASSERT((plan->own[shard] & ~plan->members) == 0);
+        /* (2) an unused shard number has no members. */
+        if (!has_shard(plan, shard)) TL_ASSERT(plan->own[shard] == 0);
     }
 }
 
-/* Divides the members that are up into shards_count shards, as evenly as possible. */
+/* Divides the members that are up into shards_count shards (sets of nodes), as evenly as
+ * possible. */
 static void divide_members(struct plan *plan, uint32_t shards_count)
 {
     TL_ASSERT(shards_count >= 1);
@@ -194,8 +201,8 @@ static void divide_members(struct plan *plan, uint32_t shards_count)
     plan_check(plan);
 }
 
-/* Divides the members into as few shards as possible, each with at most replicas_count members. The
- * shards that remain keep their members. */
+/* Divides the members into as few shards (sets of nodes) as possible, each with at most
+ * replicas_count members. The shards that remain keep their members. */
 static void pack_members(struct plan *plan)
 {
     TL_ASSERT(plan->replicas_count > 0);
@@ -215,8 +222,9 @@ static void pack_members(struct plan *plan)
     plan_check(plan);
 }
 
-/* Returns a set with one candidate that no shard needs, or the empty set. A member without a shard
- * is preferred, and then a member of the shard that has the most running members. */
+/* Returns a set with one candidate member that no shard (set of nodes) needs, or the empty set. A
+ * member without a shard is preferred, and then a member of the shard that has the most running
+ * members. */
 static member_set find_spare(const struct plan *plan, member_set candidates)
 {
     member_set spare = unassigned(plan) & candidates;
@@ -242,7 +250,7 @@ static member_set find_space_for_shard(const struct plan *plan, uint32_t shard)
     return found;
 }
 
-/* Gives each shard that has no member a member that no other shard needs, if there is one. */
+/* Gives each empty shard (set of nodes) a member that no other shard needs, if there is one. */
 static void fill_empty_shards(struct plan *plan)
 {
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
@@ -314,9 +322,9 @@ static member_set set_prefer(member_set set, member_set preferred)
     return (set & preferred) != 0 ? set & preferred : set;
 }
 
-/* Adds and removes a tablet's guests. Guests are replicas on members of other shards, which are
- * used while too few members of the tablet's own shard are up. Existing guests are kept if
- * possible, to avoid copying data. */
+/* Adds and removes the guests of a tablet (data group). Guests are replicas outside the tablet's
+ * shard (its assigned set of nodes), which are used while too few members of that shard are up.
+ * Existing guests are kept if possible, to avoid copying data. */
 static void change_guests(struct plan *plan, uint32_t tablet, uint32_t loads[RAFT_MEMBERS_MAX])
 {
     TL_ASSERT(!plan->is_stuck[tablet]);
@@ -329,8 +337,9 @@ static void change_guests(struct plan *plan, uint32_t tablet, uint32_t loads[RAF
         wanted_count = TL_MIN(REPLICAS_UP_MIN - own_up_count, capacity);
     }
     member_set with_space = wanted_count > 0 ? find_space_for_tablet(plan, tablet) : 0;
-    /* A guest (a replica on a member of another shard) is removed if it is no longer needed, or if
-     * its member lacks disk space for the tablet and another member has space. */
+    /* Remove guests (stand-in replicas outside the data group's assigned nodes) while there are too
+     * many, or while one is on a member without disk space for the data and another member has
+     * space. */
     while (set_count(*guests) > wanted_count ||
            ((*guests & ~with_space) != 0 && (plan->up & with_space & ~own & ~*guests) != 0)) {
         member_set candidates = set_prefer(set_prefer(*guests, ~with_space), ~plan->filled[tablet]);
@@ -380,7 +389,8 @@ static raft_id store_at(const struct placement *placement, uint32_t i)
     return store_id_raft(&placement->members[i].member.store_id);
 }
 
-/* Returns the position of the store in the tablet's replicas, or replicas_count if it is absent. */
+/* Returns the index of the member `store` among the replicas of the tablet (data group), or
+ * replicas_count if it is absent. */
 static uint32_t find_replica(const struct tablet *tablet, raft_id store)
 {
     uint32_t at = 0;
@@ -388,7 +398,8 @@ static uint32_t find_replica(const struct tablet *tablet, raft_id store)
     return at;
 }
 
-/* Returns the members that have a replica of the tablet in the placement. */
+/* Returns the members to which the placement (the cluster's layout) assigns a replica of the tablet
+ * (data group). */
 static member_set holders_of(const struct placement *placement, const struct tablet *tablet)
 {
     member_set holders = 0;
@@ -421,9 +432,9 @@ static void record_space(struct plan *plan, const struct placement *placement,
     }
 }
 
-/* Returns a plan that describes the current assignment of members and tablets to shards. `outlook`
- * reports the members' health and disk space; it is NULL for a new cluster, in which all members
- * are up and no tablet exists yet. */
+/* Returns a plan that describes the current assignment of members and tablets (data groups) to
+ * shards (sets of nodes). `outlook` reports the members' health and disk space; it is NULL for a
+ * new cluster, in which all members are up and no tablet exists yet. */
 static struct plan plan_make(const struct placement *placement, const struct plan_outlook *outlook)
 {
     TL_ASSERT(genesis_is_sharded(&placement->genesis));
@@ -484,7 +495,8 @@ static void toggle_removal(struct tablet_replica *replica, uint64_t epoch)
     replica->left = is_wanted_again ? 0 : epoch;
 }
 
-/* Makes `holders` the members that hold the tablet's replicas. Returns true if that is a change. */
+/* Makes `holders` the members that hold the replicas of the tablet (data group). Returns true if
+ * that is a change. */
 static bool set_holders(struct placement *placement, struct tablet *tablet, member_set holders,
                         uint64_t epoch)
 {
@@ -523,9 +535,9 @@ static struct plan_result refuse(enum plan_verdict verdict)
     return (struct plan_result){.verdict = verdict};
 }
 
-/* Assigns the tablets (data groups) to the plan's shards, which must already have their members,
- * and writes the plan into the placement. If anything changes, the placement gets `epoch` as its
- * version number. */
+/* Assigns the tablets (data groups) to the plan's shards (sets of nodes), which must already have
+ * their members, and writes the plan into the placement (the cluster's layout). If anything
+ * changes, the placement gets `epoch` as its version number. */
 static struct plan_result plan_finish(struct plan *plan, struct placement *placement,
                                       uint64_t epoch)
 {
@@ -610,7 +622,8 @@ struct plan_result placement_plan_members(struct placement *placement,
     if (plan.replicas_count > 0) pack_members(&plan);
     fill_empty_shards(&plan);
     for (uint32_t i = 0; i < placement->members_count; i++) {
-        uint32_t shard = placement->members[i].shard; /* the member's shard before this change */
+        /* The number of the member's shard (set of nodes) before this change. */
+        uint32_t shard = placement->members[i].shard;
         if (has_shard(&plan, shard) && plan.own[shard] == 0) {
             return (struct plan_result){PLAN_LAST_MEMBER, shard};
         }

@@ -38,12 +38,12 @@ struct send_rate {
      * near its minimum. Older commits count less, so that a disk that has become slower for another
      * reason does not keep the rate down. */
     struct commit_times usual;
-    /* Log commits during a transfer, since the rate was last adjusted. */
+    /* The durations of log commits during a snapshot transfer, since the rate was last adjusted. */
     struct commit_times recent;
 };
 
-/* Begins a transfer at the previous transfer's rate if that is recent, and otherwise at
- * SEND_RATE_FIRST. The rate never falls below `min` bytes per second. */
+/* Sets the initial rate of a snapshot transfer: the previous transfer's rate if that is recent, and
+ * otherwise SEND_RATE_FIRST. The rate never falls below `min` bytes per second. */
 void send_rate_begin(struct send_rate *rate, uint64_t min, uint64_t now_ns);
 /* Records the duration of a log commit. */
 void send_rate_record_commit(struct send_rate *rate, uint64_t spent_us, bool is_sending);
