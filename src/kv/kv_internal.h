@@ -27,9 +27,10 @@ struct kv_apply {
     struct history *history; /* kv_state.history; may be NULL */
     size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
     bool has_begun_history; /* true if this entry has raised `formats` to FORMATS_WATCH or above */
-    bool is_stamped; /* this field and the next two are copied to struct kv_state on success */
+    bool is_stamped; /* this field and the next three are copied to struct kv_state on success */
     uint32_t expired_count;
     uint64_t first_deadline_us;
+    uint64_t oldest_record_position;
     const char *fault_reason; /* set with TL_ERR_CORRUPT; static */
     bool is_entry_invalid;    /* true if fault_reason refers to the log entry, not to the table */
 };
@@ -49,20 +50,30 @@ void kv_apply_check(const struct kv_apply *apply);
 
 /* ---- kv_records.c ---- */
 
+/* An idempotency record as it is before the request. */
+struct kv_record {
+    struct hash128 key;
+    bool exists;
+    struct bytes value; /* the encoded record; borrowed until kv_table_end() */
+    struct record record;
+};
 /* Looks up the idempotency record with the hash `key`. */
 TL_MUST_CHECK enum tl_err kv_records_find(struct kv_apply *apply, struct hash128 key,
-                                          bool *out_is_found, struct record *out_record);
+                                          struct kv_record *out_old);
 
-/* Evicts at most RECORD_EVICT_MAX old records. Sets *out_has_capacity if one more record fits. */
-TL_MUST_CHECK enum tl_err kv_records_make_capacity(struct kv_apply *apply, uint32_t records_max,
-                                                   bool *out_has_capacity);
-/* Computes how far log time has to advance until the full queue can accept another record. */
-TL_MUST_CHECK enum tl_err kv_records_wait(struct kv_apply *apply, uint32_t records_max,
-                                          uint64_t *out_wait_us);
+/* Evicts up to RECORD_EVICT_MAX old records for a command that needs a new record. If the new
+ * record still does not fit, sets the result to KV_TOO_MANY_RECORDS. */
+TL_MUST_CHECK enum tl_err kv_records_admit(struct kv_apply *apply, const struct command *command,
+                                           struct kv_result *result);
 
-/* Records the outcome of a request, whose idempotency key must not have a record yet. */
-void kv_records_add(struct kv_apply *apply, const struct command *command,
-                    const struct kv_result *result);
+/* Records the result of a request. If `old` exists, it is an earlier request of the session. */
+TL_MUST_CHECK enum tl_err kv_records_write(struct kv_apply *apply, const struct command *command,
+                                           const struct kv_record *old,
+                                           const struct kv_result *result);
+
+/* Adds a record of a backup, unless its key has a record. No limit applies. */
+TL_MUST_CHECK enum tl_err kv_records_load(struct kv_apply *apply, struct bytes env_key,
+                                          struct bytes value);
 
 /* ---- kv_value.c (pure functions) ---- */
 

@@ -1,15 +1,26 @@
-/* kv_records.c - idempotency records: the stored results for repeated requests.
+/* kv_records.c - idempotency records: the stored results of requests that may be retried.
  *
- * The key of a record is ENV_KEY_RECORD and the hash of its idempotency key. Each record also has
- * an item in the eviction queue, whose key is ENV_KEY_QUEUE and a sequence number. The queue has no
- * holes: its sequences are records_first ... records_next - 1, with one record each, so the records
- * need no counter. Ages are differences of entry times, because with local clocks the replicas
- * would evict different records. */
+ * A plain key has a record for its only request. A session (Ongaro's thesis, section 6.3) has a
+ * record for its latest request, which the next one replaces.
+ *
+ * Each record has an item in the eviction queue, whose env key is ENV_KEY_QUEUE and a position.
+ * Records are evicted in the order of their positions. A write in a session moves the item to the
+ * end of the queue, and leaves a hole. The item's time is rounded up (record_queue_time_us()), so
+ * a busy session moves its item only about once a second.
+ *
+ * Ages are differences of entry times. With a clock, each replica would evict different records.
+ */
 
 #include "kv_internal.h"
 
 #define RECORD_KEY_BYTES (1u + HASH_BYTES)
 #define QUEUE_KEY_BYTES (1u + 8u)
+
+/* An item of the queue with its position. */
+struct queued {
+    uint64_t position;
+    struct queue_item item;
+};
 
 static struct bytes record_key(struct hash128 key, uint8_t out_buffer[RECORD_KEY_BYTES])
 {
@@ -18,173 +29,240 @@ static struct bytes record_key(struct hash128 key, uint8_t out_buffer[RECORD_KEY
     return bytes_make(out_buffer, RECORD_KEY_BYTES);
 }
 
-static struct bytes queue_key(uint64_t sequence, uint8_t out_buffer[QUEUE_KEY_BYTES])
+static struct bytes queue_key(uint64_t position, uint8_t out_buffer[QUEUE_KEY_BYTES])
 {
     out_buffer[0] = ENV_KEY_QUEUE;
-    put_u64_be(out_buffer + 1, sequence);
+    put_u64_be(out_buffer + 1, position);
     return bytes_make(out_buffer, QUEUE_KEY_BYTES);
 }
 
-enum tl_err kv_records_find(struct kv_apply *apply, struct hash128 key, bool *out_is_found,
-                            struct record *out_record)
+enum tl_err kv_records_find(struct kv_apply *apply, struct hash128 key, struct kv_record *out_old)
 {
     uint8_t buffer[RECORD_KEY_BYTES];
-    struct bytes source;
-    enum tl_err err = kv_table_get(apply->table, record_key(key, buffer), &source);
-    if (err == TL_ERR_NOT_FOUND) {
-        *out_is_found = false;
-        return TL_OK;
-    }
-    if (err != TL_OK) {
-        return err;
-    }
-    err = record_decode(source, out_record);
+    *out_old = (struct kv_record){.key = key};
+    enum tl_err err = kv_table_get(apply->table, record_key(key, buffer), &out_old->value);
+    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    err = record_decode(out_old->value, &out_old->record);
     if (err == TL_ERR_CORRUPT) {
         return kv_apply_corrupt(apply, "an idempotency record failed its check");
     }
-    if (err == TL_OK && !kv_status_is_recorded((enum kv_status)out_record->status)) {
-        return TL_ERR_NEWER_FORMAT; /* the checksum matches, so a newer version wrote this status */
+    if (err == TL_OK && !kv_status_is_recorded((enum kv_status)out_old->record.status)) {
+        return TL_ERR_NEWER_FORMAT; /* The checksum matches, so this is not damage. */
     }
-    *out_is_found = err == TL_OK;
+    out_old->exists = err == TL_OK;
     return err;
 }
 
-/* Reads the queue item with this sequence number. The oldest item has records_first. */
-static enum tl_err queue_at(struct kv_apply *apply, uint64_t sequence, struct queue_item *out_item)
+/* ---- the queue ---- */
+
+struct first_item {
+    struct bytes env_key;
+    struct bytes value;
+};
+
+static bool take_first_item(void *context, struct bytes env_key, struct bytes value)
 {
-    TL_ASSERT(sequence >= apply->group.records_first);
-    TL_ASSERT(sequence < apply->group.records_next);
+    if (value.data == NULL) return true; /* The item has been deleted since the last flush. */
+    *(struct first_item *)context = (struct first_item){env_key, value};
+    return false;
+}
+
+/* Finds the first item at or after `position`, which is below records_next. Such an item exists,
+ * because the queue never ends with a hole. */
+static enum tl_err queue_find(struct kv_apply *apply, uint64_t position, struct queued *out_queued)
+{
+    const struct group_state *group = &apply->group;
+    TL_ASSERT(position >= group->records_first && position < group->records_next);
     uint8_t buffer[QUEUE_KEY_BYTES];
-    struct bytes source;
-    enum tl_err err = kv_table_get(apply->table, queue_key(sequence, buffer), &source);
+    struct first_item first = {.env_key = queue_key(position, buffer)};
+    enum tl_err err = kv_table_get(apply->table, first.env_key, &first.value);
     if (err == TL_ERR_NOT_FOUND) {
-        return kv_apply_corrupt(apply, "the queue of idempotency records has a hole");
+        err = kv_table_walk(apply->table, first.env_key, take_first_item, &first);
     }
-    if (err != TL_OK) {
-        return err;
+    if (err != TL_OK) return err;
+    bool is_item = first.env_key.count == QUEUE_KEY_BYTES && first.env_key.data[0] == ENV_KEY_QUEUE;
+    out_queued->position = is_item ? get_u64_be(first.env_key.data + 1) : UINT64_MAX;
+    if (first.value.count == 0 || out_queued->position >= group->records_next ||
+        out_queued->position - position > group->record_holes_count) {
+        return kv_apply_corrupt(apply, "the queue of idempotency records lacks an item");
     }
-    if (queue_item_decode(source, out_item) != TL_OK) {
+    if (queue_item_decode(first.value, &out_queued->item) != TL_OK) {
         return kv_apply_corrupt(apply, "the queue of idempotency records failed its check");
     }
     return TL_OK;
 }
 
-static enum tl_err evict_front(struct kv_apply *apply, const struct queue_item *item)
+/* Finds the oldest item of a queue that is not empty. The holes before the item are skipped only
+ * once. They stay part of the queue, because the outbox concludes from records_first that a record
+ * has been evicted (outbox.h). */
+static enum tl_err queue_find_oldest(struct kv_apply *apply, struct queued *out_oldest)
 {
-    TL_ASSERT(apply->group.records_first < apply->group.records_next);
-    uint8_t record_buffer[RECORD_KEY_BYTES];
-    struct bytes env_key = record_key(item->key, record_buffer);
-    struct bytes source;
-    enum tl_err err = kv_table_get(apply->table, env_key, &source);
-    if (err == TL_ERR_NOT_FOUND) {
-        return kv_apply_corrupt(apply, "an idempotency record is missing");
-    }
-    if (err != TL_OK) {
-        return err;
-    }
-    struct record record;
-    err = record_decode(source, &record);
-    if (err == TL_ERR_NEWER_FORMAT) {
-        return err;
-    }
-    if (err != TL_OK || record.sequence != apply->group.records_first) {
+    uint64_t position = TL_MAX(apply->group.records_first, apply->oldest_record_position);
+    enum tl_err err = queue_find(apply, position, out_oldest);
+    if (err == TL_OK) apply->oldest_record_position = out_oldest->position;
+    return err;
+}
+
+/* Appends the item of a record, and sets the record's position. */
+static void queue_append(struct kv_apply *apply, struct hash128 key, struct record *record)
+{
+    record->position = apply->group.records_next++;
+    const struct queue_item item = {.key = key, .time_us = record_queue_time_us(record)};
+    uint8_t buffer[QUEUE_KEY_BYTES];
+    queue_item_encode(&item,
+                      kv_table_put(apply->table, apply->index, queue_key(record->position, buffer),
+                                   QUEUE_ITEM_BYTES, 0));
+}
+
+static void queue_delete(struct kv_apply *apply, uint64_t position)
+{
+    uint8_t buffer[QUEUE_KEY_BYTES];
+    kv_table_delete(apply->table, apply->index, queue_key(position, buffer));
+}
+
+/* ---- eviction ---- */
+
+static uint64_t age_us_of(const struct kv_apply *apply, const struct queue_item *item)
+{
+    uint64_t since_us = TL_MAX(item->time_us, apply->group.records_restored_us);
+    return apply->time_us - TL_MIN(since_us, apply->time_us);
+}
+
+/* Returns how many records must be evicted before the command can add a record. */
+static uint64_t count_excess(const struct kv_apply *apply, const struct command *command)
+{
+    const struct group_state *group = &apply->group;
+    uint64_t count_max = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
+    uint64_t count = group_state_records_count(group) + 1;
+    uint64_t excess = count - TL_MIN(count_max, count);
+    if (command->sequence != 0 || group->formats < FORMATS_SESSIONS) return excess;
+    uint64_t plain_count = count - group->sessions_count;
+    return TL_MAX(excess, plain_count - TL_MIN(records_plain_max(count_max), plain_count));
+}
+
+static enum tl_err evict(struct kv_apply *apply, const struct queued *oldest)
+{
+    struct group_state *group = &apply->group;
+    struct kv_record old;
+    enum tl_err err = kv_records_find(apply, oldest->item.key, &old);
+    if (err != TL_OK) return err;
+    if (!old.exists) return kv_apply_corrupt(apply, "an idempotency record is missing");
+    uint64_t holes_count = oldest->position - group->records_first;
+    uint64_t sessions_count = old.record.sequence != 0;
+    if (old.record.position != oldest->position || holes_count > group->record_holes_count ||
+        sessions_count > group->sessions_count) {
         return kv_apply_corrupt(apply, "an idempotency record failed its check");
     }
-
-    digest_remove(&apply->group.records_digest, record_element(env_key, source));
+    uint8_t buffer[RECORD_KEY_BYTES];
+    struct bytes env_key = record_key(old.key, buffer);
+    digest_remove(&group->records_digest, record_element(env_key, old.value));
     kv_table_delete(apply->table, apply->index, env_key);
-    uint8_t queue_buffer[QUEUE_KEY_BYTES];
-    kv_table_delete(apply->table, apply->index,
-                    queue_key(apply->group.records_first, queue_buffer));
-    apply->group.records_first++;
+    queue_delete(apply, oldest->position);
+    group->records_first = oldest->position + 1;
+    group->record_holes_count -= holes_count;
+    group->sessions_count -= sessions_count;
     return TL_OK;
 }
 
-/* Returns whether the oldest record may be evicted, given its age and the number of records. */
-static bool may_evict(const struct kv_apply *apply, const struct queue_item *oldest,
-                      uint64_t records_max)
+/* Evicts up to RECORD_EVICT_MAX records. Records that are younger than RECORD_KEEP_US are evicted
+ * only to make capacity for `newest`, which may be NULL. */
+static enum tl_err evict_some(struct kv_apply *apply, const struct command *newest)
 {
-    TL_ASSERT(apply->group.records_first < apply->group.records_next);
-    uint64_t age_us = apply->time_us > oldest->time_us ? apply->time_us - oldest->time_us : 0;
-    uint64_t count = apply->group.records_next - apply->group.records_first;
-    return age_us > RECORD_KEEP_US || (count >= records_max && age_us > RECORD_KEEP_MIN_US);
-}
-
-static uint64_t count_max_of(uint32_t records_max)
-{
-    return records_max == 0 ? RECORDS_MAX_DEFAULT : records_max;
-}
-
-enum tl_err kv_records_make_capacity(struct kv_apply *apply, uint32_t records_max,
-                                     bool *out_has_capacity)
-{
-    struct group_state *group = &apply->group;
-    uint64_t count_max = count_max_of(records_max);
-    for (uint32_t i = 0; i < RECORD_EVICT_MAX && group->records_first < group->records_next; i++) {
-        struct queue_item oldest;
-        enum tl_err err = queue_at(apply, group->records_first, &oldest);
-        if (err != TL_OK) {
-            return err;
-        }
-        if (!may_evict(apply, &oldest, count_max)) {
+    for (uint32_t i = 0; i < RECORD_EVICT_MAX; i++) {
+        if (apply->group.records_first == apply->group.records_next) break;
+        struct queued oldest;
+        enum tl_err err = queue_find_oldest(apply, &oldest);
+        if (err != TL_OK) return err;
+        bool is_full = newest != NULL && count_excess(apply, newest) > 0;
+        if (age_us_of(apply, &oldest.item) <= (is_full ? RECORD_KEEP_MIN_US : RECORD_KEEP_US))
             break;
-        }
-        err = evict_front(apply, &oldest);
-        if (err != TL_OK) {
-            return err;
-        }
+        err = evict(apply, &oldest);
+        if (err != TL_OK) return err;
     }
     kv_apply_check(apply);
-    *out_has_capacity = group->records_next - group->records_first < count_max;
     return TL_OK;
 }
 
-enum tl_err kv_records_wait(struct kv_apply *apply, uint32_t records_max, uint64_t *out_wait_us)
+enum tl_err kv_records_admit(struct kv_apply *apply, const struct command *command,
+                             struct kv_result *result)
 {
-    uint64_t count_max = count_max_of(records_max);
-    TL_ASSERT(apply->group.records_next - apply->group.records_first >= count_max);
-    struct queue_item last;
-    enum tl_err err = queue_at(apply, apply->group.records_next - count_max, &last);
-    if (err != TL_OK) {
-        return err;
-    }
-    uint64_t age_us = apply->time_us > last.time_us ? apply->time_us - last.time_us : 0;
-    *out_wait_us = age_us > RECORD_KEEP_MIN_US ? 0 : RECORD_KEEP_MIN_US + 1 - age_us;
-    TL_ASSERT(*out_wait_us <= RECORD_KEEP_MIN_US + 1);
+    enum tl_err err = evict_some(apply, command);
+    uint64_t excess = count_excess(apply, command);
+    if (err != TL_OK || excess == 0) return err;
+    /* With holes, this is an older item than the last one that must be evicted. The client then
+     * retries too early, and learns a later time. */
+    struct queued last;
+    err = queue_find_oldest(apply, &last);
+    if (err == TL_OK && excess > 1) err = queue_find(apply, last.position + excess - 1, &last);
+    if (err != TL_OK) return err;
+    uint64_t since_us = TL_MAX(last.item.time_us, apply->group.records_restored_us);
+    uint64_t free_us = since_us + RECORD_KEEP_MIN_US + 1;
+    result->status = KV_TOO_MANY_RECORDS;
+    result->number = (int64_t)(free_us - TL_MIN(apply->time_us, free_us));
     return TL_OK;
 }
 
-void kv_records_add(struct kv_apply *apply, const struct command *command,
-                    const struct kv_result *result)
+/* ---- new records ---- */
+
+/* Stores `record` in place of `old`, with the time of the entry. Returns whether the record has got
+ * a new position in the queue. */
+static bool store(struct kv_apply *apply, const struct kv_record *old, struct record *record)
+{
+    struct group_state *group = &apply->group;
+    uint8_t buffer[RECORD_KEY_BYTES];
+    struct bytes env_key = record_key(old->key, buffer);
+    record->time_us = apply->time_us;
+    record->key_checksum = kv_apply_key_checksum(apply, env_key);
+    record->position = old->record.position;
+    bool is_appended =
+        !old->exists || record_queue_time_us(record) != record_queue_time_us(&old->record);
+    if (old->exists) {
+        digest_remove(&group->records_digest, record_element(env_key, old->value));
+    } else {
+        group->sessions_count += record->sequence != 0;
+    }
+    if (old->exists && is_appended) {
+        queue_delete(apply, old->record.position);
+        group->record_holes_count++;
+    }
+    if (is_appended) queue_append(apply, old->key, record);
+    size_t bytes = record_bytes(record);
+    uint8_t *at = kv_table_put(apply->table, apply->index, env_key, bytes, old->value.count);
+    record_encode(record, at);
+    digest_add(&group->records_digest, record_element(env_key, bytes_make(at, bytes)));
+    kv_apply_check(apply);
+    return is_appended;
+}
+
+enum tl_err kv_records_write(struct kv_apply *apply, const struct command *command,
+                             const struct kv_record *old, const struct kv_result *result)
 {
     TL_ASSERT(kv_status_is_recorded(result->status));
-    TL_ASSERT(command->has_idempotency_key);
-    struct group_state *group = &apply->group;
+    TL_ASSERT(!old->exists || command->sequence > old->record.sequence);
     struct record record = {
         .fingerprint = command->fingerprint,
-        .sequence = group->records_next,
-        .time_us = apply->time_us,
+        .sequence = command->sequence,
         .status = (uint8_t)result->status,
         .result_flags = result->flags,
         .revision = result->revision,
         .version = result->version,
         .number = result->number,
     };
-    /* There are many records, and each is kept for minutes: large results are not kept in them. */
+    /* There are many records, and each is kept for minutes, so large results are not stored. */
     if (result->results.count <= RECORD_RESULTS_BYTES_MAX) record.results = result->results;
-    uint8_t record_buffer[RECORD_KEY_BYTES];
-    struct bytes env_key = record_key(command->idempotency_key, record_buffer);
-    record.key_checksum = kv_apply_key_checksum(apply, env_key);
-    uint8_t *at = kv_table_put(apply->table, apply->index, env_key, record_bytes(&record), 0);
-    record_encode(&record, at);
-    digest_add(&group->records_digest,
-               record_element(env_key, bytes_make(at, record_bytes(&record))));
+    bool has_moved = store(apply, old, &record) && old->exists;
+    /* Without this, old records would remain as long as all writes are in existing sessions. */
+    return has_moved ? evict_some(apply, NULL) : TL_OK;
+}
 
-    const struct queue_item item = {.key = command->idempotency_key, .time_us = apply->time_us};
-    uint8_t queue_buffer[QUEUE_KEY_BYTES];
-    at = kv_table_put(apply->table, apply->index, queue_key(group->records_next, queue_buffer),
-                      QUEUE_ITEM_BYTES, 0);
-    queue_item_encode(&item, at);
-    group->records_next++;
-    kv_apply_check(apply);
+enum tl_err kv_records_load(struct kv_apply *apply, struct bytes env_key, struct bytes value)
+{
+    struct kv_record old;
+    enum tl_err err = kv_records_find(apply, hash_get(env_key.data + 1), &old);
+    if (err != TL_OK || old.exists) return err; /* A load may be repeated. */
+    struct record record;
+    err = record_decode(value, &record);
+    TL_ASSERT(err == TL_OK); /* command_decode() has checked the items. */
+    (void)store(apply, &old, &record);
+    return TL_OK;
 }

@@ -58,8 +58,13 @@ enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *comman
         struct bytes row;
         bool is_item = snapshot_item_read(&reader, &env_key, &row);
         TL_ASSERT(is_item); /* command_decode() has checked the items */
-        err = env_key.data[0] == ENV_KEY_ROW ? load_row(apply, env_key, row)
-                                             : load_lease(apply, env_key, row);
+        if (env_key.data[0] == ENV_KEY_ROW) {
+            err = load_row(apply, env_key, row);
+        } else if (env_key.data[0] == ENV_KEY_RECORD) {
+            err = kv_records_load(apply, env_key, row);
+        } else {
+            err = load_lease(apply, env_key, row);
+        }
     }
     return err;
 }
@@ -84,6 +89,8 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
         if (group->lease_time_us > 0 && group->deadlines_count > 0) return;
         apply->revision = TL_MAX(apply->time_us, TL_MAX(seal.revision, group->revision) + 1);
         group->revision = apply->revision;
+        /* Clients can retry only from now on, so the age of the loaded records counts from now. */
+        if (group->formats >= FORMATS_SESSIONS) group->records_restored_us = apply->time_us;
         /* The loaded rows have no events, so no watch can continue across the seal. */
         if (apply->history != NULL) history_skip(apply->history, group->revision - 1);
         result->status = KV_CREATED;

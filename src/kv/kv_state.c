@@ -1,17 +1,17 @@
 /* kv_state.c - the replicated state machine: applies one log entry to the rows and the state.
  *
- * A command with an idempotency key is applied in this order: find its record, evict old records,
- * execute the request, add the record. A request that is served from its record, or refused because
- * the queue of records is full, is not executed. An entry never deletes and adds the same record.
+ * A command with an idempotency key is applied in this order: find its record, evict old records if
+ * it needs a new one, execute the request, write the record. A request that is served from its
+ * record, or is refused because of its sequence or the limit of records, is not executed.
  *
  * The new state is built in struct kv_apply and replaces the old one when the entry has succeeded.
  * After an error its rows stay in the table unpublished, because the table is not used again.
  *
  * Invariants:
- *   K1  the records' queue is records_first ... records_next - 1
+ *   K1  the records' queue is records_first ... records_next - 1, and does not end with a hole
  *   K2  an entry raises the revision by one or leaves it, whatever the number of its writes; only
  *       the seal of a restore raises it by more
- *   K3  an entry adds at most one record and evicts at most RECORD_EVICT_MAX
+ *   K3  an entry evicts at most RECORD_EVICT_MAX records
  *   K4  every request has an outcome that a result can carry
  */
 
@@ -34,20 +34,13 @@ void kv_apply_check(const struct kv_apply *apply)
 {
     const struct group_state *group = &apply->group;
     TL_ASSERT(group->index == apply->index);
-    TL_ASSERT(group->records_first <= group->records_next); /* K1 */
-    TL_ASSERT(apply->revision - group->revision <= 1);      /* K2 */
+    TL_ASSERT(group_state_records_are_valid(group));   /* K1 */
+    TL_ASSERT(apply->revision - group->revision <= 1); /* K2 */
 }
 
 static void kv_state_check(const struct kv_state *state)
 {
-    TL_ASSERT(state->group.records_first <= state->group.records_next); /* K1 */
-}
-
-/* Asserts that one entry has changed the record counters within the limits of K3. */
-static void check_step(const struct group_state *before, const struct group_state *after)
-{
-    TL_ASSERT(after->records_next - before->records_next <= 1);                  /* K3 */
-    TL_ASSERT(after->records_first - before->records_first <= RECORD_EVICT_MAX); /* K3 */
+    TL_ASSERT(group_state_records_are_valid(&state->group)); /* K1 */
 }
 
 void kv_state_init(struct kv_state *state, const struct group_state *from)
@@ -138,7 +131,12 @@ static void result_from_record(const struct command *command, const struct recor
 {
     /* Checked by kv_records_find(). */
     TL_ASSERT(kv_status_is_recorded((enum kv_status)record->status));
-    if (!hash_equal(record->fingerprint, command->fingerprint)) {
+    if (command->sequence != 0 && command->sequence < record->sequence) {
+        result->status = KV_STALE_SEQUENCE;
+        return;
+    }
+    if (command->sequence != record->sequence ||
+        !hash_equal(record->fingerprint, command->fingerprint)) {
         result->status = KV_KEY_REUSED;
         return;
     }
@@ -155,38 +153,18 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
                                     struct kv_result *result)
 {
     TL_ASSERT(command->has_idempotency_key);
-    struct record record;
-    bool is_found;
-    enum tl_err err = kv_records_find(apply, command->idempotency_key, &is_found, &record);
-    if (err != TL_OK) {
-        return err;
-    }
-    if (is_found) {
-        result_from_record(command, &record, result);
+    struct kv_record old;
+    enum tl_err err = kv_records_find(apply, command->idempotency_key, &old);
+    if (err != TL_OK) return err;
+    bool is_next = old.record.sequence != 0 && command->sequence > old.record.sequence;
+    if (old.exists && !is_next) {
+        result_from_record(command, &old.record, result);
         return TL_OK;
     }
-
-    bool has_capacity;
-    err = kv_records_make_capacity(apply, command->records_max, &has_capacity);
-    if (err != TL_OK) {
-        return err;
-    }
-    if (!has_capacity) {
-        uint64_t wait_us;
-        err = kv_records_wait(apply, command->records_max, &wait_us);
-        if (err != TL_OK) {
-            return err;
-        }
-        result->status = KV_TOO_MANY_RECORDS;
-        result->number = (int64_t)wait_us;
-        return TL_OK;
-    }
+    if (!old.exists) err = kv_records_admit(apply, command, result);
+    if (err != TL_OK || result->status == KV_TOO_MANY_RECORDS) return err;
     err = do_request(apply, command, result);
-    if (err != TL_OK) {
-        return err;
-    }
-    kv_records_add(apply, command, result);
-    return TL_OK;
+    return err == TL_OK ? kv_records_write(apply, command, &old, result) : err;
 }
 
 /* Sets the compacted revision. The watch history is not truncated, because its size is limited
@@ -290,6 +268,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         .results = &state->results,
         .history = state->history,
         .first_deadline_us = state->first_deadline_us,
+        .oldest_record_position = state->oldest_record_position,
     };
     apply.group.index = apply.index;
     apply.group.term = entry_term(entry);
@@ -303,12 +282,14 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         return err;
     }
     kv_apply_check(&apply);
-    check_step(&state->group, &apply.group);
+    TL_ASSERT(group_state_records_count(&state->group) <=
+              group_state_records_count(&apply.group) + RECORD_EVICT_MAX); /* K3 */
     state->group = apply.group;
     state->cost_bytes = apply.cost_bytes;
     state->is_stamped = apply.is_stamped;
     state->expired_count = apply.expired_count;
     state->first_deadline_us = apply.first_deadline_us;
+    state->oldest_record_position = apply.oldest_record_position;
     kv_table_publish(table, apply.index);
     kv_state_check(state);
     return TL_OK;

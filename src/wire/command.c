@@ -13,14 +13,18 @@
 #define COMMAND_FORMAT 1u
 #define HEAD_BYTES 56u
 #define TIMED_BYTES 32u /* size of the timing fields, excluding the caller's name */
-#define HEAD_BYTES_MAX (HEAD_BYTES + TIMED_BYTES + LEASE_OWNER_BYTES_MAX + KEYED_BYTES)
+#define HEAD_BYTES_MAX \
+    (HEAD_BYTES + TIMED_BYTES + LEASE_OWNER_BYTES_MAX + KEYED_BYTES + SEQUENCE_BYTES)
 /* size of the optional idempotency key hash and fingerprint */
 #define KEYED_BYTES (2u * HASH_BYTES)
+#define SEQUENCE_BYTES 8u /* after these, in a session */
 #define FLAG_VALUE_IS_JSON 1u
 #define FLAG_KEYED 2u
 #define FLAG_TIMED 4u
 #define FLAG_EXTENDED 8u
-#define FLAGS_ALL (FLAG_VALUE_IS_JSON | FLAG_KEYED | FLAG_TIMED | FLAG_EXTENDED)
+#define FLAG_SEQUENCE 16u
+#define FLAG_RECORDS 32u
+#define FLAGS_ALL 63u
 
 _Static_assert(TXN_EXTENDED_BYTES_MAX <= VALUE_BYTES_MAX, "no other limit for a transaction");
 _Static_assert(HEAD_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + VALUE_BYTES_MAX <=
@@ -74,6 +78,12 @@ static bool enums_are_valid(const struct command *command)
            command->condition == CONDITION_NONE;
 }
 
+static bool session_is_valid(const struct command *command)
+{
+    return command->sequence <= (command->has_idempotency_key ? SEQUENCE_MAX : 0) &&
+           (!command->has_records || command->type == COMMAND_LOAD);
+}
+
 static bool timing_is_valid(const struct command *command)
 {
     bool has_ttl = command->ttl_s != 0;
@@ -117,14 +127,15 @@ static bool txn_is_valid(const struct command *command)
 static bool body_is_valid(const struct command *command)
 {
     struct seal seal;
-    bool is_timed;
+    struct load_traits traits;
     switch (command->type) {
     case COMMAND_TXN:
         return txn_is_valid(command);
     case COMMAND_MARK:
         return command->value.count == 0 && command->by >= 1 && command->by <= FORMATS_NEWEST;
     case COMMAND_LOAD:
-        return load_check_items(command->value, &is_timed) == NULL && is_timed == command->is_timed;
+        return load_check_items(command->value, &traits) == NULL &&
+               traits.is_timed == command->is_timed && traits.has_records == command->has_records;
     case COMMAND_SEAL:
         return seal_decode(command->value, &seal) == TL_OK;
     default:
@@ -158,8 +169,10 @@ struct buf *command_encode(const struct command *command)
     TL_ASSERT(lengths_are_valid(command));
     TL_ASSERT(enums_are_valid(command));
     TL_ASSERT(timing_is_valid(command));
+    TL_ASSERT(session_is_valid(command));
 
     size_t head_bytes = HEAD_BYTES + (command->has_idempotency_key ? KEYED_BYTES : 0);
+    if (command->sequence != 0) head_bytes += SEQUENCE_BYTES;
     if (command->is_timed) head_bytes += TIMED_BYTES + command->caller.count;
     struct buf *entry =
         entry_create(ENTRY_COMMAND, head_bytes + command->key.count + command->content_type.count +
@@ -171,7 +184,9 @@ struct buf *command_encode(const struct command *command)
     write_u8(entry, (uint8_t)((command->value_is_json ? FLAG_VALUE_IS_JSON : 0) |
                               (command->has_idempotency_key ? FLAG_KEYED : 0) |
                               (command->is_timed ? FLAG_TIMED : 0) |
-                              (command->is_extended ? FLAG_EXTENDED : 0)));
+                              (command->is_extended ? FLAG_EXTENDED : 0) |
+                              (command->sequence != 0 ? FLAG_SEQUENCE : 0) |
+                              (command->has_records ? FLAG_RECORDS : 0)));
     write_u16(entry, (uint16_t)command->key.count);
     write_u16(entry, (uint16_t)command->content_type.count);
     write_u32(entry, (uint32_t)command->value.count);
@@ -189,6 +204,7 @@ struct buf *command_encode(const struct command *command)
         hash_put(keyed + HASH_BYTES, command_fingerprint(command));
         write_bytes(entry, bytes_make(keyed, sizeof keyed));
     }
+    if (command->sequence != 0) write_u64(entry, command->sequence);
     write_bytes(entry, command->key);
     write_bytes(entry, command->content_type);
     write_bytes(entry, command->value);
@@ -241,6 +257,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.has_idempotency_key = (flags & FLAG_KEYED) != 0;
     command.is_timed = (flags & FLAG_TIMED) != 0;
     command.is_extended = (flags & FLAG_EXTENDED) != 0;
+    command.has_records = (flags & FLAG_RECORDS) != 0;
     if (command.is_timed) read_timing(&reader, &command);
     if (command.has_idempotency_key) {
         struct bytes keyed = read_bytes(&reader, KEYED_BYTES);
@@ -250,11 +267,15 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
         command.idempotency_key = hash_get(keyed.data);
         command.fingerprint = hash_get(keyed.data + HASH_BYTES);
     }
+    if ((flags & FLAG_SEQUENCE) != 0) {
+        command.sequence = read_u64(&reader);
+        if (command.sequence == 0) return TL_ERR_INVALID;
+    }
     command.key = read_bytes(&reader, key_bytes);
     command.content_type = read_bytes(&reader, content_type_bytes);
     command.value = read_bytes(&reader, value_bytes);
     if (!reader_is_done(&reader) || !lengths_are_valid(&command) || !enums_are_valid(&command) ||
-        !timing_is_valid(&command) || !body_is_valid(&command)) {
+        !timing_is_valid(&command) || !session_is_valid(&command) || !body_is_valid(&command)) {
         return TL_ERR_INVALID;
     }
     *out_command = command;
@@ -263,6 +284,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
 
 uint32_t command_required_formats(const struct command *command)
 {
+    if (command->sequence != 0 || command->has_records) return FORMATS_SESSIONS;
     if (command->is_extended) return FORMATS_ETCD;
     return command->type == COMMAND_DELETE_RANGE || command->is_timed ? FORMATS_WATCH : 0;
 }
@@ -275,6 +297,7 @@ uint32_t command_formats(struct bytes payload)
     if (payload.count < HEAD_BYTES) return 0;
     uint8_t type = payload.data[TYPE_AT];
     if (type == COMMAND_MARK) return (uint32_t)TL_MIN(get_u64(payload.data + BY_AT), FORMATS_MAX);
+    if ((payload.data[FLAGS_AT] & (FLAG_SEQUENCE | FLAG_RECORDS)) != 0) return FORMATS_SESSIONS;
     if ((payload.data[FLAGS_AT] & FLAG_EXTENDED) != 0) return FORMATS_ETCD;
     if (type == COMMAND_DELETE_RANGE || (payload.data[FLAGS_AT] & FLAG_TIMED) != 0) {
         return FORMATS_WATCH;
@@ -319,6 +342,15 @@ void kv_result_encode(const struct kv_result *result, struct buf *buf)
     write_bytes(buf, result->results);
 }
 
+bool kv_result_is_valid(const struct kv_result *result)
+{
+    if (!kv_status_is_valid(result->status) || (result->flags & ~KV_RESULT_FLAGS_ALL) != 0) {
+        return false;
+    }
+    if (result->status == KV_TXN) return txn_results_are_valid(result->results);
+    return result->results.count <= (result->status == KV_DELETED ? KEY_BYTES_MAX : 0);
+}
+
 enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result)
 {
     uint8_t status = read_u8(reader);
@@ -334,14 +366,7 @@ enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result
     result.index = read_u64(reader);
     uint64_t zero_56 = read_u64(reader);
     result.results = read_bytes(reader, results_bytes);
-    if (reader->failed || zero_2 != 0 || zero_56 != 0) {
-        return TL_ERR_INVALID;
-    }
-    if (!kv_status_is_valid(result.status) || (flags & ~KV_RESULT_FLAGS_ALL) != 0) {
-        return TL_ERR_INVALID;
-    }
-    size_t key_bytes_max = status == KV_DELETED ? KEY_BYTES_MAX : 0;
-    if (status == KV_TXN ? !txn_results_are_valid(result.results) : results_bytes > key_bytes_max) {
+    if (reader->failed || zero_2 != 0 || zero_56 != 0 || !kv_result_is_valid(&result)) {
         return TL_ERR_INVALID;
     }
     *out_result = result;

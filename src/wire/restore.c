@@ -2,19 +2,35 @@
 
 #include "trilith/wire/restore.h"
 
-#include "trilith/wire/lease.h"
+#include "trilith/wire/command.h"
 
-static const char *check_item(struct bytes env_key, struct bytes row, bool *is_timed)
+/* A retry gets the result in the record, so the record must be one that a write can leave. */
+static bool record_is_valid(struct bytes env_key, struct bytes value)
+{
+    struct record record;
+    if (!env_key_is_valid(env_key, value) || record_decode(value, &record) != TL_OK) return false;
+    const struct kv_result result = {.status = (enum kv_status)record.status,
+                                     .flags = record.result_flags,
+                                     .results = record.results};
+    return kv_status_is_recorded(result.status) && kv_result_is_valid(&result) &&
+           record.sequence <= SEQUENCE_MAX;
+}
+
+static const char *check_item(struct bytes env_key, struct bytes row, struct load_traits *traits)
 {
     struct row_header header;
     struct lease lease;
     if (env_key.data[0] == ENV_KEY_LEASE) {
-        *is_timed = true;
+        traits->is_timed = true;
         return lease_decode(env_key, row, &lease) == TL_OK ? NULL : "a lease is invalid";
     }
-    if (env_key.data[0] != ENV_KEY_ROW) return "an item is neither a row nor a lease";
+    if (env_key.data[0] == ENV_KEY_RECORD) {
+        traits->has_records = true;
+        return record_is_valid(env_key, row) ? NULL : "an idempotency record is invalid";
+    }
+    if (env_key.data[0] != ENV_KEY_ROW) return "an item is not a row, a lease or a record";
     if (row_decode(row, true, &header) != TL_OK) return "the header of a row is invalid";
-    *is_timed |= expiry_is_set(header.expiry);
+    traits->is_timed |= expiry_is_set(header.expiry);
     if (header.revision >= SEAL_REVISION_LIMIT || header.version >= SEAL_REVISION_LIMIT) {
         return "the revision and the version of a row must be below 2^53";
     }
@@ -22,9 +38,9 @@ static const char *check_item(struct bytes env_key, struct bytes row, bool *is_t
     return row_value_is_valid(row, &header) ? NULL : "the value of a row fails its checksum";
 }
 
-const char *load_check_items(struct bytes items, bool *out_is_timed)
+const char *load_check_items(struct bytes items, struct load_traits *out_traits)
 {
-    *out_is_timed = false;
+    *out_traits = (struct load_traits){.is_timed = false};
     struct reader reader = reader_make(items);
     uint32_t items_count = 0;
     do {
@@ -34,7 +50,7 @@ const char *load_check_items(struct bytes items, bool *out_is_timed)
         if (++items_count > 1 && items.count > LOAD_BYTES_MAX) {
             return "several items must not exceed 256 KiB together";
         }
-        const char *reason = check_item(env_key, row, out_is_timed);
+        const char *reason = check_item(env_key, row, out_traits);
         if (reason != NULL) return reason;
     } while (reader_left(&reader) > 0);
     return NULL;

@@ -35,13 +35,14 @@ _Static_assert(ROW_AT_CHECKSUM + 8 == ROW_HEADER_BYTES, "the layout fills the he
 #define RECORD_AT_RESULT_FLAGS 2u
 #define RECORD_AT_ZERO_3 3u
 #define RECORD_AT_FINGERPRINT 8u
-#define RECORD_AT_SEQUENCE 24u
+#define RECORD_AT_POSITION 24u
 #define RECORD_AT_TIME 32u
 #define RECORD_AT_REVISION 40u
 #define RECORD_AT_VERSION 48u
 #define RECORD_AT_NUMBER 56u
 #define RECORD_AT_RESULTS_BYTES 64u
 #define RECORD_AT_ZERO_68 68u
+#define RECORD_AT_SEQUENCE 80u
 #define RECORD_AT_CHECKSUM 88u
 _Static_assert(RECORD_AT_CHECKSUM + 8 == RECORD_BYTES, "the layout fills the record");
 
@@ -74,7 +75,10 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_DEADLINES_COUNT 136u
 #define STATE_AT_LEASES_COUNT 144u
 #define STATE_AT_COMPACTED 152u
-#define STATE_AT_ZERO_160 160u
+#define STATE_AT_RECORD_HOLES_COUNT 160u
+#define STATE_AT_SESSIONS_COUNT 168u
+#define STATE_AT_RECORDS_RESTORED 176u
+#define STATE_AT_ZERO_184 184u
 #define STATE_EXTENSION_BYTES 64u
 _Static_assert(STATE_AT_TAIL + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
                    GROUP_STATE_BYTES_MAX,
@@ -257,6 +261,7 @@ void record_encode(const struct record *record, uint8_t *out_bytes)
     out_bytes[RECORD_AT_STATUS] = record->status;
     out_bytes[RECORD_AT_RESULT_FLAGS] = record->result_flags;
     hash_put(out_bytes + RECORD_AT_FINGERPRINT, record->fingerprint);
+    put_u64(out_bytes + RECORD_AT_POSITION, record->position);
     put_u64(out_bytes + RECORD_AT_SEQUENCE, record->sequence);
     put_u64(out_bytes + RECORD_AT_TIME, record->time_us);
     put_u64(out_bytes + RECORD_AT_REVISION, record->revision);
@@ -288,12 +293,13 @@ enum tl_err record_decode(struct bytes source, struct record *out_record)
         return TL_ERR_CORRUPT;
     }
     if (!is_zero(at + RECORD_AT_ZERO_3, RECORD_AT_FINGERPRINT - RECORD_AT_ZERO_3) ||
-        get_u32(at + RECORD_AT_ZERO_68) != 0 || get_u64(at + AT_ZERO_80) != 0) {
+        get_u32(at + RECORD_AT_ZERO_68) != 0) {
         return TL_ERR_NEWER_FORMAT;
     }
     *out_record = (struct record){
         .fingerprint = hash_get(at + RECORD_AT_FINGERPRINT),
         .key_checksum = get_u64(at + AT_KEY_CHECKSUM),
+        .position = get_u64(at + RECORD_AT_POSITION),
         .sequence = get_u64(at + RECORD_AT_SEQUENCE),
         .time_us = get_u64(at + RECORD_AT_TIME),
         .status = at[RECORD_AT_STATUS],
@@ -329,6 +335,14 @@ enum tl_err queue_item_decode(struct bytes source, struct queue_item *out_item)
     return TL_OK;
 }
 
+bool group_state_records_are_valid(const struct group_state *state)
+{
+    uint64_t length = state->records_next - state->records_first;
+    return state->records_first <= state->records_next &&
+           state->record_holes_count < TL_MAX(length, 1u) &&
+           state->sessions_count <= group_state_records_count(state);
+}
+
 static size_t extension_bytes_of(uint64_t formats)
 {
     return formats >= FORMATS_WATCH ? STATE_EXTENSION_BYTES : 0;
@@ -338,7 +352,7 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
                           uint8_t out_bytes[GROUP_STATE_BYTES_MAX])
 {
     TL_ASSERT(conf.count <= GROUP_STATE_CONF_BYTES_MAX);
-    TL_ASSERT(state->records_first <= state->records_next);
+    TL_ASSERT(group_state_records_are_valid(state));
 
     size_t extension_bytes = extension_bytes_of(state->formats);
     struct bytes tail = bytes_make(out_bytes + STATE_AT_TAIL, extension_bytes + conf.count);
@@ -361,6 +375,9 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
         put_u64(out_bytes + STATE_AT_DEADLINES_COUNT, state->deadlines_count);
         put_u64(out_bytes + STATE_AT_LEASES_COUNT, state->leases_count);
         put_u64(out_bytes + STATE_AT_COMPACTED, state->compacted_revision);
+        put_u64(out_bytes + STATE_AT_RECORD_HOLES_COUNT, state->record_holes_count);
+        put_u64(out_bytes + STATE_AT_SESSIONS_COUNT, state->sessions_count);
+        put_u64(out_bytes + STATE_AT_RECORDS_RESTORED, state->records_restored_us);
     }
     if (conf.count > 0) {
         memcpy(out_bytes + STATE_AT_TAIL + extension_bytes, conf.data, conf.count);
@@ -381,9 +398,14 @@ static enum tl_err decode_tail(struct bytes source, struct group_state *state,
     *out_conf = bytes_skip(source, conf_at);
     if (conf_at == STATE_AT_TAIL) return TL_OK;
     const uint8_t *at = source.data;
-    size_t zero_at = state->formats >= FORMATS_ETCD ? STATE_AT_ZERO_160 : STATE_AT_COMPACTED;
+    size_t zero_at = STATE_AT_COMPACTED;
+    if (state->formats >= FORMATS_ETCD) zero_at = STATE_AT_RECORD_HOLES_COUNT;
+    if (state->formats >= FORMATS_SESSIONS) zero_at = STATE_AT_ZERO_184;
     if (!is_zero(at + zero_at, conf_at - zero_at)) return TL_ERR_NEWER_FORMAT;
     state->compacted_revision = get_u64(at + STATE_AT_COMPACTED);
+    state->record_holes_count = get_u64(at + STATE_AT_RECORD_HOLES_COUNT);
+    state->sessions_count = get_u64(at + STATE_AT_SESSIONS_COUNT);
+    state->records_restored_us = get_u64(at + STATE_AT_RECORDS_RESTORED);
     state->lease_time_us = get_u64(at + STATE_AT_LEASE_TIME);
     state->deadlines_count = get_u64(at + STATE_AT_DEADLINES_COUNT);
     state->leases_count = get_u64(at + STATE_AT_LEASES_COUNT);
@@ -424,10 +446,8 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
         .records_next = get_u64(at + STATE_AT_RECORDS_NEXT),
         .formats = at[STATE_AT_FORMATS],
     };
-    if (state.records_first > state.records_next) {
-        return TL_ERR_CORRUPT;
-    }
     err = decode_tail(source, &state, out_conf);
+    if (err == TL_OK && !group_state_records_are_valid(&state)) return TL_ERR_CORRUPT;
     if (err == TL_OK) *out_state = state;
     return err;
 }

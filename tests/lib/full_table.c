@@ -48,7 +48,7 @@ static void put_record(struct memtable *memtable, struct group_state *state)
     struct hash128 hash = hash_bytes(bytes_make(&sequence, sizeof sequence));
     hash_put(key + 1, hash);
     const struct record record = {
-        .sequence = sequence, .time_us = 1000 + sequence, .status = 1, .revision = sequence};
+        .position = sequence, .time_us = 1000 + sequence, .status = 1, .revision = sequence};
     uint8_t bytes[RECORD_BYTES];
     record_encode(&record, bytes);
     put(memtable, state->index, bytes_make(key, sizeof key), bytes_make(bytes, sizeof bytes));

@@ -230,13 +230,17 @@ static void judge_effect(struct sim *sim, const struct command *command, uint64_
 {
     struct sim_clocks *clocks = &sim->clocks;
     bool is_first;
-    struct clock_item *item = map_get(&clocks->effects, command->idempotency_key, &is_first);
     uint64_t number = ++clocks->effects_count;
+    struct hash128 key = command->idempotency_key;
+    key.low += command->sequence;
+    struct clock_item *item = map_get(&clocks->effects, key, &is_first);
     if (!is_first) {
         sim_trace(sim, "a request takes effect again");
         uint64_t records_max =
             command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
-        bool is_newest = number - item->number <= records_max;
+        /* A session's record may be ahead of the last second's other records in the queue. */
+        bool is_newest = number - item->number < records_plain_max(records_max) &&
+                         (command->sequence == 0 || command->records_max == 0);
         uint64_t keep_ns = is_newest ? KEEP_NS : KEEP_FULL_NS;
         if (!is_prompt(sim)) keep_ns -= KEEP_SLACK_NS;
         uint64_t kept_ns = real_ns - TL_MIN(real_ns, item->real_ns);

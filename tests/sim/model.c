@@ -669,63 +669,118 @@ static struct kv_result run_any(struct model *model, const struct command *comma
 
 /* ---- at most once ---- */
 
-static void add_record(struct model *model, const struct command *command, uint64_t time_us,
-                       const struct kv_result *result)
+/* The time from which a record's age counts for eviction. */
+static uint64_t queue_time_us(const struct model_record *record)
 {
-    model->records = grow(model->records, model->records_count, &model->records_capacity,
-                          sizeof *model->records);
-    model->records[model->records_count++] = (struct model_record){
+    if (record->sequence == 0) return record->time_us;
+    return (record->time_us / RECORD_QUEUE_STEP_US + 1) * RECORD_QUEUE_STEP_US - 1;
+}
+
+/* Returns the oldest record at or after `position`. */
+static struct model_record *record_from(const struct model *model, size_t position)
+{
+    while (model->records[position].has_moved) position++;
+    return &model->records[position];
+}
+
+/* Returns how many records are in the way of a new record for the command. */
+static uint64_t count_in_the_way(const struct model *model, const struct command *command)
+{
+    int64_t limit = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
+    int64_t count = (int64_t)(model->plain_count + model->sessions_count) + 1 - limit;
+    if (command->sequence == 0 && model->formats >= FORMATS_SESSIONS) {
+        count = TL_MAX(count, (int64_t)model->plain_count + 1 - (7 * limit + 7) / 8);
+    }
+    return (uint64_t)TL_MAX(count, 0);
+}
+
+/* Evicts records that are old, and those that are not young and in the way of the command, which
+ * may be NULL. */
+static void evict_records(struct model *model, uint64_t time_us, const struct command *command)
+{
+    for (uint32_t i = 0; i < RECORD_EVICT_MAX && model->records_first < model->records_count; i++) {
+        const struct model_record *oldest = record_from(model, model->records_first);
+        bool is_old = time_us > queue_time_us(oldest) + RECORD_KEEP_US;
+        bool is_young = time_us <= queue_time_us(oldest) + RECORD_KEEP_MIN_US;
+        if (!is_old && (is_young || command == NULL || count_in_the_way(model, command) == 0))
+            break;
+        model->records_first = (size_t)(oldest - model->records) + 1;
+        *(oldest->sequence != 0 ? &model->sessions_count : &model->plain_count) -= 1;
+        model->evictions_count++;
+        model->session_evictions_count += oldest->sequence != 0;
+    }
+}
+
+static void write_record(struct model *model, struct model_record *old,
+                         const struct command *command, uint64_t time_us,
+                         const struct kv_result *result)
+{
+    struct model_record record = {
         .key = command->idempotency_key,
+        .sequence = command->sequence,
         .fingerprint = command_fingerprint(command),
         .time_us = time_us,
         .result = *result,
     };
-    if (result->results.count > RECORD_RESULTS_BYTES_MAX) {
-        model->records[model->records_count - 1].result.results = bytes_make(NULL, 0);
+    if (result->results.count > RECORD_RESULTS_BYTES_MAX)
+        record.result.results = bytes_make(NULL, 0);
+    if (old != NULL && queue_time_us(old) == queue_time_us(&record)) {
+        *old = record;
+        return;
     }
+    bool is_moved = old != NULL;
+    if (is_moved) {
+        old->has_moved = true;
+    } else {
+        *(record.sequence != 0 ? &model->sessions_count : &model->plain_count) += 1;
+    }
+    model->records = grow(model->records, model->records_count, &model->records_capacity,
+                          sizeof *model->records);
+    model->records[model->records_count++] = record;
+    if (is_moved) evict_records(model, time_us, NULL);
 }
 
-/* A record may go once it is old, or one of too many and not young any more. False: no room. */
-static bool make_room(struct model *model, uint64_t time_us, uint64_t records_max)
+static struct kv_result repeat(struct model *model, const struct command *command,
+                               const struct model_record *record)
 {
-    for (uint32_t i = 0; i < RECORD_EVICT_MAX; i++) {
-        size_t count = model->records_count - model->records_first;
-        if (count == 0) break;
-        uint64_t age_us = time_us - model->records[model->records_first].time_us;
-        bool is_old = age_us > RECORD_KEEP_US;
-        bool is_one_too_many = count >= records_max && age_us > RECORD_KEEP_MIN_US;
-        if (!is_old && !is_one_too_many) break;
-        model->records_first++;
-        model->evictions_count++;
+    if (command->sequence < record->sequence) {
+        model->stale_sequences_count++;
+        return (struct kv_result){.status = KV_STALE_SEQUENCE};
     }
-    return model->records_count - model->records_first < records_max;
+    if (!hash_equal(record->fingerprint, command_fingerprint(command))) {
+        return (struct kv_result){.status = KV_KEY_REUSED};
+    }
+    model->idempotent_retries_count++;
+    struct kv_result result = record->result;
+    result.flags |= KV_RESULT_REPLAYED;
+    if (command->type == COMMAND_PUT || command->type == COMMAND_DELETE) {
+        result.number = (int64_t)record->time_us;
+    }
+    return result;
 }
 
 static struct kv_result run_keyed(struct model *model, const struct command *command,
                                   raft_index index, struct model_step *step)
 {
     uint64_t time_us = step->time_us;
-    const struct model_record *record = record_find(model, command->idempotency_key);
-    if (record != NULL) {
-        if (!hash_equal(record->fingerprint, command_fingerprint(command))) {
-            return (struct kv_result){.status = KV_KEY_REUSED};
-        }
-        model->idempotent_retries_count++;
-        struct kv_result result = record->result;
-        result.flags |= KV_RESULT_REPLAYED;
-        if (command->type == COMMAND_PUT || command->type == COMMAND_DELETE) {
-            result.number = (int64_t)record->time_us;
-        }
-        return result;
+    struct model_record *record = record_find(model, command->idempotency_key);
+    if (record != NULL && (record->sequence == 0) != (command->sequence == 0)) {
+        return (struct kv_result){.status = KV_KEY_REUSED};
     }
-    uint64_t records_max = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
-    if (!make_room(model, time_us, records_max)) {
-        uint64_t age_us = time_us - model->records[model->records_count - records_max].time_us;
-        uint64_t wait_us = age_us > RECORD_KEEP_MIN_US ? 0 : RECORD_KEEP_MIN_US + 1 - age_us;
+    if (record != NULL && command->sequence <= record->sequence) {
+        return repeat(model, command, record);
+    }
+    if (record == NULL) evict_records(model, time_us, command);
+    uint64_t count = record == NULL ? count_in_the_way(model, command) : 0;
+    if (count > 0) {
+        size_t oldest = (size_t)(record_from(model, model->records_first) - model->records);
+        uint64_t free_us =
+            queue_time_us(record_from(model, oldest + count - 1)) + RECORD_KEEP_MIN_US + 1;
+        uint64_t wait_us = free_us > time_us ? free_us - time_us : 0;
         return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .number = (int64_t)wait_us};
     }
     struct kv_result result = run_any(model, command, index, step);
-    add_record(model, command, time_us, &result);
+    write_record(model, record, command, time_us, &result);
     return result;
 }
 
@@ -738,6 +793,7 @@ static enum tl_err step_command(struct model *model, const struct buf *entry,
     raft_index index = entry_index(entry);
     step->origin = command.origin;
     model->entry_hash = entry_hash(entry);
+    if (command.sequence != 0) model->formats = TL_MAX(model->formats, FORMATS_SESSIONS);
     model->lease_time_us = TL_MAX(model->lease_time_us, command.stamp_us);
     step->result = command.has_idempotency_key ? run_keyed(model, &command, index, step)
                                                : run_any(model, &command, index, step);
@@ -770,7 +826,7 @@ enum tl_err model_apply(struct model *model, const struct buf *entry)
     step.formats = model->formats;
     step.revision = model->revision;
     step.rows_count = model->rows_count;
-    step.records_count = model->records_count - model->records_first;
+    step.records_count = model->plain_count + model->sessions_count;
     model->steps =
         grow(model->steps, model->steps_count, &model->steps_capacity, sizeof *model->steps);
     model->steps[model->steps_count++] = step;

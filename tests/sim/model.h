@@ -77,6 +77,8 @@ struct model_step {
 
 struct model_record {
     struct hash128 key;
+    uint64_t sequence; /* 0 for a plain key */
+    bool has_moved;    /* true if a later element of the array has replaced this one */
     struct hash128 fingerprint;
     uint64_t time_us;
     struct kv_result result;
@@ -94,7 +96,11 @@ struct model {
     size_t records_first; /* the oldest record that is not evicted */
     uint64_t revision;
     uint64_t rows_count;
+    uint64_t plain_count; /* records of plain keys that exist */
+    uint64_t sessions_count;
     uint64_t evictions_count;
+    uint64_t session_evictions_count;
+    uint64_t stale_sequences_count;
     uint64_t idempotent_retries_count;
     uint64_t formats;
     uint64_t marked_revision; /* the revision from which on tables keep the events */

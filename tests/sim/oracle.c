@@ -284,7 +284,7 @@ static void on_table_open(void *context, struct mem_disk *disk, raft_group group
     const struct model_step *step = model_step(model, version->index);
     if (check.rows_count != step->rows_count || state.rows_count != step->rows_count ||
         check.records_count != step->records_count || state.revision != step->revision ||
-        state.records_next - state.records_first != step->records_count) {
+        group_state_records_count(&state) != step->records_count) {
         sim_fail(sim,
                  "[23] node %u recovers a table at %" PRIu64 " with %" PRIu64 " rows, %" PRIu64
                  " records, revision %" PRIu64 "; the model has %" PRIu64 ", %" PRIu64 ", %" PRIu64,
@@ -332,6 +332,8 @@ void oracle_deinit(struct sim *sim)
         free(sim->ghosts[g].confs);
         buf_release(sim->ghosts[g].newest_payload);
         sim->result->counters.dedupe_hits += sim->models[g].idempotent_retries_count;
+        sim->result->counters.stale_sequences += sim->models[g].stale_sequences_count;
+        sim->result->counters.sessions_evicted += sim->models[g].session_evictions_count;
         sim->result->counters.records_evicted += sim->models[g].evictions_count;
         model_deinit(&sim->models[g]);
     }
@@ -644,7 +646,7 @@ static void check_state(struct sim *sim, const struct sim_node *node, raft_group
         const struct model_step *step = model_step(&sim->models[group], state->index);
         is_valid = is_valid && state->revision == step->revision && has_expiry_of(state, step) &&
                    state->rows_count == step->rows_count &&
-                   state->records_next - state->records_first == step->records_count;
+                   group_state_records_count(state) == step->records_count;
     }
     if (!ghost->has_state) {
         ghost->has_state = true;

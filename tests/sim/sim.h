@@ -87,6 +87,8 @@
     X(at_flush_done)            \
     X(at_forward)               \
     X(dedupe_hits)              \
+    X(stale_sequences)          \
+    X(sessions_evicted)         \
     X(records_evicted)          \
     X(log_reads_peer)           \
     X(log_reads_apply)          \

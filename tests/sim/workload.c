@@ -11,6 +11,7 @@
 
 #define CLIENT_DELAY_NS (300 * SIM_US)
 #define REPEAT_DELAY_NS (30 * SIM_MS)
+#define SESSION_OPS 256u /* operations of a client in one session */
 #define ATTEMPTS_MAX 5u
 
 /* A request on its way to a node, then at it. */
@@ -292,6 +293,19 @@ static void draw_txn(struct sim *sim, struct client *client, struct key_range ra
     command->value = buf_bytes(client->txn);
 }
 
+/* Sets the idempotency key. Every second client uses sessions once the cluster allows them. It
+ * abandons its session from time to time, so that idle sessions exist too. */
+static void name_write(const struct sim *sim, struct client *client)
+{
+    struct command *command = &client->command;
+    bool is_session =
+        command->has_idempotency_key && sim->upgrade.is_marked && client->number % 2 == 1;
+    const uint64_t name[] = {client->number, client->ops_count / (is_session ? SESSION_OPS : 1),
+                             is_session};
+    command->idempotency_key = hash_bytes(bytes_make(name, sizeof name));
+    command->sequence = is_session ? client->ops_count : 0;
+}
+
 static void draw_write(struct sim *sim, struct client *client)
 {
     if (clocks_draw_repeat(sim, client)) return;
@@ -311,8 +325,7 @@ static void draw_write(struct sim *sim, struct client *client)
     }
     client->read_keys[0] = (uint8_t)key;
     command->has_idempotency_key = prng_chance(&sim->work_random, sim->swarm.keyed_ppm);
-    const uint64_t name[] = {client->number, client->ops_count};
-    command->idempotency_key = hash_bytes(bytes_make(name, sizeof name));
+    name_write(sim, client);
     command->causal_token_us = client->causal_token_us;
     if (prng_chance(&sim->work_random, sim->swarm.future_token_ppm)) clocks_disturb(sim, command);
 }

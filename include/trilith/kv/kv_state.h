@@ -28,6 +28,13 @@
 #define KV_DELETION_KEYS_MAX 1024u
 #define KV_DELETION_BYTES_MAX (4u * 1024u * 1024u)
 
+/* Returns how many of a group's records may belong to plain keys. The last eighth is reserved for
+ * sessions, so that a flood of plain keys does not keep other clients from beginning a session. */
+static inline uint64_t records_plain_max(uint64_t records_max)
+{
+    return records_max - records_max / 8;
+}
+
 struct kv_state {
     struct group_state group;
     /* The reason for the last TL_ERR_CORRUPT, as a static string. If NULL, see kv_table_fault(). */
@@ -41,6 +48,8 @@ struct kv_state {
     uint32_t expired_count; /* number of expired keys that the last entry deleted */
     /* A lower bound on all deadlines. It differs between replicas, and affects no result. */
     uint64_t first_deadline_us;
+    /* A lower bound on the queue positions of all idempotency records. It affects no result. */
+    uint64_t oldest_record_position;
     /* The watch history, which gets an event for each changed row. Set and owned by the caller;
      * NULL if no events are kept. */
     struct history *history;

@@ -21,9 +21,10 @@ struct table_sums {
     uint64_t bytes; /* total size of keys and values */
     struct hash128 rows_digest;
     struct hash128 records_digest;
-    /* sequence number of the first queue item; the others follow without a gap */
-    uint64_t queue_first;
-    /* Sum over queue items of a hash of (record's key, sequence, time), minus the same sum over
+    uint64_t sessions_count;
+    uint64_t queue_first; /* position of the first queue item */
+    uint64_t queue_last;
+    /* Sum over queue items of a hash of (record's key, position, time), minus the same sum over
      * records: 0 when there is one item for each record. */
     struct hash128 pairs_digest;
     /* Sum over the hashes of the index items that rows and leases require, minus those of the index

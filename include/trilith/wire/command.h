@@ -13,6 +13,7 @@
 #include "trilith/wire/lease.h"
 
 #define IDEMPOTENCY_KEY_BYTES_MAX 64u
+#define SEQUENCE_MAX ((uint64_t)INT64_MAX)
 #define TXN_BYTES_MAX (1024u * 1024u)
 #define TXN_EXTENDED_BYTES_MAX (2u * 1024u * 1024u)
 
@@ -66,7 +67,9 @@ struct command {
     bool value_is_json; /* true if `value` has been validated as a single JSON text */
     bool has_idempotency_key;
     struct hash128 idempotency_key; /* hash of the client's Idempotency-Key */
-    struct hash128 fingerprint;     /* command_fingerprint(); set by command_encode() */
+    /* the request's Trilith-Sequence, if the key names a session; 0 for a plain key or no key */
+    uint64_t sequence;
+    struct hash128 fingerprint; /* command_fingerprint(); set by command_encode() */
     int64_t by;      /* the increment (INCR), format version (MARK) or revision (COMPACT) */
     uint64_t origin; /* raft_id of the node that received the request */
     uint64_t causal_token_us; /* the latest entry time that the client has seen; 0 if none */
@@ -90,6 +93,7 @@ struct command {
     /* True if the command needs FORMATS_ETCD. It may then use the features for etcd's API, which
      * this header and txn.h call "extended". */
     bool is_extended;
+    bool has_records; /* true if the command is a load, and an item is an idempotency record */
 };
 
 /* Returns a new ENTRY_COMMAND entry whose payload is the command. All lengths must be in range. */
@@ -106,7 +110,7 @@ bool command_is_renewal(const struct buf *entry);
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
 
 /* Returns the format version that the cluster must have reached before a client may send the
- * command: FORMATS_ETCD, FORMATS_WATCH or 0. */
+ * command, or 0 if any version will do. */
 uint32_t command_required_formats(const struct command *command);
 
 /* Implements entry_formats() for the payload of a command. */
@@ -135,12 +139,13 @@ enum kv_status {
     KV_TXN = 12, /* a transaction was executed; `results` has the result of each operation.
                          * If an operation makes the transaction fail, the transaction has that
                          * operation's status, and `number` is its position in the branch. */
-    KV_TXN_TOO_LARGE = 13, /* HTTP 413: a transaction would write and return too many bytes */
-    KV_FOUND = 14,         /* only for a get within a transaction */
-    KV_NO_LEASE = 15,      /* HTTP 404: the lease does not exist, or has ended */
-    KV_NOT_OWNER = 16,     /* HTTP 403: the lease was granted to another access token */
+    KV_TXN_TOO_LARGE = 13,  /* HTTP 413: a transaction would write and return too many bytes */
+    KV_FOUND = 14,          /* only for a get within a transaction */
+    KV_NO_LEASE = 15,       /* HTTP 404: the lease does not exist, or has ended */
+    KV_NOT_OWNER = 16,      /* HTTP 403: the lease was granted to another access token */
+    KV_STALE_SEQUENCE = 17, /* HTTP 409: the session has a later request; not recorded */
 };
-#define KV_STATUS_LAST KV_NOT_OWNER
+#define KV_STATUS_LAST KV_STALE_SEQUENCE
 
 /* Returns whether the status is valid as the result of a whole command. */
 static inline bool kv_status_is_valid(enum kv_status status)
@@ -151,7 +156,8 @@ static inline bool kv_status_is_valid(enum kv_status status)
 /* Returns whether an idempotency record may contain the status. */
 static inline bool kv_status_is_recorded(enum kv_status status)
 {
-    return kv_status_is_valid(status) && status != KV_KEY_REUSED && status != KV_TOO_MANY_RECORDS;
+    return kv_status_is_valid(status) && status != KV_KEY_REUSED && status != KV_TOO_MANY_RECORDS &&
+           status != KV_STALE_SEQUENCE;
 }
 
 #define KV_RESULT_REPLAYED 1u /* the recorded result of an earlier request */
@@ -189,6 +195,8 @@ struct kv_result {
 };
 /* Appends the encoded result to `buf`: KV_RESULT_BYTES bytes, then result->results. */
 void kv_result_encode(const struct kv_result *result, struct buf *buf);
+/* Returns whether the status, the flags and the results fit each other. */
+bool kv_result_is_valid(const struct kv_result *result);
 TL_MUST_CHECK enum tl_err kv_result_decode(struct reader *reader, struct kv_result *out_result);
 
 #endif

@@ -86,13 +86,15 @@ enum hello_feature {
     HELLO_FEATURE_TAIL = 1 << 11,
     /* The node replies to FRAME_INQUIRY. */
     HELLO_FEATURE_INQUIRY = 1 << 12,
+    /* The node knows FORMATS_SESSIONS. */
+    HELLO_FEATURE_SESSIONS = 1 << 13,
 };
 /* The features of this version. */
 #define HELLO_FEATURES                                                                             \
     ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD |                              \
      (uint32_t)HELLO_FEATURE_BACKUP | (uint32_t)HELLO_FEATURE_SECURITY |                           \
      (uint32_t)HELLO_FEATURE_WATCH | (uint32_t)HELLO_FEATURE_ETCD | (uint32_t)HELLO_FEATURE_TAIL | \
-     (uint32_t)HELLO_FEATURE_INQUIRY)
+     (uint32_t)HELLO_FEATURE_INQUIRY | (uint32_t)HELLO_FEATURE_SESSIONS)
 
 struct hello {
     enum peer_class class;

@@ -13,10 +13,15 @@
  * keeps the event loop turn that applies them short. */
 #define LOAD_BYTES_MAX (256u * 1024u)
 
+struct load_traits {
+    bool is_timed;    /* true if an item is a lease or a row that expires */
+    bool has_records; /* true if an item is an idempotency record */
+};
+
 /* Checks the value of a load command: a sequence of at least one snapshot item, each of which is a
- * row or a lease with correct checksums. Returns NULL, or a static sentence that says what is
- * wrong. Sets *out_is_timed if an item is a lease or a row that expires. */
-const char *load_check_items(struct bytes items, bool *out_is_timed);
+ * row, a lease or an idempotency record with correct checksums. Returns NULL, or a static sentence
+ * that says what is wrong. */
+const char *load_check_items(struct bytes items, struct load_traits *out_traits);
 
 /* Every revision is below this limit, so that a JSON parser that uses doubles reads it exactly. */
 #define SEAL_REVISION_LIMIT (UINT64_C(1) << 53)

@@ -111,7 +111,8 @@ struct record {
     /* hash of the request; a different request with this idempotency key is refused */
     struct hash128 fingerprint;
     uint64_t key_checksum; /* env_key_checksum(); 0 in a record from before FORMATS_BACKUP */
-    uint64_t sequence;     /* the record's position in the eviction queue */
+    uint64_t position;     /* the record's position in the eviction queue */
+    uint64_t sequence;     /* sequence number of the session's latest request; 0 for a plain key */
     uint64_t time_us;      /* entry time */
     uint8_t status;        /* enum kv_status */
     uint8_t result_flags;  /* struct kv_result.flags */
@@ -123,6 +124,13 @@ struct record {
 static inline size_t record_bytes(const struct record *record)
 {
     return RECORD_BYTES + record->results.count;
+}
+/* Returns the time in the record's queue item. The time of a session is rounded up by less than
+ * RECORD_QUEUE_STEP_US, so that most writes in the session leave the item unchanged. */
+#define RECORD_QUEUE_STEP_US (UINT64_C(1) << 20)
+static inline uint64_t record_queue_time_us(const struct record *record)
+{
+    return record->time_us | (record->sequence != 0 ? RECORD_QUEUE_STEP_US - 1 : 0);
 }
 /* Encodes the record into out_bytes, which must have space for record_bytes(record). */
 void record_encode(const struct record *record, uint8_t *out_bytes);
@@ -136,7 +144,7 @@ struct hash128 record_element(struct bytes env_key, struct bytes record);
 #define QUEUE_ITEM_BYTES 32u
 struct queue_item {
     struct hash128 key; /* the record's key hash */
-    uint64_t time_us;
+    uint64_t time_us;   /* record_queue_time_us() */
 };
 void queue_item_encode(const struct queue_item *item, uint8_t out_bytes[QUEUE_ITEM_BYTES]);
 TL_MUST_CHECK enum tl_err queue_item_decode(struct bytes source, struct queue_item *out_item);
@@ -155,8 +163,8 @@ struct group_state {
     uint64_t rows_count;
     struct hash128 rows_digest;
     struct hash128 records_digest;
-    uint64_t records_first; /* sequence number of the oldest idempotency record */
-    uint64_t records_next;  /* next sequence number; equal to records_first if no records exist */
+    uint64_t records_first; /* first position in the eviction queue of idempotency records */
+    uint64_t records_next;  /* next position; equal to records_first if no records exist */
     uint64_t formats;       /* the format version that the group may use (formats.h) */
     /* These fields are 0 before FORMATS_WATCH. */
     uint64_t lease_time_us;   /* the highest stamp of the lease clock */
@@ -164,7 +172,17 @@ struct group_state {
     uint64_t leases_count;
     /* etcd's API refuses to read below this revision. It is 0 before FORMATS_ETCD. */
     uint64_t compacted_revision;
+    /* These fields are 0 before FORMATS_SESSIONS. */
+    uint64_t record_holes_count;  /* positions in the queue whose item has moved to the end */
+    uint64_t sessions_count;      /* records that belong to sessions */
+    uint64_t records_restored_us; /* log time of a restore's seal; 0 if there was none */
 };
+static inline uint64_t group_state_records_count(const struct group_state *state)
+{
+    return state->records_next - state->records_first - state->record_holes_count;
+}
+/* Returns whether the counters of the idempotency records are consistent with each other. */
+bool group_state_records_are_valid(const struct group_state *state);
 /* Encodes state and configuration (opaque bytes, may be empty) with a checksum over both. */
 size_t group_state_encode(const struct group_state *state, struct bytes conf,
                           uint8_t out_bytes[GROUP_STATE_BYTES_MAX]);

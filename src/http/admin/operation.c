@@ -169,6 +169,7 @@ static void add_command(struct text *text, struct bytes payload)
     if (command.has_idempotency_key) {
         item_add_hash(text, ",\"idempotency_key_hash\":", command.idempotency_key);
     }
+    if (command.sequence != 0) item_add_number(text, ",\"sequence\":", command.sequence);
     text_add_string(text, "}");
 }
 

@@ -22,7 +22,7 @@ struct restore_step {
     struct restore restore;                 /* the row that `begin` or `end` writes */
     raft_group group;
     struct seal seal;
-    bool is_timed;          /* true if the rows have deadlines or leases */
+    struct load_traits traits;
     uint32_t written_count; /* the number of data groups that have been written to */
 };
 
@@ -130,6 +130,7 @@ static void respond_begun(struct exchange *exchange)
 {
     json_t *root = json_object();
     json_put_u64(root, "groups", data_groups_count(exchange));
+    json_put_u64(root, "format_version", node_formats(exchange->server->node));
     json_put_bool(root, "sharded", http_is_sharded(exchange->server));
     respond_document(exchange, 200, root);
 }
@@ -218,17 +219,17 @@ static void on_loaded(struct exchange *exchange, enum tl_err err, const struct k
 static void run_rows(struct exchange *exchange)
 {
     if (!require_running(exchange)) return;
-    bool is_timed = exchange->restore_step->is_timed;
-    if (is_timed && node_formats(exchange->server->node) < FORMATS_WATCH) {
-        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
-        return;
-    }
     struct command command = {
         .type = COMMAND_LOAD,
-        .is_timed = is_timed,
+        .is_timed = exchange->restore_step->traits.is_timed,
+        .has_records = exchange->restore_step->traits.has_records,
         .condition_revision = node_unwritten_revision(exchange->server->node),
         .value = exchange->request.body,
     };
+    if (node_formats(exchange->server->node) < command_required_formats(&command)) {
+        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
+        return;
+    }
     exchange_write_group(exchange, exchange->restore_step->group, &command, on_loaded);
 }
 
@@ -242,12 +243,13 @@ static bool has_lease(struct bytes env_key, struct bytes value)
 /* Returns what is wrong with the items in the body, or NULL. */
 static const char *check_rows(struct exchange *exchange, struct restore_step *step)
 {
-    const char *reason = load_check_items(exchange->request.body, &step->is_timed);
+    const char *reason = load_check_items(exchange->request.body, &step->traits);
     struct reader reader = reader_make(exchange->request.body);
     struct bytes env_key;
     struct bytes row;
     while (reason == NULL && snapshot_item_read(&reader, &env_key, &row)) {
-        if (step->is_timed && http_is_sharded(exchange->server) && has_lease(env_key, row)) {
+        if (env_key.data[0] == ENV_KEY_RECORD) continue; /* Its key does not determine a group. */
+        if (step->traits.is_timed && http_is_sharded(exchange->server) && has_lease(env_key, row)) {
             reason = "the backup has leases, so it needs a cluster without shards";
         } else if (node_group_of_key(exchange->server->node, bytes_skip(env_key, 1)) !=
                    step->group) {

@@ -107,6 +107,7 @@ struct http_counters {
     uint64_t scan_rows_count;           /* rows in responses */
     uint64_t scan_pages_cut_count;      /* pages that ended early because their time was up */
     uint64_t scan_slices_count;       /* times that a count of keys was paused until a later turn */
+    uint64_t records_refusals_count;  /* writes refused for lack of a free idempotency record */
     uint64_t denials[REFUSALS_COUNT]; /* requests refused by respond_denial(), by reason */
     uint64_t handshakes[HANDSHAKE_RESULTS_COUNT];
     uint64_t bad_records_count; /* TLS connections that failed after their handshake */
@@ -280,6 +281,7 @@ struct request_options {
     uint64_t condition_revision;
     bool has_idempotency_key;
     struct hash128 idempotency_key;
+    uint64_t sequence;         /* Trilith-Sequence; 0 if the request has none */
     struct bytes content_type; /* empty if the request has none */
     bool has_content_type;
 };

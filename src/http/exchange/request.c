@@ -150,6 +150,13 @@ static const struct failure *take_idempotency_key(struct exchange *exchange, str
     return NULL;
 }
 
+static const struct failure *take_sequence(struct request_options *options, struct bytes value)
+{
+    bool is_valid = options->sequence == 0 && parse_u64(value, &options->sequence) &&
+                    options->sequence >= 1 && options->sequence <= SEQUENCE_MAX;
+    return is_valid ? NULL : failure_of_refusal(REFUSAL_SEQUENCE);
+}
+
 /* Parses the causal token. The node later checks whether it is ahead of the cluster's time. */
 static const struct failure *take_token(struct request_options *options, struct bytes value)
 {
@@ -179,6 +186,7 @@ static const struct failure *take_field(struct exchange *exchange, const struct 
     if (text_is(name, "trilith-consistency")) return take_consistency(options, value);
     if (text_is(name, "trilith-causal-token")) return take_token(options, value);
     if (text_is(name, "idempotency-key")) return take_idempotency_key(exchange, value);
+    if (text_is(name, "trilith-sequence")) return take_sequence(options, value);
     if (!exchange->ignores_content_headers) {
         if (text_is(name, "content-type")) return take_content_type(options, value);
         if (text_is(name, "content-encoding") && !text_is_nocase(value, "identity")) {
@@ -222,7 +230,9 @@ const struct failure *exchange_take_options(struct exchange *exchange,
     for (size_t i = 0; i < request->fields_count && failure == NULL; i++) {
         failure = take_field(exchange, &request->fields[i]);
     }
-    return failure != NULL ? failure : check_old_token(exchange);
+    if (failure != NULL) return failure;
+    bool lacks_key = exchange->options.sequence != 0 && !exchange->options.has_idempotency_key;
+    return lacks_key ? failure_of_refusal(REFUSAL_SEQUENCE) : check_old_token(exchange);
 }
 
 /* Each tablet has its own log time, so a causal token of one tablet has no meaning for another. In

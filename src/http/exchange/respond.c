@@ -105,6 +105,9 @@ static void add_position(struct exchange *exchange)
     respond_number(exchange, "Trilith-Revision", exchange->revision);
     respond_number(exchange, "Trilith-Causal-Token", exchange->causal_token_us);
     respond_header(exchange, "Trilith-Node", bytes_of(server->options.address));
+    if (exchange->options.has_idempotency_key) { /* The client learns whether sessions work. */
+        respond_number(exchange, "Trilith-Format-Version", node_formats(server->node));
+    }
     bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
     if (is_local_read) add_local(exchange);
     if (exchange->is_of_tablet && !is_local_read) add_leader(exchange);

@@ -16,6 +16,7 @@ static void on_write_done(struct node_write *write, enum tl_err err, const struc
     }
     if (err == TL_OK && result->status == KV_TOO_MANY_RECORDS) {
         exchange->retry_after_s = node_log_time_seconds((uint64_t)TL_MAX(result->number, 0));
+        exchange->server->counters.records_refusals_count++;
     }
     respond_write_headers(exchange, result);
     exchange->on_written(exchange, err, result);
@@ -72,6 +73,7 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
 {
     const struct request_options *options = &exchange->options;
     struct http_server *server = exchange->server;
+    command->sequence = options->sequence;
     if (http_has_cluster(server) &&
         node_formats(server->node) < command_required_formats(command)) {
         respond_refusal(exchange, REFUSAL_NOT_ENABLED);

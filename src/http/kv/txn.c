@@ -213,7 +213,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
         respond_failure(exchange, failure_of_err(err));
         return;
     }
-    if (result->status == KV_KEY_REUSED || result->status == KV_TOO_MANY_RECORDS) {
+    if (!kv_status_is_recorded(result->status)) {
         respond_failure(exchange, failure_of_outcome(result->status));
         return;
     }

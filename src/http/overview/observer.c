@@ -22,6 +22,7 @@
 /* The quiet time for elections of tablets. A preferred leader gets its tablets back in steps that
  * are a second apart, and these should become one event. */
 #define TABLET_ELECTIONS_QUIET_MS 1500u
+#define REFUSALS_REPORT_NS UINT64_C(60000000000) /* minimum time between two reports of refusals */
 #define GROUPS_TEXT_BYTES 64u
 
 enum kind {
@@ -39,6 +40,7 @@ enum kind {
     KIND_DAMAGE,
     KIND_REPAIR,
     KIND_FAULT,
+    KIND_RECORDS_FULL,
     KINDS_COUNT
 };
 _Static_assert(KINDS_COUNT <= CLUSTER_EVENT_KINDS_MAX, "the ring counts every kind");
@@ -64,6 +66,7 @@ static const struct {
     [KIND_DAMAGE] = {"damage", CLUSTER_EVENT_ERROR, 500},
     [KIND_REPAIR] = {"repair", CLUSTER_EVENT_INFO, 500},
     [KIND_FAULT] = {"fault", CLUSTER_EVENT_WARNING, 0},
+    [KIND_RECORDS_FULL] = {"idempotency_limit", CLUSTER_EVENT_WARNING, 0},
 };
 
 struct batch {
@@ -101,6 +104,8 @@ struct observer {
     struct seen_replica replicas[NODE_GROUPS_MAX];
     uint64_t wanted[TABLETS_COUNT]; /* a checksum of each tablet's intended replicas */
     bool is_moving;
+    uint64_t refusals_count;  /* records_refusals_count at the last report */
+    uint64_t refusals_due_ns; /* earliest time of the next report */
 };
 
 /* ---- events ---- */
@@ -431,6 +436,21 @@ static void check_store(struct http_server *server, const struct node_status *no
     }
 }
 
+/* Reports the writes that were refused for lack of a free idempotency record. */
+static void check_refusals(struct http_server *server)
+{
+    struct observer *observer = server->observer;
+    unsigned long long count = server->counters.records_refusals_count - observer->refusals_count;
+    if (count == 0 || http_now_ns() < observer->refusals_due_ns) return;
+    observer->refusals_count += count;
+    observer->refusals_due_ns = http_now_ns() + REFUSALS_REPORT_NS;
+    log_event(LOG_LEVEL_WARN, "idempotency_limit",
+              "refused=%llu see=\"Trilith-Sequence, --idempotency-records\"", count);
+    record(observer, KIND_RECORDS_FULL, make_event(KIND_RECORDS_FULL),
+           "%s refused %llu write%s, because the limit of idempotency records is reached.",
+           server->options.address, count, count > 1 ? "s" : "");
+}
+
 /* Keeps members marked as up for a while after this node was paused, because all members seem
  * silent until their messages have been read. */
 static void ignore_silence_after_pause(struct observer *observer, struct node_status *node)
@@ -453,6 +473,7 @@ void observer_check(struct http_server *server)
     node_get_status(server->node, &node);
     ignore_silence_after_pause(observer, &node);
     check_store(server, &node);
+    check_refusals(server);
     check_members(observer, &node);
     check_tablets(server, &node);
     observer->node = node;

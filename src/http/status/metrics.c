@@ -299,6 +299,8 @@ static const struct {
     {"keys", "gauge", "Number of keys."},
     {"deadlines", "gauge", "Keys and leases with a deadline."},
     {"leases", "gauge", "Number of leases."},
+    {"idempotency_records", "gauge", "Idempotency records, of plain keys and of sessions."},
+    {"sessions", "gauge", "Idempotency records that belong to sessions."},
     {"history_first_revision", "gauge", "Oldest revision that this node can show to a watch."},
     {"map_used_bytes", "gauge", "Bytes of the table's pages in use."},
     {"memtable_bytes", "gauge", "Bytes in the active memtable."},
@@ -340,6 +342,8 @@ static void get_group_values(const struct http_server *server, const struct node
         status.state.rows_count,
         status.state.deadlines_count,
         status.state.leases_count,
+        group_state_records_count(&status.state),
+        status.state.sessions_count,
         status.history_first,
         status.map_used_bytes,
         status.memtable_bytes,
@@ -605,6 +609,9 @@ static void add_http(struct text *text, const struct http_server *server)
     const struct http_counters *counters = &server->counters;
     add_requests(text, counters);
     add_etcd_calls(text, counters);
+    add_counter(text, "idempotency_refusals_total",
+                "Writes refused because the limit of idempotency records was reached.",
+                counters->records_refusals_count);
     add_counter(text, "http_bad_requests_total", "Requests refused by the HTTP parser.",
                 counters->unreadable_count);
     add_counter(text, "http_bodies_too_large_total", "Bodies cut off by the HTTP parser.",

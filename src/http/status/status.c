@@ -114,8 +114,7 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_u64(group, "leases", status->state.leases_count);
     json_put_u64(group, "history_first", status->history_first);
     json_put_digests(group, server, status);
-    json_put_u64(group, "idempotency_records",
-                 status->state.records_next - status->state.records_first);
+    json_put_u64(group, "idempotency_records", group_state_records_count(&status->state));
     json_put_u64(group, "memtable_bytes", status->memtable_bytes);
     json_put_u64(group, "memtable_keys", status->memtable_keys_count);
     json_put_u64(group, "memtables_frozen", status->frozen_count);

@@ -92,8 +92,12 @@ const struct failure *failure_of_outcome(enum kv_status status)
         [KV_KEY_REUSED] = {409, "idempotency_key_reused",
                            "this Idempotency-Key was already used for a different request", false},
         [KV_TOO_MANY_RECORDS] = {429, "too_many_idempotency_keys",
-                                 "the limit of stored Idempotency-Keys is reached; retry later",
+                                 "the limit of idempotency records is reached; retry later, or use "
+                                 "a session with Trilith-Sequence",
                                  false},
+        [KV_STALE_SEQUENCE] =
+            {409, "stale_sequence",
+             "the session has already executed a request with a higher Trilith-Sequence", true},
         [KV_TXN_TOO_LARGE] = {413, "txn_too_large",
                               "the transaction would write and return more than 4 MiB", false},
         [KV_NO_LEASE] = {404, "no_lease", "the lease does not exist, has expired or was revoked",

@@ -111,6 +111,9 @@ struct failure {
       "*")                                                                                         \
     X(REFUSAL_IDEMPOTENCY_KEY, 400, "bad_request",                                                 \
       "Idempotency-Key must have 1 to 64 bytes, and be given only once")                           \
+    X(REFUSAL_SEQUENCE, 400, "bad_request",                                                        \
+      "Trilith-Sequence must be a number from 1 to 2^63 - 1, be given only once, and be "          \
+      "accompanied by an Idempotency-Key")                                                         \
     X(REFUSAL_TOKEN, 400, "bad_request",                                                           \
       "Trilith-Causal-Token must be the number from an earlier response, and be given only once")  \
     X(REFUSAL_OLD_TOKEN, 400, "bad_request",                                                       \

@@ -18,6 +18,7 @@ uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer
 {
     if (peer->id == node->self) return FORMATS_NEWEST;
     uint32_t features = peer->features[PEER_CLASS_RAFT];
+    if ((features & HELLO_FEATURE_SESSIONS) != 0) return FORMATS_SESSIONS;
     if ((features & HELLO_FEATURE_TAIL) != 0) return FORMATS_TAIL;
     if ((features & HELLO_FEATURE_ETCD) != 0) return FORMATS_ETCD;
     if ((features & HELLO_FEATURE_WATCH) != 0) return FORMATS_WATCH;

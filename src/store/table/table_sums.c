@@ -2,7 +2,7 @@
  *
  * Invariants:
  * (1) `key` is the last item's key, so it is set if and only if an item was added
- * (2) the sequences of the queue items added begin at queue_first, and have no gap
+ * (2) the positions of the queue items added are from queue_first to queue_last
  */
 
 #include "trilith/store/table_sums.h"
@@ -21,11 +21,11 @@ static void table_sums_check(const struct table_sums *sums)
 }
 
 /* Returns the hash of the fields that a queue item and its idempotency record have in common. */
-static struct hash128 pair_element(struct hash128 key, uint64_t sequence, uint64_t time_us)
+static struct hash128 pair_element(struct hash128 key, uint64_t position, uint64_t time_us)
 {
     uint8_t bytes[HASH_BYTES + 16];
     hash_put(bytes, key);
-    put_u64(bytes + HASH_BYTES, sequence);
+    put_u64(bytes + HASH_BYTES, position);
     put_u64(bytes + HASH_BYTES + 8, time_us);
     return hash_bytes(bytes_make(bytes, sizeof bytes));
 }
@@ -70,9 +70,10 @@ static enum tl_err add_record(struct table_sums *sums, struct bytes env_key, str
         return fail(err != TL_OK ? err : TL_ERR_CORRUPT, "a record fails its check", out_reason);
     }
     sums->records_count++;
+    sums->sessions_count += record.sequence != 0;
     digest_add(&sums->records_digest, record_element(env_key, value));
-    digest_remove(&sums->pairs_digest,
-                  pair_element(hash_get(env_key.data + 1), record.sequence, record.time_us));
+    digest_remove(&sums->pairs_digest, pair_element(hash_get(env_key.data + 1), record.position,
+                                                    record_queue_time_us(&record)));
     return TL_OK;
 }
 
@@ -84,13 +85,11 @@ static enum tl_err add_queue_item(struct table_sums *sums, struct bytes env_key,
     if (env_key.count != QUEUE_KEY_BYTES || queue_item_decode(value, &item) != TL_OK) {
         return fail(TL_ERR_CORRUPT, "an item of the records' queue fails its check", out_reason);
     }
-    uint64_t sequence = get_u64_be(env_key.data + 1);
-    if (sums->queue_items_count == 0) sums->queue_first = sequence;
-    if (sequence != sums->queue_first + sums->queue_items_count) {
-        return fail(TL_ERR_CORRUPT, "the records' queue has a gap", out_reason);
-    }
+    uint64_t position = get_u64_be(env_key.data + 1);
+    if (sums->queue_items_count == 0) sums->queue_first = position;
+    sums->queue_last = position;
     sums->queue_items_count++;
-    digest_add(&sums->pairs_digest, pair_element(item.key, sequence, item.time_us));
+    digest_add(&sums->pairs_digest, pair_element(item.key, position, item.time_us));
     return TL_OK;
 }
 
@@ -175,18 +174,19 @@ enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct
 const char *table_sums_reason(const struct table_sums *sums, const struct group_state *state)
 {
     table_sums_check(sums);
-    TL_ASSERT(state->records_first <= state->records_next); /* checked by group_state_decode() */
-    uint64_t records_count = state->records_next - state->records_first;
+    TL_ASSERT(group_state_records_are_valid(state)); /* checked by group_state_decode() */
+    uint64_t records_count = group_state_records_count(state);
     if (sums->rows_count != state->rows_count)
         return "the number of rows differs from the table's state";
     if (!hash_equal(sums->rows_digest, state->rows_digest)) return "the digest of the rows differs";
-    if (sums->records_count != records_count)
+    if (sums->records_count != records_count || sums->sessions_count != state->sessions_count)
         return "the number of records differs from the table's state";
     if (!hash_equal(sums->records_digest, state->records_digest)) {
         return "the digest of the records differs";
     }
     if (sums->queue_items_count != records_count ||
-        (records_count > 0 && sums->queue_first != state->records_first)) {
+        (records_count > 0 && (sums->queue_first < state->records_first ||
+                               sums->queue_last != state->records_next - 1))) {
         return "the records' queue differs from the table's state";
     }
     if (!hash_equal(sums->pairs_digest, (struct hash128){0, 0})) {

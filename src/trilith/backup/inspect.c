@@ -332,8 +332,7 @@ static void print_tables(const struct inspect *inspect)
         cli_table_set(&table, row, 2, "%" PRIu64, report->state.index);
         cli_table_set(&table, row, 3, "%" PRIu64, report->state.revision);
         cli_table_set(&table, row, 4, "%" PRIu64, report->state.rows_count);
-        cli_table_set(&table, row, 5, "%" PRIu64,
-                      report->state.records_next - report->state.records_first);
+        cli_table_set(&table, row, 5, "%" PRIu64, group_state_records_count(&report->state));
         cli_table_set(&table, row, 6, "%" PRIu64, report->totals.bytes);
         cli_table_set(&table, row, 7, "%s", digest);
     }
@@ -389,7 +388,7 @@ static json_t *json_of_table(const struct group_report *report)
     put_number(table, "term", state->term);
     put_number(table, "revision", state->revision);
     put_number(table, "rows", state->rows_count);
-    put_number(table, "records", state->records_next - state->records_first);
+    put_number(table, "records", group_state_records_count(state));
     put_number(table, "bytes", report->totals.bytes);
     put_hash(table, "rows_digest", state->rows_digest);
     put_hash(table, "records_digest", state->records_digest);

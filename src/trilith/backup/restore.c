@@ -16,6 +16,8 @@
 #include "../common/text.h"
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
+#include "trilith/kv/kv_state.h"
+#include "trilith/wire/formats.h"
 #include "trilith/wire/token.h"
 
 #define BATCH_BYTES_MAX (256u * 1024u) /* Only a single item may be larger. */
@@ -53,6 +55,7 @@ struct restore {
     uint32_t current;              /* the index of the input that is being sent */
     uint64_t revision;             /* the highest revision in any data group of any input */
     uint32_t targets_count;
+    bool keeps_records;                   /* true if the idempotency records are restored */
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
     /* The backup's tokens; at most about TOKENS_MAX. Group 0 comes first in a backup, but its
      * tokens are sent last, when all input is verified. */
@@ -228,6 +231,9 @@ static bool begin(struct restore *restore, struct trilith_client *client)
     json_t *root = post_json(restore, client, "/v1/restore/begin", body);
     if (root == NULL) return false;
     unsigned long long count = cli_json_number(root, "groups");
+    /* A record does not name its key, so its tablet in another kind of cluster is unknown. */
+    restore->keeps_records = count == restore->heads[0].data_groups_count &&
+                             cli_json_number(root, "format_version") >= FORMATS_SESSIONS;
     json_decref(root);
     if (count != 1 && count != TABLETS_COUNT) {
         (void)fprintf(stderr,
@@ -376,6 +382,19 @@ static bool maybe_save_token(struct restore *restore, struct bytes key, struct b
     return true;
 }
 
+/* Adds an idempotency record, unless the old cluster was already free to evict it. */
+static void maybe_add_record(struct restore *restore, const struct backup_item *item)
+{
+    if (!restore->keeps_records || item->group == 0) return;
+    const struct group_state *state = state_of(restore, restore->current, item->group);
+    struct record record;
+    enum tl_err err = record_decode(item->value, &record);
+    TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the record. */
+    uint64_t since_us = TL_MAX(record.time_us, state->records_restored_us);
+    if (state->time_us - TL_MIN(since_us, state->time_us) > RECORD_KEEP_US) return;
+    add_item(restore, &restore->targets[item->group - 1], item->env_key, item->value);
+}
+
 static bool take_item(void *context, const struct backup_item *item)
 {
     struct restore *restore = context;
@@ -385,6 +404,7 @@ static bool take_item(void *context, const struct backup_item *item)
         return maybe_save_token(restore, bytes_skip(item->env_key, 1), item->value);
     }
     if (kind == ENV_KEY_ROW) add_row(restore, item->env_key, item->value, lease_time_us);
+    if (kind == ENV_KEY_RECORD) maybe_add_record(restore, item);
     if (kind == ENV_KEY_LEASE) maybe_add_lease(restore, item->env_key, item->value, lease_time_us);
     return !atomic_load(&restore->is_failed);
 }

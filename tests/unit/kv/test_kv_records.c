@@ -52,7 +52,7 @@ static struct kv_result do_keyed(uint64_t n, uint32_t records_max)
 
 static uint64_t records_count(void)
 {
-    return fixture.state.group.records_next - fixture.state.group.records_first;
+    return group_state_records_count(&fixture.state.group);
 }
 
 static struct bytes record_env_key(uint64_t n, uint8_t room[ENV_KEY_BYTES_MAX])
@@ -346,7 +346,7 @@ Test(kv_records, a_record_in_another_ones_place_is_noticed)
     struct buf *stored = stored_record(1);
     struct record record;
     cr_assert_eq(record_decode(buf_bytes(stored), &record), TL_OK);
-    record.sequence++;
+    record.position++;
     record_encode(&record, stored->data);
     assert_fails(2, TL_ERR_CORRUPT);
 }

@@ -128,11 +128,11 @@ Test(node_restore, every_changed_bit_of_an_item_is_refused)
 {
     uint8_t item[ITEM_BYTES];
     (void)make_item(item);
-    bool is_timed;
-    cr_assert_null(load_check_items(bytes_make(item, sizeof item), &is_timed));
+    struct load_traits traits;
+    cr_assert_null(load_check_items(bytes_make(item, sizeof item), &traits));
     for (size_t bit = 0; bit < 8 * sizeof item; bit++) {
         item[bit / 8] ^= (uint8_t)(1u << bit % 8);
-        cr_assert_not_null(load_check_items(bytes_make(item, sizeof item), &is_timed), "bit %zu",
+        cr_assert_not_null(load_check_items(bytes_make(item, sizeof item), &traits), "bit %zu",
                            bit);
         item[bit / 8] ^= (uint8_t)(1u << bit % 8);
     }

@@ -169,7 +169,8 @@ Test(record, all_fields_are_read_back)
 {
     const struct record sent = {
         .fingerprint = {1, 2},
-        .sequence = 3,
+        .position = 3,
+        .sequence = 11,
         .time_us = 4,
         .status = 5,
         .result_flags = 6,
@@ -185,6 +186,7 @@ Test(record, all_fields_are_read_back)
     cr_assert_eq(record_decode(bytes_make(bytes, sizeof bytes), &received), TL_OK);
     cr_assert(bytes_equal(received.results, sent.results));
     cr_assert(hash_equal(received.fingerprint, sent.fingerprint));
+    cr_assert_eq(received.position, sent.position);
     cr_assert_eq(received.sequence, sent.sequence);
     cr_assert_eq(received.time_us, sent.time_us);
     cr_assert_eq(received.status, sent.status);

@@ -59,7 +59,7 @@ const struct row_header sample_row_value = {
 
 const struct record sample_record_value = {
     .fingerprint = {0x3333333333333333u, 0x4444444444444444u},
-    .sequence = 17,
+    .position = 17,
     .time_us = TIME_US,
     .status = KV_REPLACED,
     .revision = 42,
