@@ -4,7 +4,9 @@
 compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [--sliced] [SIDE ...]
 
 A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios are to the first side.
-  trilith[@BUILD]   three nodes; BUILD is the build directory of another version (this one)
+  trilith[@BUILD]   three nodes, puts in sessions; BUILD is the build directory of another version (this one)
+  keyed[@BUILD]     the same, with a new Idempotency-Key for each put instead of sessions
+  keyless[@BUILD]   the same, without Idempotency-Key
   single[@BUILD]    one node: HTTP and log without replication
   secured[@BUILD]   three nodes with a secret: TLS on both ports, and a stored token
   grpc[@BUILD]      three nodes, asked like etcd: by the same gRPC client
@@ -53,7 +55,7 @@ def installed(name, path):
 class Trilith:
     family = "kv"
 
-    credentials = ()      # options of the generator
+    options = ()          # options of the generator
 
     def __init__(self, build, options, count=3, secured=False):
         self.cluster = Cluster(count, options, start=False, secured=secured)
@@ -73,7 +75,7 @@ class Trilith:
             with open(token_file, "w") as file:
                 body = json.dumps({"name": "bench", "write": ["bench/"]})
                 file.write(self.cluster.leader().request("POST", "/v1/tokens", body).json()["token"])
-            self.credentials = ("--token-file", token_file, "--ca", self.cluster.keys.ca_file)
+            self.options += ("--token-file", token_file, "--ca", self.cluster.keys.ca_file)
 
     def leader(self):
         return self.cluster.leader().address
@@ -89,6 +91,14 @@ class Trilith:
         self.cluster.__exit__(None, None, None)
 
 
+class Keyed(Trilith):
+    options = ("--idempotency", "key")
+
+
+class Keyless(Trilith):
+    options = ("--idempotency", "none")
+
+
 class Grpc(Trilith):
     family = "etcd"
 
@@ -96,7 +106,7 @@ class Grpc(Trilith):
 class Other:
     """Servers that are no nodes of Trilith; each has a directory of its own, and they end together."""
 
-    credentials = ()
+    options = ()
 
     def __init__(self):
         base = os.environ.get("TRILITH_TEST_DIR", os.environ.get("builddir", "."))
@@ -172,7 +182,7 @@ class Redis(Other):
         return f"127.0.0.1:{self.port}"
 
 
-KINDS = {"trilith": Trilith, "single": lambda path, options: Trilith(path, options, 1),
+KINDS = {"trilith": Trilith, "keyed": Keyed, "keyless": Keyless, "single": lambda path, options: Trilith(path, options, 1),
          "secured": lambda path, options: Trilith(path, options, secured=True), "grpc": Grpc, "etcd": Etcd, "redis": Redis}
 
 
@@ -204,7 +214,7 @@ def alternate(generators):
 def ask(sides, *arguments):
     """One run of a generator for each side, in slices if there are several. Returns for each side what its generator
     prints, and its CPU time for one answer, deferred work included."""
-    commands = [[program("trilith-bench"), "--targets", s.leader(), "--family", s.family, *s.credentials, *arguments]
+    commands = [[program("trilith-bench"), "--targets", s.leader(), "--family", s.family, *s.options, *arguments]
                 for s in sides]
     before = [cpu_us(side.pids()) for side in sides]
     generators = [subprocess.Popen(command, stdout=subprocess.PIPE) for command in commands]

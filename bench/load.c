@@ -3,6 +3,9 @@
  * One thread, epoll. Every latency is kept, so that quantiles are exact. A request whose connection
  * breaks is sent again to the next node.
  *
+ * Writes have plain idempotency keys until a response has shown that the cluster has sessions. A
+ * request that is sent again keeps its idempotency key and its sequence number.
+ *
  * With routing, the key is chosen first, so that the keys stay uniform however fast each leader is.
  * If another node leads the key, the connection becomes idle, and an idle connection to that node,
  * or a new one, takes over. So the number of busy connections does not change.
@@ -21,6 +24,7 @@
 #include <string.h>
 #include <strings.h>
 #include <sys/epoll.h>
+#include <sys/random.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <time.h>
@@ -43,6 +47,7 @@
 #define ABORT_NS 30000000000ull   /* the time without any response that aborts the load */
 #define SAMPLES_MAX (64u * 1024u * 1024u)
 #define FAILURES_MAX 100000u
+#define FORMAT_VERSION_SESSIONS 5u
 
 const struct load_family load_families[] = {
     {"kv", "/v1/kv/bench/", "", "", NULL, "bench/"},
@@ -80,7 +85,9 @@ struct connection {
     bool is_busy;
     enum load_mode mode; /* the mode of the current request; never the mixed mode */
     uint64_t key;
-    raft_group tablet; /* the key's tablet; only with routing */
+    uint64_t idempotency_key; /* the number of the last write's key within the load */
+    uint64_t sequence;        /* the last write's sequence number; 0 if its key was plain */
+    raft_group tablet;        /* the key's tablet; only with routing */
     /* NULL if the connection is idle. */
     char *request;
     /* NULL without TLS. */
@@ -99,6 +106,9 @@ static struct {
     struct tls_trust *trust;
     char authorization[TOKEN_TEXT_BYTES + 32]; /* the Authorization header line, or "" */
     uint32_t targets_count;
+    uint64_t id; /* a random number; the first half of each idempotency key */
+    uint64_t idempotency_keys_count;
+    bool has_sessions; /* true if the last response to a write showed a cluster with sessions */
     bool is_routing;
     struct leaders map; /* the map at the beginning of the load */
     struct leader leaders[LEADERS_MAX];
@@ -291,6 +301,20 @@ static void use_credentials(void)
     }
 }
 
+static bool has_idempotency_key(const struct connection *c)
+{
+    return c->mode != LOAD_GET && bench.settings->idempotency != LOAD_NO_KEYS;
+}
+
+/* Gives a new write the next sequence number of the connection's session, or a plain key. */
+static void choose_idempotency_key(struct connection *c)
+{
+    if (!has_idempotency_key(c)) return;
+    bool is_in_session = bench.has_sessions && bench.settings->idempotency == LOAD_SESSIONS;
+    if (!is_in_session || c->sequence == 0) c->idempotency_key = ++bench.idempotency_keys_count;
+    c->sequence = is_in_session ? c->sequence + 1 : 0;
+}
+
 static void write_http(struct connection *c)
 {
     static const char *const methods[] = {
@@ -299,6 +323,15 @@ static void write_http(struct connection *c)
     int head = snprintf(c->request, room, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n%s",
                         methods[c->mode], bench.settings->family->path, c->key,
                         bench.settings->query, bench.authorization);
+    if (has_idempotency_key(c)) {
+        head += snprintf(c->request + head, room - (size_t)head,
+                         "Idempotency-Key: %016" PRIx64 "-%" PRIx64 "\r\n", bench.id,
+                         c->idempotency_key);
+    }
+    if (has_idempotency_key(c) && c->sequence > 0) {
+        head += snprintf(c->request + head, room - (size_t)head,
+                         "Trilith-Sequence: %" PRIu64 "\r\n", c->sequence);
+    }
     c->response.head_bytes = 0;
     c->response.is_head_done = false;
     if (c->mode != LOAD_PUT) {
@@ -455,6 +488,7 @@ static void next_request(struct connection *c)
     if (target != c->target && c->fd < 0) c->target = target; /* the connection's first request */
     if (target != c->target) c = hand_over(c, target);
     if (c->fd < 0) connect_start(c);
+    choose_idempotency_key(c);
     write_request(c);
     send_request(c);
 }
@@ -521,6 +555,14 @@ static void note_leader(const struct connection *c)
     bench.routes[c->tablet - 1] = find_leader(address);
 }
 
+/* A node without sessions would take the next write of a session for a retry. */
+static void note_sessions(struct connection *c)
+{
+    if (!has_idempotency_key(c)) return;
+    bench.has_sessions = c->response.has_sessions;
+    if (!bench.has_sessions) c->sequence = 0;
+}
+
 static void count_response(struct connection *c)
 {
     uint64_t now = clock_ns();
@@ -552,12 +594,15 @@ static void parse_head(struct response *response, const char *head_end)
     response->status = 0;
     response->body_left = 0;
     response->leader_at = 0;
+    response->has_sessions = false;
     (void)sscanf(response->head, "HTTP/1.1 %d", &response->status); /* stays 0: counted as failed */
     for (const char *line = response->head; line < head_end; line = strstr(line, "\r\n") + 2) {
         if (strncasecmp(line, "content-length:", 15) == 0) {
             response->body_left = strtoull(line + 15, NULL, 10);
         } else if (strncasecmp(line, "trilith-leader:", 15) == 0) {
             response->leader_at = (size_t)(line + 15 - response->head);
+        } else if (strncasecmp(line, "trilith-format-version:", 23) == 0) {
+            response->has_sessions = strtoul(line + 23, NULL, 10) >= FORMAT_VERSION_SESSIONS;
         }
     }
     response->is_head_done = true;
@@ -638,6 +683,7 @@ static void on_readable(struct connection *c)
     if (is_complete) {
         count_response(c);
         note_leader(c);
+        note_sessions(c);
         next_request(c);
     }
 }
@@ -783,6 +829,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
     bench.latencies_count = 0;
     bench.result = (struct load_result){.ok_count = 0};
     prng_init(&bench.prng, settings->seed);
+    if (getrandom(&bench.id, sizeof bench.id, 0) != (ssize_t)sizeof bench.id) err(1, "getrandom");
     bench.epoll = epoll_create1(EPOLL_CLOEXEC);
     if (bench.epoll < 0) {
         err(1, "epoll_create1");

@@ -24,6 +24,9 @@
 
 enum load_mode { LOAD_PUT, LOAD_GET, LOAD_MIXED, LOAD_DELETE };
 
+/* The Idempotency-Key of a write: a session for each connection, a new key each time, or none. */
+enum load_idempotency { LOAD_SESSIONS, LOAD_PLAIN_KEYS, LOAD_NO_KEYS };
+
 /* An API under load: the path of its keys, and the text around a value, which needs no escapes. */
 struct load_family {
     const char *name;
@@ -45,6 +48,7 @@ struct load_settings {
     uint32_t keys_count;
     uint32_t value_bytes;
     enum load_mode mode;
+    enum load_idempotency idempotency;
     const struct load_family *family;
     bool is_once;      /* true to request each key in order until it succeeds, not random keys */
     bool is_unrouted;  /* true to send all requests to the targets, not to the leaders */

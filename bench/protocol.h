@@ -25,6 +25,7 @@ struct response {
     size_t head_bytes; /* the bytes used in `head` */
     size_t body_left;  /* valid once the head is complete */
     size_t leader_at;  /* the offset of Trilith-Leader's value in `head`, or 0 */
+    bool has_sessions; /* true if Trilith-Format-Version shows a cluster with sessions */
     bool is_head_done;
     char head[RESPONSE_HEAD_BYTES_MAX];
     /* HTTP/2 */

@@ -29,6 +29,10 @@ static const struct argp_option options[] = {
     {"mode", 'm', "MODE", 0, "put, get or mixed (put)", 0},
     {"family", 'a', "FAMILY", 0,
      "kv, key-value-store or kvs: where keys are (kv); redis or etcd: another server", 0},
+    {"idempotency", 'i', "KIND", 0,
+     "session, key or none: a session for each connection, a new key for each write, or no key "
+     "(session)",
+     0},
     {"fill", 'f', NULL, 0, "put every key once, in order, then end", 0},
     {"query", 'q', "QUERY", 0, "appended to each path, e.g. ?consistency=local", 0},
     {"seed", 'r', "N", 0, "of the key sequence (1)", 0},
@@ -69,6 +73,14 @@ static enum load_mode parse_mode(struct argp_state *state, const char *text)
     return LOAD_PUT;
 }
 
+static enum load_idempotency parse_idempotency(struct argp_state *state, const char *text)
+{
+    if (strcmp(text, "key") == 0) return LOAD_PLAIN_KEYS;
+    if (strcmp(text, "none") == 0) return LOAD_NO_KEYS;
+    if (strcmp(text, "session") != 0) argp_error(state, "--idempotency is session, key or none");
+    return LOAD_SESSIONS;
+}
+
 static error_t parse_option(int key, char *text, struct argp_state *state)
 {
     struct arguments *arguments = state->input;
@@ -104,6 +116,9 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
         break;
     case 'a':
         settings->family = parse_family(state, text);
+        break;
+    case 'i':
+        settings->idempotency = parse_idempotency(state, text);
         break;
     case 'f':
         settings->is_once = true;

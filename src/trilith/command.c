@@ -76,6 +76,7 @@ const struct argp_option command_options[] = {
     {"certificate", OPTION_CERTIFICATE, NULL, 0,
      "grant the rights to client certificates whose common name is NAME", 0},
     {"mode", OPTION_MODE, "MODE", 0, "put (the default), get or mixed", 0},
+    {"idempotency", OPTION_IDEMPOTENCY, "KIND", 0, "session (the default), key or none", 0},
     {"connections", OPTION_CONNECTIONS, "N", 0,
      "the number of connections, each with one request at a time (64)", 0},
     {"seconds", OPTION_SECONDS, "TIME", 0, "the measured time, after one second of warm-up (10s)",
@@ -309,6 +310,8 @@ static void set_common_option(struct command *command, int key, const struct val
 /* Stores an option that sets the size of a demo cluster or the load of `bench`. */
 static void set_size_option(struct command *command, int key, const struct value *value)
 {
+    static const char *const kinds[] = {
+        [LOAD_SESSIONS] = "session", [LOAD_PLAIN_KEYS] = "key", [LOAD_NO_KEYS] = "none"};
     static const char *const modes[] = {
         [LOAD_PUT] = "put", [LOAD_GET] = "get", [LOAD_MIXED] = "mixed"};
     struct load_settings *load = &command->load;
@@ -321,6 +324,9 @@ static void set_size_option(struct command *command, int key, const struct value
         break;
     case OPTION_MODE:
         load->mode = (enum load_mode)parse_one_of(value, modes);
+        break;
+    case OPTION_IDEMPOTENCY:
+        load->idempotency = (enum load_idempotency)parse_one_of(value, kinds);
         break;
     case OPTION_CONNECTIONS:
         load->connections_count = (uint32_t)parse_number(value, 1, LOAD_CONNECTIONS_MAX);
