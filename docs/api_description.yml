@@ -283,6 +283,7 @@ paths:
         - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
         - {name: since, in: query, description: The position after which the watch begins, schema: {$ref: '#/components/schemas/Position'}}
+        - {name: Trilith-Tie-Positions, in: header, description: Asks for positions that another cluster refuses, schema: {type: string, enum: ['true']}}
         - {name: Last-Event-ID, in: header, description: Overrides since, schema: {$ref: '#/components/schemas/Position'}}
         - {name: previous, in: query, allowEmptyValue: true, schema: {type: boolean}}
         - {name: keys_only, in: query, allowEmptyValue: true, schema: {type: boolean}}
@@ -3084,7 +3085,7 @@ components:
     Ttl: {type: integer, minimum: 1, maximum: 1000000000, description: A time to live in seconds}
     QueryTtl: {type: string, pattern: '^[0-9]+(ms|s|m|h)?$', description: 'A time to live of 1 to 1000000000 whole seconds; the default unit is s'}
     LeaseId: {type: string, pattern: '^[0-9]+$'}
-    Position: {type: string, pattern: '^[0-9]+(\.[0-9]+)*$', description: 'A revision; for a range with shards, one for each tablet'}
+    Position: {type: string, pattern: '^[0-9]+(\.[0-9]+)*(@[0-9a-f]{16})?$', description: 'A revision; for a range with shards, one for each tablet. A tied position ends with @ and the first digits of the cluster id.'}
     WatchLine:
       type: object
       required: [position, events]

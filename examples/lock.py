@@ -40,7 +40,7 @@ class Lock:
         """Call this before each step. It returns when two thirds of the TTL are left, or raises Lost."""
         while now() > self.renewed + self.ttl / 3:
             sent = now()
-            status, _ = self.client.request("POST", kv(self.key, op="touch", ttl=self.ttl), "", if_match(self.fence))
+            status, _ = self.client.repeat("POST", kv(self.key, op="touch", ttl=self.ttl), "", if_match(self.fence))
             if status != 200:
                 raise Lost(self.key)
             self.renewed = sent

@@ -1,7 +1,7 @@
 """A small client for the examples: requests with failover, scans and watches.
 
 It reads the variables of the command line: TRILITH_ENDPOINTS, TRILITH_TOKEN_FILE and TRILITH_CA.
-Keys and values are text.
+Keys and values are text. A client is for one thread, and must not be used on both sides of a fork.
 """
 
 import contextlib
@@ -45,6 +45,7 @@ class Client:
     def __init__(self):
         self.endpoints = os.environ.get("TRILITH_ENDPOINTS", "127.0.0.1:8081").split(",")
         self.endpoint = 0       # This one has responded last.
+        self.session, self.sequence = None, 0
         self.headers, self.tls = {}, None
         if path := os.environ.get("TRILITH_TOKEN_FILE"):
             with open(path) as file:
@@ -64,18 +65,36 @@ class Client:
 
     def request(self, method, path, body=None, headers=None):
         """Returns the status and the JSON of the response. 404 and 412 are no errors."""
-        headers = {**self.headers, **(headers or {})}
-        if method != "GET":
-            # All attempts have the same key, so the write takes effect once if a response is lost.
-            headers["Idempotency-Key"] = uuid.uuid4().hex
+        if method == "GET":
+            return self.repeat(method, path, body, headers)
+        # The session ends unless a response shows that the cluster has sessions. An older node
+        # ignores the sequence number, and would take the next write for a retry of this one.
+        session, self.session = self.session, None
+        if session:
+            self.sequence += 1
+            key = {"Idempotency-Key": session, "Trilith-Sequence": str(self.sequence)}
+        else:
+            key = {"Idempotency-Key": uuid.uuid4().hex}
+        # All attempts have the same key, so the write takes effect once if a response is lost.
+        response, data = self.send(method, path, body, {**(headers or {}), **key})
+        if int(response.headers.get("Trilith-Format-Version", 0)) >= 5:
+            self.session = session or uuid.uuid4().hex
+        return response.status, json.loads(data)
+
+    def repeat(self, method, path, body=None, headers=None):
+        """Sends a request that is harmless to repeat, without a key. Returns as request() does."""
+        response, data = self.send(method, path, body, headers)
+        return response.status, json.loads(data)
+
+    def send(self, method, path, body, headers):
         deadline = time.monotonic() + RETRY_S
         while time.monotonic() < deadline:
             with contextlib.suppress(*BROKEN), contextlib.closing(self.connect(ATTEMPT_S)) as node:
-                node.request(method, path, body and body.encode(), headers)
+                node.request(method, path, body and body.encode(), {**self.headers, **(headers or {})})
                 response = node.getresponse()
                 data = response.read()
                 if response.status < 300 or response.status in (404, 412):
-                    return response.status, json.loads(data)
+                    return response, data
                 check_transient(response.status, data)
             self.fail_over()
         raise Unavailable(f"{method} {path}")
@@ -95,11 +114,12 @@ class Client:
 
         It continues on the next node after the last complete line, so no change is lost or repeated.
         """
+        headers = {**self.headers, "Trilith-Tie-Positions": "true"}     # Another cluster returns 410.
         lacking, lacking_since = set(), None     # These nodes no longer have the position.
         while True:
             with contextlib.suppress(*BROKEN), contextlib.closing(self.connect(SILENCE_S)) as node:
                 endpoint = self.endpoint
-                node.request("GET", f"/v1/watch?{urlencode(query, quote_via=quote)}", None, self.headers)
+                node.request("GET", f"/v1/watch?{urlencode(query, quote_via=quote)}", None, headers)
                 response = node.getresponse()
                 if response.status == 410:
                     lacking.add(endpoint)

@@ -4,6 +4,9 @@
  *             retries requests that were certainly not executed. The client adds an Idempotency-Key
  *             to writes, so it can repeat a write whose response was lost, and the write still
  *             takes effect once.
+ * Sessions:   once a response has shown that the cluster has sessions, all writes of a client share
+ *             one record there, instead of taking one each. So keep a client for many writes. The
+ *             child of a fork() gets a session and connections of its own.
  * Routing:    in a cluster with shards, a client that makes more than a few requests sends each key
  *             to the leader of its tablet: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
@@ -64,10 +67,11 @@ struct trilith_response {
     uint32_t ttl_s;    /* the key's approximate remaining seconds, or a lease's TTL; 0 if none */
     uint64_t lease;    /* the key's lease, or the lease that the request was about; 0 if none */
     bool replayed;
-    char node[280];        /* the Trilith-Node header */
-    char leader[280];      /* the Trilith-Leader header, or "" */
-    char causal_token[64]; /* the Trilith-Causal-Token header */
-    char code[64];         /* the error code, if any */
+    uint32_t format_version; /* the Trilith-Format-Version header, or 0 */
+    char node[280];          /* the Trilith-Node header */
+    char leader[280];        /* the Trilith-Leader header, or "" */
+    char causal_token[64];   /* the Trilith-Causal-Token header */
+    char code[64];           /* the error code, if any */
     /* The error message, or the reason why no response arrived. Not set for TRILITH_OK. */
     char message[TRILITH_MESSAGE_BYTES];
     uint32_t attempts_count;
@@ -117,7 +121,8 @@ const char *trilith_client_endpoint(const struct trilith_client *client);
 
 /* Sets how long a node may send nothing before the client tries the next endpoint. The default, 0,
  * means the remaining time divided by the number of endpoints, but at least one second, or six for
- * a scan with count_only, which may take a node five seconds. */
+ * a scan with count_only, which may take a node five seconds. A single endpoint may be a load
+ * balancer, so it counts as two, and is tried again on a new connection. */
 void trilith_client_set_idle_timeout(struct trilith_client *client, uint32_t seconds);
 
 /* Sets how long the DNS lookup of an endpoint may take before the timeout of a request begins. With
@@ -161,7 +166,7 @@ void trilith_client_set_stop(struct trilith_client *client, bool (*is_stopped)(v
  * path      raw, begins with '/'
  * body      may be NULL
  * headers   NULL, or an array that ends with a NULL name; no value is empty
- * is_write  adds an Idempotency-Key unless the headers have one */
+ * is_write  adds an Idempotency-Key, normally the session's, unless the headers have one */
 enum trilith_status trilith_request(struct trilith_client *client, const char *method,
                                     const char *path, const void *body, size_t body_bytes,
                                     const struct trilith_header *headers, bool is_write,
@@ -179,7 +184,7 @@ enum trilith_status trilith_get(struct trilith_client *client, const void *key, 
 
 struct trilith_write_options {
     const char *content_type;    /* NULL for application/octet-stream */
-    const char *idempotency_key; /* NULL to let the client generate a key */
+    const char *idempotency_key; /* NULL to use the client's session */
     uint64_t if_match;           /* the revision that the key must have; 0 for no condition */
     bool if_absent;
     /* At most one of ttl_s and lease may be set, and neither for a delete. Without them, a put
@@ -313,13 +318,13 @@ struct trilith_transaction {
 };
 
 /* Executes one branch of a transaction atomically. Returns TRILITH_CONDITION_FAILED if the `else`
- * branch was executed. If `idempotency_key` is NULL, the client generates a key. */
+ * branch was executed. If `idempotency_key` is NULL, the client uses its session. */
 enum trilith_status trilith_txn(struct trilith_client *client,
                                 const struct trilith_transaction *txn, const char *idempotency_key,
                                 struct trilith_response *out_response);
 /* Executes a transaction {"if":[...],"then":[...],"else":[...]}. Returns TRILITH_CONDITION_FAILED
  * if the `else` branch was executed. The response's body is JSON. Only the idempotency key and the
- * routing key of the options are used; without an idempotency key, the client generates one. */
+ * routing key of the options are used; without an idempotency key, the client uses its session. */
 enum trilith_status trilith_txn_json(struct trilith_client *client, const char *json,
                                      size_t json_bytes, const struct trilith_write_options *options,
                                      struct trilith_response *out_response);
@@ -368,7 +373,7 @@ enum trilith_status trilith_delete_range(struct trilith_client *client,
 
 /* One line of a watch. It is valid until the callback returns. */
 struct trilith_watch_line {
-    const char *json; /* {"position":"17","events":[...]}, followed by a NUL */
+    const char *json; /* {"position":"17@ID","events":[...]}, followed by a NUL */
     size_t json_bytes;
     const char *position; /* the `since` option that continues a watch after this line */
     bool has_events;
@@ -394,7 +399,8 @@ struct trilith_watch_options {
  * TRILITH_UNAVAILABLE  No endpoint has served the watch within the timeout. The caller can continue
  *                      it with the last position.
  * TRILITH_ERROR        The watch was refused. The code is "compacted" if every endpoint lacks
- *                      changes after the position; the caller then has to read the keys again. */
+ *                      changes after the position, and "wrong_cluster" if the position is from
+ *                      another cluster. The caller then has to read the keys again. */
 enum trilith_status trilith_watch(struct trilith_client *client,
                                   const struct trilith_watch_options *options,
                                   struct trilith_response *out_response);
@@ -409,7 +415,8 @@ enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t 
                                         const struct trilith_write_options *options,
                                         struct trilith_response *out_response);
 /* Renews a lease. `ttl_s` is the lease's TTL if the caller knows it, or 0. Given the TTL, the
- * client abandons an unresponsive node in time to renew the lease at another node. */
+ * client abandons an unresponsive node in time to renew the lease at another node. A renewal has no
+ * Idempotency-Key, because it is harmless to repeat. */
 enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,
                                         uint32_t ttl_s, struct trilith_response *out_response);
 /* Reads the lease with one page of its keys. `after` is `next` of the previous page, or NULL. */
@@ -423,7 +430,9 @@ enum trilith_status trilith_lease_revoke(struct trilith_client *client, uint64_t
 
 /* ---- locks ---- */
 
-/* A lock is a key with a TTL. The caller sets the first three fields, and zeroes the others. */
+/* A lock is a key with a TTL. The caller sets the first three fields, and zeroes the others. The
+ * TTL must not change while the lock is held, because a delayed renewal would restore the old
+ * one. */
 struct trilith_lock {
     const void *key; /* borrowed for as long as the lock is used */
     size_t key_bytes;

@@ -2,10 +2,13 @@
  *
  * Each attempt ends in a verdict (enum client_verdict). A request that was certainly not executed
  * is retried on the next endpoint. So is a request that may have been executed, because every write
- * carries an Idempotency-Key, which makes the retry harmless for as long as the cluster is sure to
- * remember the key. The client abandons a node that sends nothing for its share of the timeout,
- * because a stopped process still accepts connections. Between rounds over all endpoints the client
- * waits, 20 ms at first and at most 200 ms, until the timeout of the request.
+ * but a renewal has an Idempotency-Key, which makes the retry harmless for as long as the cluster
+ * is sure to remember the key. The client abandons a node that sends nothing for its share of the
+ * timeout, because a stopped process still accepts connections. Between rounds over all endpoints
+ * the client waits, 20 ms at first and at most 200 ms, until the timeout of the request.
+ *
+ * A single endpoint may be a load balancer. It gets two shares of the timeout, and a new connection
+ * after a node has been silent or unavailable, so that the retry can reach another node.
  *
  * A node that refuses with 503 only after some time has already waited for a leader or a quorum.
  * Its response is final if there is no time to wait as long again.
@@ -23,7 +26,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <time.h>
+#include <unistd.h>
 
 #include "client_internal.h"
 #include "trilith/client/client_credentials.h"
@@ -41,14 +46,17 @@
 /* Timeout for reading the cluster id of an endpoint that is not in use yet. */
 #define COMPARE_MS_MAX 500u
 #define RENEWAL_MS_MIN 500u /* minimum timeout of one attempt to renew a lease or a lock */
-#define CHECK_MS_MAX 1000u  /* timeout for resolving a leader's name and reading its cluster id */
+/* The same minimum for a single endpoint, which may be one slow node. */
+#define RENEWAL_SINGLE_MS_MIN 1000u
+#define CHECK_MS_MAX 1000u /* timeout for resolving a leader's name and reading its cluster id */
 /* Timeout of an attempt at a leader; attempts at endpoints may take longer. */
 #define ROUTED_MS_MAX 2000u
 #define CLUSTER_ID_BYTES 40u
-#define BODY_BYTES_MAX (64u * 1024u * 1024u)
 
 struct trilith_client {
     CURL *curl;
+    pid_t pid; /* the process that owns the connections and the session */
+    struct client_session session;
     uint32_t timeout_ms;
     uint32_t idle_s; /* the idle timeout; 0 for a share of the request's timeout */
     uint32_t endpoints_count;
@@ -72,11 +80,13 @@ struct trilith_client {
     struct client_routes routes;
     /* The remaining fields describe the present transfer. */
     bool is_routed;
-    bool is_connected; /* true once libcurl has connected, and so may have sent the request */
+    uint32_t sends_count; /* number of connections on which libcurl may have sent the request */
     char error[CURL_ERROR_SIZE];
     struct client_stream *stream; /* NULL if the whole body is collected in the response */
     struct trilith_response *response;
-    uint64_t idle_deadline_ms; /* the time at which a stream is aborted unless more data arrives */
+    uint64_t idle_ms;          /* the idle timeout of a request that is not a stream; 0 if none */
+    uint64_t idle_deadline_ms; /* the time at which the transfer is aborted as idle; 0 if none */
+    curl_off_t moved_bytes;    /* the bytes of the bodies that have been sent and received */
 };
 
 /* The arguments and the deadline of one request. */
@@ -85,9 +95,13 @@ struct request {
     const char *path;
     const void *body;
     size_t body_bytes;
-    struct curl_slist *headers;
+    const struct trilith_header *own_headers; /* the caller's headers; may be NULL */
+    enum client_key key;
+    bool has_changed_key;
+    struct curl_slist *headers; /* the caller's headers and the client's */
     bool is_write;
-    bool is_once; /* true for a write without an Idempotency-Key, which must not arrive twice */
+    bool is_renewal; /* true for a write without an Idempotency-Key that may be repeated */
+    bool is_once;    /* true for a write without an Idempotency-Key, which must not arrive twice */
     uint32_t idle_s_min; /* the time that a healthy node may need before it responds */
     uint64_t begin_ms;
     uint64_t deadline_ms;         /* for a stream, the deadline of its first data */
@@ -146,6 +160,7 @@ struct trilith_client *trilith_client_create(const char *endpoints, uint32_t tim
     }
     client->timeout_ms = timeout_ms;
     client->is_routing = true;
+    client->pid = getpid();
     client->curl = curl_easy_init();
     if (client->curl == NULL || !parse_endpoints(client, endpoints)) {
         trilith_client_destroy(client);
@@ -232,31 +247,20 @@ bool client_is_stopped(const struct trilith_client *client)
     return client->is_stopped != NULL && client->is_stopped(client->stop_context);
 }
 
+/* Returns the number of attempts among which the time of a request is divided. */
+static uint32_t shares_count(const struct trilith_client *client)
+{
+    return client->endpoints_count == 1 && !client->is_single_attempt ? 2 : client->endpoints_count;
+}
+
 /* A renewal must finish within a third of the TTL. An attempt gets half of that, which leaves time
  * to try another node. */
 void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s)
 {
     uint64_t attempt_ms = (uint64_t)ttl_s * 1000u / 6;
-    if (attempt_ms < RENEWAL_MS_MIN) attempt_ms = RENEWAL_MS_MIN;
-    client->attempt_ms = ttl_s != 0 && client->endpoints_count > 1 ? attempt_ms : 0;
-}
-
-static size_t on_body(char *data, size_t size, size_t count, void *context)
-{
-    struct trilith_response *response = context;
-    size_t bytes = size * count;
-    if (response->body_bytes + bytes > BODY_BYTES_MAX) {
-        return 0;
-    }
-    uint8_t *body = realloc(response->body, response->body_bytes + bytes + 1);
-    if (body == NULL) {
-        return 0;
-    }
-    memcpy(body + response->body_bytes, data, bytes);
-    response->body = body;
-    response->body_bytes += bytes;
-    response->body[response->body_bytes] = '\0';
-    return bytes;
+    uint64_t min_ms = client->endpoints_count > 1 ? RENEWAL_MS_MIN : RENEWAL_SINGLE_MS_MIN;
+    if (attempt_ms < min_ms) attempt_ms = min_ms;
+    client->attempt_ms = ttl_s != 0 && shares_count(client) > 1 ? attempt_ms : 0;
 }
 
 static size_t on_stream(char *data, size_t size, size_t count, void *context)
@@ -264,23 +268,26 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     struct trilith_client *client = context;
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
-    if (status != 200) return on_body(data, size, count, client->response);
+    if (status != 200) return client_on_body(data, size, count, client->response);
     if (!client->stream->take(client->stream, data, size * count)) return 0;
     /* The clock is read after take(), so that a slow consumer is not mistaken for an idle node. */
     client->idle_deadline_ms = clock_ms() + client->stream->idle_ms;
     return size * count;
 }
 
-/* libcurl calls this at least about once a second, and ends the transfer if it returns 1. */
+/* libcurl calls this at least about once a second, and ends the transfer if it returns 1. Its own
+ * limit for slow transfers is not used, because it counts the request's body for five seconds. */
 static int on_progress(void *context, curl_off_t download_bytes, curl_off_t downloaded_bytes,
                        curl_off_t upload_bytes, curl_off_t uploaded_bytes)
 {
     (void)download_bytes;
-    (void)downloaded_bytes;
     (void)upload_bytes;
-    (void)uploaded_bytes;
-    const struct trilith_client *client = context;
-    bool is_idle = client->stream != NULL && clock_ms() >= client->idle_deadline_ms;
+    struct trilith_client *client = context;
+    if (client->idle_ms != 0 && downloaded_bytes + uploaded_bytes != client->moved_bytes) {
+        client->moved_bytes = downloaded_bytes + uploaded_bytes;
+        client->idle_deadline_ms = clock_ms() + client->idle_ms;
+    }
+    bool is_idle = client->idle_deadline_ms != 0 && clock_ms() >= client->idle_deadline_ms;
     return is_idle || client_is_stopped(client);
 }
 
@@ -293,98 +300,6 @@ static int on_socket(void *context, curl_socket_t fd, curlsocktype purpose)
     if (client->is_routed) return CURL_SOCKOPT_ERROR;
     (void)fcntl(fd, F_SETFD, FD_CLOEXEC); /* cannot fail with an open descriptor */
     return CURL_SOCKOPT_OK;
-}
-
-static bool header_is(const char *line, size_t count, const char *name, char *out_value,
-                      size_t value_bytes)
-{
-    size_t name_count = strlen(name);
-    if (count <= name_count || line[name_count] != ':' ||
-        curl_strnequal(line, name, name_count) == 0) {
-        return false;
-    }
-    const char *value = line + name_count + 1;
-    const char *end = line + count;
-    while (value < end && (*value == ' ' || *value == '\t')) value++;
-    while (end > value && (end[-1] == '\r' || end[-1] == '\n' || end[-1] == ' ')) end--;
-    (void)snprintf(out_value, value_bytes, "%.*s", (int)(end - value), value);
-    return true;
-}
-
-static size_t on_header(char *data, size_t size, size_t count, void *context)
-{
-    struct trilith_response *response = context;
-    size_t bytes = size * count;
-    char text[64];
-    if (header_is(data, bytes, "ETag", text, sizeof text)) {
-        /* A proxy that compresses responses turns "7" into W/"7" or "7-gzip". */
-        response->revision = strtoull(text + strspn(text, "W/\""), NULL, 10);
-    } else if (header_is(data, bytes, "Trilith-Replayed", text, sizeof text)) {
-        response->replayed = strcmp(text, "true") == 0;
-    } else if (header_is(data, bytes, "Trilith-TTL", text, sizeof text)) {
-        response->ttl_s = (uint32_t)strtoul(text, NULL, 10);
-    } else if (header_is(data, bytes, "Trilith-Lease", text, sizeof text)) {
-        response->lease = strtoull(text, NULL, 10);
-    } else if (!header_is(data, bytes, "Trilith-Node", response->node, sizeof response->node) &&
-               !header_is(data, bytes, "Trilith-Leader", response->leader,
-                          sizeof response->leader) &&
-               !header_is(data, bytes, CLIENT_CAUSAL_HEADER, response->causal_token,
-                          sizeof response->causal_token) &&
-               !header_is(data, bytes, CLIENT_OLD_CAUSAL_HEADER, response->causal_token,
-                          sizeof response->causal_token)) {
-        (void)header_is(data, bytes, "Content-Type", response->content_type,
-                        sizeof response->content_type);
-    }
-    return bytes;
-}
-
-/* Sets the message for an error response without JSON. The server's HTTP parser refuses a request
- * with a line of plain text, or without a body. */
-static void take_plain_reason(struct trilith_response *response)
-{
-    const char *text = response->body != NULL ? (const char *)response->body : "";
-    int count = (int)strcspn(text, "\r\n");
-    (void)snprintf(response->message, sizeof response->message, "%.*s%sHTTP %d", count, text,
-                   count > 0 ? ", " : "", response->http_status);
-}
-
-/* Reads the code, message and outcome of a JSON error body. Other errors get only a message. */
-static void parse_error(struct trilith_response *response, char *out_outcome, size_t outcome_bytes)
-{
-    out_outcome[0] = '\0';
-    if (response->http_status < 400) {
-        return;
-    }
-    take_plain_reason(response);
-    json_t *root = json_loadb((const char *)response->body, response->body_bytes, 0, NULL);
-    const char *code = NULL;
-    const char *message = NULL;
-    const char *outcome = NULL;
-    if (root != NULL && json_unpack(root, "{s:{s:s, s?s, s?s}}", "error", "code", &code, "message",
-                                    &message, "outcome", &outcome) == 0) {
-        (void)snprintf(response->code, sizeof response->code, "%s", client_current_code(code));
-        (void)snprintf(response->message, sizeof response->message, "%s",
-                       message != NULL ? message : "");
-        (void)snprintf(out_outcome, outcome_bytes, "%s", outcome != NULL ? outcome : "");
-    }
-    json_decref(root);
-}
-
-enum client_verdict client_classify(int http_status, const char *outcome)
-{
-    /* A proxy responds with 502 also if it loses the node after it has sent the request. */
-    if (http_status == 502 || http_status == 504 ||
-        (http_status >= 400 && strcmp(outcome, "unknown") == 0)) {
-        return CLIENT_MAYBE_EXECUTED;
-    }
-    switch (http_status) {
-    case 429:
-    case 503:
-    case 507: /* this leader's disk is full; another leader may have free space */
-        return CLIENT_NOT_EXECUTED;
-    default:
-        return CLIENT_FINAL;
-    }
 }
 
 /* Sets the message and returns true if the TLS handshake failed in a way that a retry cannot fix.
@@ -425,7 +340,7 @@ static enum client_verdict classify_transport_error(const struct trilith_client 
         (void)snprintf(response->message, sizeof response->message, "%s: %s", endpoint,
                        curl_easy_strerror(code));
     }
-    if (client->is_connected) return CLIENT_MAYBE_EXECUTED;
+    if (client->sends_count > 0) return CLIENT_MAYBE_EXECUTED;
     return is_tls_failure ? CLIENT_TLS_FAILED : CLIENT_NOT_EXECUTED;
 }
 
@@ -461,7 +376,7 @@ static uint32_t idle_timeout_s(const struct trilith_client *client, const struct
                                uint64_t left_ms)
 {
     if (client->idle_s != 0) return client->idle_s;
-    uint32_t share_s = (uint32_t)(left_ms / 1000 / client->endpoints_count);
+    uint32_t share_s = (uint32_t)(left_ms / 1000 / shares_count(client));
     return share_s > request->idle_s_min ? share_s : request->idle_s_min;
 }
 
@@ -472,7 +387,9 @@ static int on_connected(void *context, char *remote_ip, char *local_ip, int remo
     (void)local_ip;
     (void)remote_port;
     (void)local_port;
-    ((struct trilith_client *)context)->is_connected = true;
+    struct trilith_client *client = context;
+    client->sends_count++;
+    if (client->idle_ms != 0) client->idle_deadline_ms = clock_ms() + client->idle_ms;
     return CURL_PREREQFUNC_OK;
 }
 
@@ -501,8 +418,6 @@ static void set_stream(struct trilith_client *client, const struct request *requ
     client->response = response;
     client->idle_deadline_ms = clock_ms() + (idle_ms < left_ms ? idle_ms : left_ms);
     (void)curl_easy_setopt(client->curl, CURLOPT_TIMEOUT_MS, 0L);
-    (void)curl_easy_setopt(client->curl, CURLOPT_LOW_SPEED_LIMIT, 0L);
-    (void)curl_easy_setopt(client->curl, CURLOPT_LOW_SPEED_TIME, 0L);
     (void)curl_easy_setopt(client->curl, CURLOPT_WRITEFUNCTION, on_stream);
     (void)curl_easy_setopt(client->curl, CURLOPT_WRITEDATA, client);
 }
@@ -528,13 +443,13 @@ static void set_request(struct trilith_client *client, const struct request *req
     (void)curl_easy_setopt(curl, CURLOPT_MAXCONNECTS, (long)(ENDPOINTS_MAX + CLIENT_LEADERS_MAX));
     client->is_routed = request->is_routed;
     client->stream = request->stream;
-    if (client->stream != NULL || client->is_stopped != NULL) {
-        (void)curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
-        (void)curl_easy_setopt(curl, CURLOPT_XFERINFODATA, client);
-        (void)curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
-    }
+    (void)curl_easy_setopt(curl, CURLOPT_XFERINFOFUNCTION, on_progress);
+    (void)curl_easy_setopt(curl, CURLOPT_XFERINFODATA, client);
+    (void)curl_easy_setopt(curl, CURLOPT_NOPROGRESS, 0L);
     client->error[0] = '\0';
-    client->is_connected = false;
+    client->sends_count = 0;
+    client->idle_ms = client->idle_deadline_ms = 0;
+    client->moved_bytes = 0;
     if (has_token(client)) {
         (void)curl_easy_setopt(curl, CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
         (void)curl_easy_setopt(curl, CURLOPT_XOAUTH2_BEARER, client->credentials->token);
@@ -544,15 +459,13 @@ static void set_request(struct trilith_client *client, const struct request *req
     if (request->is_once) {
         /* libcurl repeats a request by itself if a reused connection breaks. */
         (void)curl_easy_setopt(curl, CURLOPT_FRESH_CONNECT, 1L);
-    } else if (client->endpoints_count > 1) {
-        (void)curl_easy_setopt(curl, CURLOPT_LOW_SPEED_LIMIT, 1L);
-        (void)curl_easy_setopt(curl, CURLOPT_LOW_SPEED_TIME,
-                               (long)idle_timeout_s(client, request, left_ms));
+    } else if (request->stream == NULL && shares_count(client) > 1) {
+        client->idle_ms = (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u;
     }
     (void)curl_easy_setopt(curl, CURLOPT_HTTPHEADER, request->headers);
-    (void)curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_body);
+    (void)curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, client_on_body);
     (void)curl_easy_setopt(curl, CURLOPT_WRITEDATA, response);
-    (void)curl_easy_setopt(curl, CURLOPT_HEADERFUNCTION, on_header);
+    (void)curl_easy_setopt(curl, CURLOPT_HEADERFUNCTION, client_on_header);
     (void)curl_easy_setopt(curl, CURLOPT_HEADERDATA, response);
     if (request->body != NULL) {
         (void)curl_easy_setopt(curl, CURLOPT_POSTFIELDS, request->body);
@@ -591,11 +504,20 @@ static enum client_verdict transfer(struct trilith_client *client, const char *e
     if (code != CURLE_OK) return classify_transport_error(client, endpoint, code, response);
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
-    response->http_status = (int)status;
-    char outcome[32];
-    parse_error(response, outcome, sizeof outcome);
+    enum client_verdict verdict = client_response_end(response, (int)status);
     advise(client, endpoint, response);
-    return client_classify(response->http_status, outcome);
+    /* If libcurl has sent the request again by itself, the refusal concerns only the last copy. */
+    bool was_repeated = client->sends_count > 1;
+    return verdict == CLIENT_NOT_EXECUTED && was_repeated ? CLIENT_MAYBE_EXECUTED : verdict;
+}
+
+/* Keeps libcurl from using the connection of the last transfer again. libcurl has no function for
+ * that, but it discards a connection on which it reads the end of the input. */
+static void drop_connection(const struct trilith_client *client)
+{
+    curl_socket_t fd = CURL_SOCKET_BAD;
+    (void)curl_easy_getinfo(client->curl, CURLINFO_ACTIVESOCKET, &fd);
+    if (fd != CURL_SOCKET_BAD) (void)shutdown(fd, SHUT_RD); /* fails if it is closed already */
 }
 
 static enum client_verdict send_to(struct trilith_client *client, uint32_t index, const char *hint,
@@ -606,6 +528,8 @@ static enum client_verdict send_to(struct trilith_client *client, uint32_t index
     _Static_assert(ENDPOINTS_MAX <= 32, "a set of endpoints has 32 bits");
     client->silent &= ~(1u << index);
     if (response->http_status == 0) client->silent |= 1u << index;
+    bool is_unavailable = verdict != CLIENT_FINAL && response->http_status >= 500;
+    if (is_unavailable && shares_count(client) > client->endpoints_count) drop_connection(client);
     return verdict;
 }
 
@@ -871,7 +795,7 @@ static bool is_refusal_final(const struct trilith_client *client, const struct r
     if (refusal->waited_ms == 0) return false;
     uint64_t now_ms = clock_ms();
     uint64_t left_ms = request->deadline_ms > now_ms ? request->deadline_ms - now_ms : 0;
-    return left_ms <= refusal->waited_ms * client->endpoints_count ||
+    return left_ms <= refusal->waited_ms * shares_count(client) ||
            (client->is_single_round && is_round_over);
 }
 
@@ -893,8 +817,32 @@ static bool is_not_enabled(const struct trilith_client *client,
     return tried >= client->endpoints_count && strcmp(response->code, "not_enabled") == 0;
 }
 
+/* Returns whether no retry of the refused request can succeed. */
+static bool is_hopeless(const struct trilith_client *client,
+                        const struct trilith_response *response, uint32_t tried)
+{
+    return is_not_enabled(client, response, tried) || strcmp(response->code, "stale_sequence") == 0;
+}
+
+/* Gives a write that was certainly not executed another kind of key, if the refusal calls for that.
+ * Returns whether the key has changed. That happens once at most, so that nodes of different
+ * versions cannot keep the client in a loop. */
+static bool maybe_change_key(struct trilith_client *client, struct request *request,
+                             const struct trilith_response *response)
+{
+    enum client_key key = client_key_after_refusal(request->key, response);
+    if (key == request->key || request->has_changed_key || client->is_single_attempt) return false;
+    struct curl_slist *headers = client_make_headers(request->own_headers, key, &client->session);
+    if (headers == NULL) return false;
+    curl_slist_free_all(request->headers);
+    request->headers = headers;
+    request->key = key;
+    request->has_changed_key = true;
+    return true;
+}
+
 /* Makes attempts until a response is final, a retry is not allowed, or the timeout has passed. */
-static enum trilith_status run(struct trilith_client *client, const struct request *request,
+static enum trilith_status run(struct trilith_client *client, struct request *request,
                                struct trilith_response *response)
 {
     enum client_verdict routed = attempt_routed(client, request, response);
@@ -907,6 +855,10 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
     for (uint32_t tried = 1;; tried++) {
         uint64_t asked_ms = clock_ms();
         enum client_verdict verdict = attempt(client, request, response);
+        if (!is_unknown && verdict == CLIENT_NOT_EXECUTED &&
+            maybe_change_key(client, request, response)) {
+            verdict = attempt(client, request, response);
+        }
         if (record_tls(client, verdict)) {
             (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
@@ -925,7 +877,7 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
-        if (is_not_enabled(client, response, tried)) {
+        if (is_hopeless(client, response, tried)) {
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         if (verdict == CLIENT_NOT_EXECUTED)
@@ -956,6 +908,21 @@ static enum trilith_status run(struct trilith_client *client, const struct reque
     }
 }
 
+/* Gives the child of a fork() a session and connections of its own. The inherited handle is not
+ * destroyed, because that would end the parent's TLS connections. Returns false if memory is
+ * exhausted. */
+static bool leave_parent(struct trilith_client *client)
+{
+    if (client->pid == getpid()) return true;
+    CURL *curl = curl_easy_init();
+    if (curl == NULL) return false;
+    client->curl = curl;
+    client->pid = getpid();
+    client->session.sequence = 0;
+    client_routes_clear(&client->routes);
+    return true;
+}
+
 /* ---- streams ---- */
 
 struct following {
@@ -982,8 +949,11 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     /* A hung node is abandoned after the idle timeout, even if the client's timeout is longer. */
     uint64_t limit_ms = clock_ms() + CLIENT_WATCH_IDLE_MS;
     if (limit_ms > following->deadline_ms) limit_ms = following->deadline_ms;
+    static char tie[] = "Trilith-Tie-Positions: true";
+    struct curl_slist headers = {.data = tie};
     const struct request request = {.method = "GET",
                                     .path = path,
+                                    .headers = &headers,
                                     .idle_s_min = CLIENT_IDLE_S_MIN,
                                     .deadline_ms = limit_ms,
                                     .stream = stream};
@@ -1025,6 +995,7 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
                                   struct trilith_response *out_response)
 {
     struct following following = {.stream = stream, .deadline_ms = clock_ms() + client->timeout_ms};
+    if (!leave_parent(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
     *out_response = (struct trilith_response){.attempts_count = 0};
     client->tls_failed = 0;
     enum trilith_status status;
@@ -1047,6 +1018,16 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
 
 /* ---- requests ---- */
 
+static enum client_key choose_key(const struct trilith_client *client,
+                                  const struct request *request)
+{
+    if (!request->is_write || request->is_once || request->is_renewal ||
+        client_has_header(request->own_headers, "Idempotency-Key")) {
+        return CLIENT_KEY_NONE;
+    }
+    return client->session.is_enabled ? CLIENT_KEY_SESSION : CLIENT_KEY_PLAIN;
+}
+
 /* Sets the headers and the times of the request, and sends it. */
 static enum trilith_status submit(struct trilith_client *client, struct request *request,
                                   const struct trilith_header *headers,
@@ -1058,6 +1039,7 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
                        "the path must begin with /");
         return TRILITH_USAGE;
     }
+    if (!leave_parent(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
     if (client->lookup_s > 0) {
         char hint[CLIENT_HINT_BYTES];
         uint64_t until_ms = clock_ms() + (uint64_t)client->lookup_s * 1000u;
@@ -1065,13 +1047,14 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
     }
     request->begin_ms = clock_ms();
     request->deadline_ms = request->begin_ms + client->timeout_ms;
-    enum trilith_status status = TRILITH_USAGE;
-    if (client_make_headers(headers, request->is_write && !request->is_once, &request->headers)) {
-        status = run(client, request, out_response);
-    } else {
-        (void)snprintf(out_response->message, sizeof out_response->message,
-                       "a header is not valid");
+    request->own_headers = headers;
+    request->key = choose_key(client, request);
+    request->headers = client_make_headers(headers, request->key, &client->session);
+    if (request->headers == NULL) {
+        return client_fail(out_response, TRILITH_USAGE, "a header is not valid");
     }
+    enum trilith_status status = run(client, request, out_response);
+    client_session_update(&client->session, request->key, status, out_response);
     curl_slist_free_all(request->headers);
     return status;
 }
@@ -1105,6 +1088,22 @@ enum trilith_status client_request_routed(struct trilith_client *client, uint32_
     return submit(client, &request, headers, out_response);
 }
 
+enum trilith_status client_renew(struct trilith_client *client, const char *path,
+                                 const struct trilith_header *headers, uint32_t ttl_s,
+                                 struct trilith_response *out_response)
+{
+    struct request request = {.method = "POST",
+                              .path = path,
+                              .body = "",
+                              .is_write = true,
+                              .is_renewal = true,
+                              .idle_s_min = CLIENT_IDLE_S_MIN};
+    client_limit_attempts(client, ttl_s);
+    enum trilith_status status = submit(client, &request, headers, out_response);
+    client_limit_attempts(client, 0);
+    return status;
+}
+
 enum trilith_status trilith_request_once(struct trilith_client *client, const char *method,
                                          const char *path, const void *body, size_t body_bytes,
                                          const struct trilith_header *headers,
@@ -1126,19 +1125,4 @@ enum trilith_status trilith_request(struct trilith_client *client, const char *m
 {
     return client_request(client, method, path, body, body_bytes, headers, is_write,
                           CLIENT_IDLE_S_MIN, out_response);
-}
-
-enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,
-                                const char *message)
-{
-    *out_response = (struct trilith_response){.http_status = 0};
-    (void)snprintf(out_response->message, sizeof out_response->message, "%s", message);
-    return status;
-}
-
-void trilith_response_clear(struct trilith_response *response)
-{
-    free(response->body);
-    free(response->decoded);
-    *response = (struct trilith_response){.http_status = 0};
 }

@@ -7,7 +7,7 @@
 
 #include "client_internal.h"
 
-static bool has_header(const struct trilith_header *headers, const char *name)
+bool client_has_header(const struct trilith_header *headers, const char *name)
 {
     for (; headers != NULL && headers->name != NULL; headers++) {
         if (curl_strequal(headers->name, name) != 0) {
@@ -32,39 +32,52 @@ static bool append_header(struct curl_slist **list, const char *name, const char
     return true;
 }
 
-/* Adds an Idempotency-Key of 128 random bits, so that no two requests of any clients have the same
- * key. */
-static bool append_idempotency_key(struct curl_slist **list)
+/* Generates a key of 128 random bits, so that no two clients have the same key. */
+static bool make_key(char out_key[CLIENT_KEY_BYTES])
 {
     uint64_t words[2];
-    if (getrandom(words, sizeof words, 0) != (ssize_t)sizeof words) {
-        return false;
-    }
-    char text[33];
-    (void)snprintf(text, sizeof text, "%016llx%016llx", (unsigned long long)words[0],
+    if (getrandom(words, sizeof words, 0) != (ssize_t)sizeof words) return false;
+    (void)snprintf(out_key, CLIENT_KEY_BYTES, "%016llx%016llx", (unsigned long long)words[0],
                    (unsigned long long)words[1]);
-    return append_header(list, "Idempotency-Key", text);
+    return true;
 }
 
-bool client_make_headers(const struct trilith_header *headers, bool needs_key,
-                         struct curl_slist **out_list)
+static bool append_plain_key(struct curl_slist **list)
 {
+    char key[CLIENT_KEY_BYTES];
+    return make_key(key) && append_header(list, "Idempotency-Key", key);
+}
+
+static bool append_next_sequence(struct curl_slist **list, struct client_session *session)
+{
+    if (session->sequence == 0 && !make_key(session->key)) return false;
+    char sequence[24];
+    (void)snprintf(sequence, sizeof sequence, "%llu", (unsigned long long)++session->sequence);
+    return append_header(list, "Idempotency-Key", session->key) &&
+           append_header(list, "Trilith-Sequence", sequence);
+}
+
+struct curl_slist *client_make_headers(const struct trilith_header *headers, enum client_key key,
+                                       struct client_session *session)
+{
+    struct curl_slist *list = NULL;
     /* Without this header curl waits for "100 Continue" before it sends a large body. */
-    bool is_ok = append_header(out_list, "Expect", "");
+    bool is_ok = append_header(&list, "Expect", "");
     for (const struct trilith_header *h = headers; is_ok && h != NULL && h->name != NULL; h++) {
         /* curl omits a header without a value, so an empty Idempotency-Key would not be sent. */
-        is_ok = h->value[0] != '\0' && append_header(out_list, h->name, h->value);
+        is_ok = h->value[0] != '\0' && append_header(&list, h->name, h->value);
         /* An older node would ignore the token under its current name. */
         if (is_ok && curl_strequal(h->name, CLIENT_CAUSAL_HEADER) != 0 &&
-            !has_header(headers, CLIENT_OLD_CAUSAL_HEADER)) {
-            is_ok = append_header(out_list, CLIENT_OLD_CAUSAL_HEADER, h->value);
+            !client_has_header(headers, CLIENT_OLD_CAUSAL_HEADER)) {
+            is_ok = append_header(&list, CLIENT_OLD_CAUSAL_HEADER, h->value);
         }
     }
-    if (is_ok && !has_header(headers, "Content-Type")) {
-        is_ok = append_header(out_list, "Content-Type", "application/octet-stream");
+    if (is_ok && !client_has_header(headers, "Content-Type")) {
+        is_ok = append_header(&list, "Content-Type", "application/octet-stream");
     }
-    if (is_ok && needs_key && !has_header(headers, "Idempotency-Key")) {
-        is_ok = append_idempotency_key(out_list);
-    }
-    return is_ok;
+    if (is_ok && key == CLIENT_KEY_PLAIN) is_ok = append_plain_key(&list);
+    if (is_ok && key == CLIENT_KEY_SESSION) is_ok = append_next_sequence(&list, session);
+    if (is_ok) return list;
+    curl_slist_free_all(list);
+    return NULL;
 }

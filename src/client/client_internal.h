@@ -35,6 +35,12 @@ enum trilith_status client_request_routed(struct trilith_client *client, uint32_
  * `since` replaces options->since; "" omits the parameter. */
 char *client_watch_path(const struct trilith_watch_options *options, const char *since);
 
+/* Sends a POST that renews a lease or a lock with this TTL (0 if unknown). A renewal may be
+ * executed any number of times, so it has no Idempotency-Key and needs no record in the cluster. */
+enum trilith_status client_renew(struct trilith_client *client, const char *path,
+                                 const struct trilith_header *headers, uint32_t ttl_s,
+                                 struct trilith_response *out_response);
+
 /* Initializes the response, sets its message, and returns `status`. */
 enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,
                                 const char *message);
@@ -73,6 +79,28 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
 enum trilith_status client_watch(struct trilith_client *client,
                                  const struct trilith_watch_options *options, uint32_t idle_ms,
                                  struct trilith_response *out_response);
+
+/* ---- client_session.c ---- */
+
+#define CLIENT_KEY_BYTES 33u
+
+/* The Idempotency-Key that the client adds to a request. */
+enum client_key { CLIENT_KEY_NONE, CLIENT_KEY_PLAIN, CLIENT_KEY_SESSION };
+
+/* The session of a client. All zeros is the initial state. */
+struct client_session {
+    bool is_enabled;   /* true if the last response to a write showed a cluster with sessions */
+    uint64_t sequence; /* the last sequence number; 0 if the next write begins a new session */
+    char key[CLIENT_KEY_BYTES];
+};
+
+/* Returns the kind of key with which a refused write should be sent again. The caller must keep the
+ * key if any attempt may have been executed. */
+enum client_key client_key_after_refusal(enum client_key key,
+                                         const struct trilith_response *response);
+/* Updates the session with the result of a request. */
+void client_session_update(struct client_session *session, enum client_key key,
+                           enum trilith_status status, const struct trilith_response *response);
 
 /* ---- client_names.c ---- */
 
@@ -148,6 +176,12 @@ enum client_verdict {
     CLIENT_MAYBE_EXECUTED
 };
 
+/* These callbacks of libcurl add to the struct trilith_response that is their context. */
+size_t client_on_header(char *data, size_t size, size_t count, void *context);
+size_t client_on_body(char *data, size_t size, size_t count, void *context);
+/* Sets the status and the error of a complete response, and classifies the response. */
+enum client_verdict client_response_end(struct trilith_response *response, int http_status);
+
 /* Classifies an HTTP response by its status and the "outcome" of its error body ("" if absent). */
 enum client_verdict client_classify(int http_status, const char *outcome);
 
@@ -160,10 +194,11 @@ bool client_is_over(uint64_t elapsed_ms, uint64_t timeout_ms, bool is_unknown);
 #define CLIENT_OLD_CAUSAL_HEADER "Trilith-Token" /* the only name that older nodes know */
 
 struct curl_slist;
-/* Appends the caller's headers and the default ones to *out_list, which the caller frees. Returns
- * false if a header is invalid, or memory or random bytes are not available. */
-bool client_make_headers(const struct trilith_header *headers, bool needs_key,
-                         struct curl_slist **out_list);
+bool client_has_header(const struct trilith_header *headers, const char *name);
+/* Returns the list of a request's headers, with a new plain key or the session's next sequence
+ * number. Returns NULL if a header is not valid, or memory or random bytes are not available. */
+struct curl_slist *client_make_headers(const struct trilith_header *headers, enum client_key key,
+                                       struct client_session *session);
 
 /* Returns the current name of an error code, which differs if an older node has sent the code. */
 const char *client_current_code(const char *code);

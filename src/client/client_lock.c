@@ -12,6 +12,7 @@
 
 #include <jansson.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
 #include <time.h>
@@ -28,18 +29,44 @@ uint64_t trilith_lock_clock_ms(void)
     return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
 }
 
+/* Sends the touch that renews the lock. A repeated or delayed copy is harmless: it can only move
+ * the deadline later, and its condition fails once the lock has ended. */
+static enum trilith_status send_renewal(struct trilith_client *client,
+                                        const struct trilith_lock *lock,
+                                        struct trilith_response *out_response)
+{
+    char query[32];
+    char etag[32];
+    (void)snprintf(query, sizeof query, "?op=touch&ttl=%u", (unsigned)lock->ttl_s);
+    (void)snprintf(etag, sizeof etag, "\"%llu\"", (unsigned long long)lock->fence);
+    char *path = client_kv_path(lock->key, lock->key_bytes, query);
+    if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");
+    const struct trilith_header headers[] = {{"If-Match", etag}, {NULL, NULL}};
+    enum trilith_status status = client_renew(client, path, headers, lock->ttl_s, out_response);
+    free(path);
+    return status;
+}
+
+static enum trilith_status send_release(struct trilith_client *client,
+                                        const struct trilith_lock *lock,
+                                        struct trilith_response *out_response)
+{
+    const struct trilith_write_options options = {.if_match = lock->fence};
+    client_limit_attempts(client, lock->ttl_s);
+    enum trilith_status status =
+        trilith_delete(client, lock->key, lock->key_bytes, &options, out_response);
+    client_limit_attempts(client, 0);
+    return status;
+}
+
 /* Renews or releases the lock. */
 static enum trilith_status change(struct trilith_client *client, const struct trilith_lock *lock,
                                   bool is_release, struct trilith_response *out_response)
 {
     /* Without a revision, the request would have no condition. */
     if (lock->fence == 0) return client_fail(out_response, TRILITH_USAGE, "the lock is not held");
-    const struct trilith_write_options options = {.if_match = lock->fence,
-                                                  .ttl_s = is_release ? 0 : lock->ttl_s};
-    client_limit_attempts(client, lock->ttl_s);
-    enum trilith_status status = (is_release ? trilith_delete : trilith_touch)(
-        client, lock->key, lock->key_bytes, &options, out_response);
-    client_limit_attempts(client, 0);
+    enum trilith_status status =
+        (is_release ? send_release : send_renewal)(client, lock, out_response);
     return status == TRILITH_NOT_FOUND ? TRILITH_CONDITION_FAILED : status;
 }
 

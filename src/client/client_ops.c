@@ -343,11 +343,7 @@ enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t 
 {
     char path[LEASE_PATH_BYTES];
     make_lease_path(lease, path);
-    client_limit_attempts(client, ttl_s);
-    enum trilith_status status =
-        write_plain(client, "POST", path, NULL, CLIENT_IDLE_S_MIN, out_response);
-    client_limit_attempts(client, 0);
-    return take_lease(status, out_response);
+    return take_lease(client_renew(client, path, NULL, ttl_s, out_response), out_response);
 }
 
 enum trilith_status trilith_lease_get(struct trilith_client *client, uint64_t lease,

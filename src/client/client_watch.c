@@ -70,7 +70,7 @@ static bool take_line(struct client_stream *stream, struct watch *watch)
 {
     bool has_head = strncmp(watch->line, LINE_HEAD, strlen(LINE_HEAD)) == 0;
     const char *position = has_head ? watch->line + strlen(LINE_HEAD) : "";
-    size_t count = strspn(position, "0123456789.");
+    size_t count = strspn(position, "0123456789.@abcdef");
     if (count == 0 || count >= sizeof watch->position || position[count] != '"') {
         take_error(watch, &stream->failure);
         return false;

@@ -58,7 +58,6 @@ STATUSES_NOT_TRIED = (
     *((status, "another member would have to be down or silent", f"{LINK_FAULTS}, {OTHER_FAULTS}") for status in ("429", "503", "504")),
     ("409", "another member would have to run an older version", OTHER_FAULTS),
     ("200", "another member would have to end, as it does in overview.py", "post /v1/faults/fail-process"),
-    ("410", "the history would have to overflow, as it does in watches.py", "get /v1/watch"),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
     ("500", "the log on the disk would have to be damaged", "get /v1/log, get /v1/debug/{name}"),
     ("503", "the node would have to lose its quorum, for which this request waits up to its deadline",
@@ -187,6 +186,7 @@ def operations(cluster, secured, isolated):
             lambda: wait_for(lambda: one.get("brief").status == 404, 20, "a key to expire", one),
             ask(200, "/v1/watch?since=1&previous=true"), ask(200, "/v1/watch?key=stone&keys_only=true", Last_Event_ID="1"),
             ask(200, "/v1/watch?prefix=a&start=a&end=b", at=sharded), ask(400, "/v1/watch?since=999999"),
+            ask(200, "/v1/watch", Trilith_Tie_Positions="true"), ask(410, "/v1/watch?since=1@0123456789abcdef"),
             ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=newborn)],
         "post /v1/leases": [
             ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"), ask(400, "/v1/leases"),
@@ -725,7 +725,7 @@ def read_watch(node, request):
     connection.request("GET", request.path, headers=request.headers)
     with connection.getresponse() as response:
         lines = [response.readline()]
-        while response.status == 200 and int(json.loads(lines[-1])["position"].split(".")[0]) < int(response.headers["Trilith-Revision"]):
+        while response.status == 200 and int(json.loads(lines[-1])["position"].split("@")[0].split(".")[0]) < int(response.headers["Trilith-Revision"]):
             lines.append(response.readline())
         return Answer(response.status, response.headers, b"".join(lines))
 

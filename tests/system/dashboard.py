@@ -625,6 +625,24 @@ def check_new_cluster(browser, cluster):
     browser.wait_summary("warn", f"1 of 3 nodes is unreachable: {cluster.nodes[1].address}.", "cannot lose another node")
 
 
+def check_replaced_cluster(browser, cluster):
+    """The page must not take the revisions of the new cluster for ones that it has seen."""
+    node = cluster.nodes[0]
+    for _ in range(5):
+        node.put("stone", "granite")
+    browser.visit(f"http://{node.address}/ui/#keys")
+    browser.wait("#key-list", "stone")
+    read_key(browser, "stone", "7 bytes")
+    browser.run("window.isOld = true")
+    node.kill()
+    node.empty()
+    node.start()
+    cluster.wait_ready()
+    node.put("chalk", "white")
+    browser.wait("#key-list", "chalk")
+    wait_for(lambda: browser.run("return !window.isOld"), 20, "the page to reload")
+
+
 def check_open_cluster(browser, cluster):
     node = cluster.nodes[0]
     browser.visit(f"http://{node.address}/")
@@ -654,6 +672,7 @@ def check_secured_cluster(browser, cluster):
 
 CLUSTERS = {
     "new": (check_new_cluster, {"count": 3, "start": False}),
+    "replaced": (check_replaced_cluster, {"count": 1}),
     "open": (check_open_cluster, {"count": 5, "options": NODE_OPTIONS}),
     "sharded": (check_reshard, {"count": 4, "options": [*NODE_OPTIONS, "--shards", "2"]}),
     "secured": (check_secured_cluster, {"count": 3, "options": NODE_OPTIONS, "secured": True}),

@@ -14,6 +14,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from lib.balancer import Balancer
 from lib.cluster import ROOT, Cluster, program, run_trilith, wait_for
 
 SLEEPER = ("sh", "-c", "sleep 600 & echo $$ $! $TRILITH_FENCE; wait")
@@ -510,6 +511,84 @@ def test_compacted(_):
         watch.end(1, "compacted")
         assert json.loads(config.line(1)) == {"config/a": "1"}
         config.until(lambda: config.errors, "the message")
+
+
+def test_balancer(_):
+    """The clients have one address, and the node behind their connections is stopped."""
+    with Setting(3) as c, Balancer(c.followers()[:1]) as balancer:
+        [stopped], leader = balancer.nodes, c.leader()
+        at = ("-e", balancer.address)
+        lease = c.run("lease", "grant", "--ttl", "9")
+        keeper = c.start(*at, "lease", "keep", lease, "--timeout", "600")
+        holder = c.start(*at, "lock", "k", "--ttl", "9", "--timeout", "600", "--", *SLEEPER)
+        pid = holder.pids()[0]
+
+        def operations():
+            return c.run("-e", leader.address, "-o", "table", "log", "show", "--limit", "1000")
+
+        wait_for(lambda: "renew" in operations(), 20, "the first renewal of the lease")
+        stopped.pause()
+        balancer.nodes = [leader]
+        c.run("-e", leader.address, "put", "clock", "", "--ttl", "9")
+        for words in (["incr", "n"], ["watch", "n", "--since", "0", "--limit", "1"]):
+            with Balancer([stopped, leader, leader]) as other:
+                c.run("-e", other.address, *words)
+        wait_for(lambda: leader.get("clock").status == 404, 30, "a later key with the same TTL to expire")
+        assert not is_gone(pid) and not holder.errors and not keeper.errors, (holder.errors, keeper.errors)
+        assert leader.get("k").status == 200 and leader.request("GET", f"/v1/leases/{lease}").status == 200
+        assert leader.get("n").body == b"1"
+
+
+def test_replaced_cluster(_):
+    """The new cluster has passed the revision at which the watches resume."""
+    with Setting(1) as c:
+        node = c.nodes[0]
+        for i in range(5):
+            node.put(f"config/old{i}", "")
+        config, watch = c.example("config_store", "config/"), c.start("watch")
+        since = json.loads(watch.line(0))["position"]
+        config.line(0)
+        for process in (config, watch):
+            process.process.send_signal(signal.SIGSTOP)
+        node.kill()
+        node.empty()
+        c.restart(node)
+        for i in range(6):
+            node.put(f"config/new{i}", "")
+        for process in (config, watch):
+            process.process.send_signal(signal.SIGCONT)
+        watch.end(1, "wrong_cluster")
+        assert not events_of(watch.lines), watch.lines
+        assert list(json.loads(config.line(1))) == [f"config/new{i}" for i in range(6)]
+        c.run("watch", "--since", since, code=1, message="wrong_cluster")
+
+
+def test_flood(_):
+    """Plain keys have taken all the records that they may take, and keep them for a minute."""
+    with Setting(1, "--idempotency-records", "256") as c:
+        node = c.nodes[0]
+
+        def is_full():
+            return node.put("flood", "", {"Idempotency-Key": str(time.monotonic_ns())}).status == 429
+
+        def renewals_count():
+            return c.run("-o", "table", "log", "show", "--limit", "1000").count("touch")
+
+        holder = c.start("lock", "old", "--ttl", "6", "--", *SLEEPER)
+        holder.line(0)
+        assert any(is_full() for _ in range(256))
+        count = renewals_count()
+        assert c.run("lock", "new", "--", "echo", "mine") == "mine"
+        c.run("get", "new", code=3)
+        assert c.run("shell", input="incr 'n'\n" * 50).split() == [str(i + 1) for i in range(50)]
+        bench = c.spawn(program("trilith-bench"), "-t", node.address, "-c", "4", "--fill", "--keys", "300")
+        bench.end(0)
+        assert json.loads(bench.line(0))["ok"] == 300 and c.run("scan", "--count", "bench/") == "300"
+        holder.until(lambda: is_full() and renewals_count() >= count + 2, "two renewals")
+        holder.process.terminate()
+        holder.end(128 + signal.SIGTERM)
+        assert not holder.errors, holder.errors
+        c.run("get", "old", code=3)
 
 
 def main():

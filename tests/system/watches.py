@@ -212,7 +212,8 @@ def forms(node):
     with Watch(node, "key=other&since=0", {"Accept": "text/event-stream", "Last-Event-ID": str(revision)}) as watch:
         assert watch.response.headers["Content-Type"] == "text/event-stream"
         assert [watch.response.readline() for _ in range(3)] == [
-            b"id: %d\n" % revision, b'data: {"position":"%d","events":[]}\n' % revision, b"\n"]
+            b"id: %d@%s\n" % (revision, node.request("GET", "/v1/status").json()["cluster_id"][:16].encode()),
+            b'data: {"position":"%d","events":[]}\n' % revision, b"\n"]
     assert Watch(node, f"since={revision + 1}").error == "position_ahead"
 
 

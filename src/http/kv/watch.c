@@ -168,6 +168,11 @@ static void open_stream(struct exchange *exchange)
         respond_failure(exchange, failure_of(err));
         return;
     }
+    /* An older node would refuse a tied position, so there is none before the upgrade is
+     * finished. */
+    if (node_formats(exchange->server->node) >= FORMATS_SESSIONS) {
+        raft_id_format(exchange->server->cluster_number, watch->lines.cluster);
+    }
     watch->stream = (struct stream){.on_sent = proceed, .on_tick = on_tick, .on_stop = on_stop};
     stream_begin(exchange, &watch->stream,
                  watch->lines.is_event_stream ? "text/event-stream" : "application/x-ndjson");
@@ -276,18 +281,40 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
     return NULL;
 }
 
+/* Checks and removes the cluster's id at the end of a tied position. */
+static const struct failure *take_cluster(struct exchange *exchange, struct bytes *position)
+{
+    const uint8_t *sign = position->count > 0 ? memchr(position->data, '@', position->count) : NULL;
+    if (sign == NULL) return NULL;
+    size_t revisions_bytes = (size_t)(sign - position->data);
+    struct bytes cluster = bytes_skip(*position, revisions_bytes + 1);
+    if (cluster.count != RAFT_ID_TEXT_BYTES - 1) return failure_of_refusal(REFUSAL_POSITION);
+    struct watch_lines *lines = &exchange->watch->lines;
+    raft_id_format(exchange->server->cluster_number, lines->cluster);
+    if (!text_is(cluster, lines->cluster)) return failure_of_refusal(REFUSAL_WRONG_CLUSTER);
+    lines->is_tied = true;
+    position->count = revisions_bytes;
+    return NULL;
+}
+
 static const struct failure *take_since(struct exchange *exchange, struct query_param since)
 {
     struct watch *watch = exchange->watch;
     for (size_t i = 0; i < exchange->request.fields_count; i++) {
         const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, "trilith-tie-positions")) {
+            watch->lines.is_tied = text_is(text_trim(field->value), "true");
+            if (!watch->lines.is_tied) return failure_of_refusal(REFUSAL_TIE_POSITIONS);
+        }
         if (!text_is(field->name, "last-event-id")) continue;
         since = (struct query_param){.is_present = true, .value = text_trim(field->value)};
     }
     watch->has_since = since.is_present;
     watch->lines.positions_count = watch->node_watch.groups_count;
+    if (!since.is_present) return NULL;
+    const struct failure *failure = take_cluster(exchange, &since.value);
+    if (failure != NULL) return failure;
     bool is_valid =
-        !since.is_present ||
         watch_position_parse(since.value, watch->lines.positions_count, watch->lines.positions);
     return is_valid ? NULL : failure_of_refusal(REFUSAL_POSITION);
 }

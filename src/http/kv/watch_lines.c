@@ -18,22 +18,25 @@ bool watch_position_parse(struct bytes text, uint32_t count, uint64_t *out_posit
 
 /* ---- lines ---- */
 
-static void add_position(const struct watch_lines *lines, struct text *text)
+static void add_position(const struct watch_lines *lines, bool is_tied, struct text *text)
 {
     for (uint32_t i = 0; i < lines->positions_count; i++) {
         item_add_number(text, i > 0 ? "." : "", lines->positions[i]);
     }
+    if (!is_tied || lines->cluster[0] == '\0') return;
+    text_add_string(text, "@");
+    text_add_string(text, lines->cluster);
 }
 
 static void begin_line(const struct watch_lines *lines, struct text *text)
 {
     if (lines->is_event_stream) {
         text_add_string(text, "id: ");
-        add_position(lines, text);
+        add_position(lines, true, text); /* an EventSource cannot send a header to ask for that */
         text_add_string(text, "\ndata: ");
     }
     text_add_string(text, "{\"position\":\"");
-    add_position(lines, text);
+    add_position(lines, lines->is_tied, text);
     text_add_string(text, "\",\"events\":[");
 }
 

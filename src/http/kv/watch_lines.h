@@ -8,6 +8,7 @@
 #define TL_HTTP_WATCH_LINES_H
 
 #include "../syntax/syntax.h"
+#include "trilith/wire/genesis.h"
 #include "trilith/wire/tablet.h"
 
 /* The maximum size of the text that one call of watch_lines_step() adds. */
@@ -17,6 +18,9 @@ struct watch_lines {
     /* The owner sets these fields. */
     bool is_event_stream; /* true if the lines are sent as server-sent events */
     bool has_no_values;
+    /* The id that follows the revisions of a tied position; "" if no position is tied. */
+    char cluster[RAFT_ID_TEXT_BYTES];
+    bool is_tied; /* true if the lines have tied positions, and not only the ids of their events */
     uint32_t positions_count;
     /* The revision reached in each watched group. Encoding an event advances its group's entry. */
     uint64_t positions[TABLETS_COUNT];

@@ -97,9 +97,12 @@ struct failure {
       "keys")                                                                                      \
     X(REFUSAL_POSITION, 400, "bad_request",                                                        \
       "the position must be a revision; for a range in a cluster with shards, 24 revisions "       \
-      "joined by dots")                                                                            \
+      "joined by dots; it may end with @ and the 16 digits of a cluster")                          \
+    X(REFUSAL_TIE_POSITIONS, 400, "bad_request", "Trilith-Tie-Positions must be true")             \
     X(REFUSAL_POSITION_AHEAD, 400, "position_ahead",                                               \
       "the position is above the current revision; it may belong to another cluster")              \
+    X(REFUSAL_WRONG_CLUSTER, 410, "wrong_cluster",                                                 \
+      "the position belongs to another cluster; watch from now on, and read the keys again")       \
     X(REFUSAL_COMPACTED, 410, "compacted",                                                         \
       "the history no longer has the changes after the position; watch from now on, and read the " \
       "keys again")                                                                                \

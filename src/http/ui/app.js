@@ -43,6 +43,7 @@ const state = {
     elections: [],
 };
 
+let clusterId = null;
 let receivedMs = 0; // The value of performance.now() at the last overview.
 
 function showFrame({cluster, view}) {
@@ -83,6 +84,14 @@ function loadDetails() {
     events.loadEvents(state).then(isLoaded => isLoaded && render());
 }
 
+/* The node may have been emptied and have joined another cluster. All that the page remembers, such
+ * as the revisions of keys and the indexes of logs, would then be wrong. */
+function isOtherCluster({status}) {
+    if (!/[^0]/.test(status.cluster_id)) return false; // The node has no cluster yet.
+    clusterId ??= status.cluster_id;
+    return status.cluster_id !== clusterId;
+}
+
 async function poll() {
     const options = {signal: AbortSignal.timeout(POLL_MS_MAX)};
     let overview;
@@ -93,10 +102,12 @@ async function poll() {
         state.failure = explainRead(error);
         return;
     }
-    if (!overview.nodes.some(node => node.address === overview.served_by && node.report)) {
+    const self = overview.nodes.find(node => node.address === overview.served_by && node.report);
+    if (!self) {
         state.failure = "This node is not a member of the cluster. Open the page of a member.";
         return;
     }
+    if (isOtherCluster(self.report)) return location.reload();
     receivedMs = performance.now();
     state.failure = null;
     state.cluster = describeCluster(overview, state.cluster);

@@ -142,6 +142,7 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
     if (member->status == NULL) return;
     node->client = cli_connect(cli, member->endpoint, verify_timeout_ms(cli));
     if (node->client == NULL) return;
+    trilith_client_set_idle_timeout(node->client, verify_timeout_ms(cli) / 1000);
     char path[PATH_BYTES];
     verify_path(cli, path);
     struct trilith_response response;

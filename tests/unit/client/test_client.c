@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/socket.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "client_internal.h"
@@ -81,6 +82,7 @@ struct server {
     uint32_t delay_s;         /* before each answer */
     bool lingers;             /* a connection stays open until the client closes it */
     char requests[RESPONSES_MAX][4096];
+    uint32_t late_requests_count; /* number of further requests on lingering connections */
 };
 
 static const char ok_response[] = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nETag: \"7\"\r\n\r\nok";
@@ -98,7 +100,7 @@ static void *serve(void *context)
             cr_assert_eq(write(connection, response, strlen(response)), (ssize_t)strlen(response));
         }
         char byte;
-        if (server->lingers) (void)!read(connection, &byte, 1);
+        if (server->lingers && read(connection, &byte, 1) > 0) server->late_requests_count++;
         close(connection);
     }
     return NULL;
@@ -806,6 +808,7 @@ Test(client, lock_that_is_granted_late_is_not_trusted, .timeout = 600)
                      .delay_s = 1}}};
     struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 1};
     scene_begin(&scene, 1, 60000);
+    trilith_client_set_single_attempt(scene.client);
     cr_assert_eq(trilith_lock_acquire(scene.client, &lock, false, &scene.response),
                  TRILITH_CONDITION_FAILED);
     scene_end(&scene);
@@ -831,4 +834,221 @@ Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600
     scene_end(&scene);
     cr_assert_eq(lock.fence, 7);
     expect_request(&scene.servers[0], 3, "op=touch");
+}
+
+/* ---- sessions ---- */
+
+#define FORMAT(status, version, body) \
+    HEAD(status) "Trilith-Format-Version: " version "\r\n\r\n" body
+#define NO_RECORD FORMAT("429", "5", ERROR("too_many_idempotency_keys"))
+
+/* Describes the keys of the requests: a letter for each different key, followed by the sequence
+ * number if there is one, or a dash for no key. */
+static void expect_keys(const struct server *server, const char *expected)
+{
+    char keys[RESPONSES_MAX][64];
+    uint32_t keys_count = 0;
+    char text[128] = "";
+    for (uint32_t i = 0; i < server->responses_count; i++) {
+        const char *request = server->requests[i];
+        char letter = '-';
+        if (strstr(request, "Idempotency-Key") != NULL) {
+            idempotency_key_of(request, keys[keys_count]);
+            uint32_t at = 0;
+            while (strcmp(keys[at], keys[keys_count]) != 0) at++;
+            if (at == keys_count) keys_count++;
+            letter = (char)('a' + at);
+        }
+        const char *sequence = strstr(request, "Trilith-Sequence: ");
+        sequence = sequence != NULL ? sequence + strlen("Trilith-Sequence: ") : "";
+        snprintf(text + strlen(text), sizeof text - strlen(text), "%s%c%.*s", i > 0 ? " " : "",
+                 letter, (int)strcspn(sequence, "\r"), sequence);
+    }
+    cr_assert_str_eq(text, expected);
+}
+
+static enum trilith_status increment(struct scene *scene, const char *key)
+{
+    const struct trilith_write_options options = {.idempotency_key = key};
+    trilith_response_clear(&scene->response);
+    return trilith_incr(scene->client, "k", 1, 1, &options, &scene->response);
+}
+
+/* Sends equal increments, which must succeed, and checks the keys of all attempts. */
+static void check_increments(struct scene *scene, uint32_t count, const char *keys)
+{
+    scene_begin(scene, 1, 60000);
+    for (uint32_t i = 0; i < count; i++) cr_assert_eq(increment(scene, NULL), TRILITH_OK);
+    scene_end(scene);
+    expect_keys(&scene->servers[0], keys);
+}
+
+Test(client, session_begins_when_the_cluster_has_shown_its_format, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {FORMAT("200", "4", ""), FORMAT("200", "5", ""), NULL,
+                                   FORMAT("200", "5", ""), FORMAT("200", "6", "")},
+                     .responses_count = 5}}};
+    check_increments(&scene, 4, "a b c1 c1 c2");
+}
+
+/* Such a node ignores Trilith-Sequence, so it executes an increment only if its key is new. */
+Test(client, node_without_sessions_gets_a_new_key_for_each_equal_increment, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {RESPONSE("200", ""), RESPONSE("200", ""), RESPONSE("200", "")},
+                     .responses_count = 3}}};
+    check_increments(&scene, 3, "a b c");
+}
+
+Test(client, session_ends_when_a_node_without_sessions_responds, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {FORMAT("200", "5", ""), RESPONSE("200", ""),
+                                   FORMAT("200", "5", ""), FORMAT("200", "5", "")},
+                     .responses_count = 4}}};
+    check_increments(&scene, 4, "a b1 c d1");
+}
+
+Test(client, write_that_is_not_enabled_in_a_session_gets_a_plain_key, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {FORMAT("200", "5", ""), FORMAT("503", "4", ERROR("not_enabled")),
+                                   FORMAT("200", "4", ""), FORMAT("200", "4", "")},
+                     .responses_count = 4}}};
+    check_increments(&scene, 3, "a b1 c d");
+}
+
+Test(client, plain_key_without_a_free_record_is_replaced_by_a_session, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {RESPONSE("429", ERROR("too_many_idempotency_keys")), NO_RECORD,
+                                   FORMAT("200", "5", ""), FORMAT("200", "5", "")},
+                     .responses_count = 4}}};
+    check_increments(&scene, 2, "a a b1 b2");
+}
+
+Test(client, write_of_unknown_outcome_keeps_its_key, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {NULL, NO_RECORD, FORMAT("200", "5", ""), NULL,
+                                   FORMAT("503", "4", ERROR("not_enabled"))},
+                     .responses_count = 5}}};
+    scene_begin(&scene, 1, 60000);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_UNKNOWN);
+    scene_end(&scene);
+    expect_keys(&scene.servers[0], "a a a b1 b1");
+}
+
+/* The first connection stays open, and is closed when the next request arrives. libcurl then
+ * repeats that request by itself. */
+Test(client, write_that_libcurl_has_repeated_keeps_its_key, .timeout = 600)
+{
+    static const char no_record[] =
+        "HTTP/1.1 429 X\r\nConnection: close\r\nTrilith-Format-Version: 5\r\nContent-Length: "
+        "46\r\n\r\n"
+        "{\"error\":{\"code\":\"too_many_idempotency_keys\"}}";
+    static struct scene scene = {.servers = {{.responses = {ok_response, no_record, ok_response},
+                                              .responses_count = 3,
+                                              .lingers = true}}};
+    check_increments(&scene, 2, "a b b");
+}
+
+/* The lost write may have reached a node without sessions. */
+Test(client, session_does_not_continue_after_a_lost_or_stale_write, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {
+            {.responses = {FORMAT("200", "5", ""), NULL,
+                           FORMAT(
+                               "409", "5",
+                               "{\"error\":{\"code\":\"stale_sequence\",\"outcome\":\"unknown\"}}"),
+                           FORMAT("200", "5", "")},
+             .responses_count = 4}}};
+    scene_begin(&scene, 1, 60000);
+    trilith_client_set_single_attempt(scene.client);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_UNKNOWN);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_UNKNOWN);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    scene_end(&scene);
+    expect_keys(&scene.servers[0], "a b1 c1 d1");
+}
+
+Test(client, key_of_the_caller_stays_plain, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {FORMAT("200", "5", ""), NO_RECORD, FORMAT("200", "5", ""),
+                                   FORMAT("200", "5", "")},
+                     .responses_count = 4}}};
+    scene_begin(&scene, 1, 60000);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    cr_assert_eq(increment(&scene, "mine"), TRILITH_OK);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    scene_end(&scene);
+    expect_keys(&scene.servers[0], "a b b c1");
+}
+
+Test(client, child_of_a_fork_has_its_own_session, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {FORMAT("200", "5", ""), FORMAT("200", "5", ""),
+                                   FORMAT("200", "5", ""), FORMAT("200", "5", "")},
+                     .responses_count = 4}}};
+    scene_begin(&scene, 1, 60000);
+    for (int i = 0; i < 2; i++) cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    pid_t child = fork();
+    if (child == 0) _exit((int)increment(&scene, NULL));
+    int status;
+    cr_assert_eq(waitpid(child, &status, 0), child);
+    cr_assert_eq(status, 0);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    scene_end(&scene);
+    expect_keys(&scene.servers[0], "a b1 c1 b2");
+}
+
+Test(client, renewals_have_no_key_and_are_retried, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {NULL, RESPONSE("200", "{\"lease\":\"3\"}"), NULL,
+                                   RESPONSE("200", ""), RESPONSE("200", "")},
+                     .responses_count = 5}}};
+    struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600, .fence = 7};
+    const struct trilith_write_options options = {.ttl_s = 5};
+    scene_begin(&scene, 1, 60000);
+    cr_assert_eq(trilith_lease_renew(scene.client, 3, 600, &scene.response), TRILITH_OK);
+    trilith_response_clear(&scene.response);
+    cr_assert_eq(trilith_lock_renew(scene.client, &lock, &scene.response), TRILITH_OK);
+    trilith_response_clear(&scene.response);
+    cr_assert_eq(trilith_touch(scene.client, "k", 1, &options, &scene.response), TRILITH_OK);
+    scene_end(&scene);
+    expect_keys(&scene.servers[0], "- - - - a");
+}
+
+/* ---- a single endpoint ---- */
+
+Test(client, single_endpoint_that_is_silent_gets_a_new_connection, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {NULL, ok_response}, .responses_count = 2, .lingers = true}}};
+    scene_begin(&scene, 1, 5000);
+    cr_assert_eq(
+        trilith_put(scene.client, "k", 1, "a value of some length", 22, NULL, &scene.response),
+        TRILITH_OK);
+    scene_end(&scene);
+    expect_keys(&scene.servers[0], "a a");
+}
+
+Test(client, single_endpoint_that_is_unavailable_gets_a_new_connection, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {"HTTP/1.1 503 X\r\nContent-Length: 0\r\n\r\n",
+                                   "HTTP/1.1 401 X\r\nContent-Length: 0\r\n\r\n"},
+                     .responses_count = 2,
+                     .lingers = true}}};
+    scene_begin(&scene, 1, 60000);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_ERROR);
+    scene_end(&scene);
+    cr_assert_eq(scene.servers[0].late_requests_count, 0);
 }

@@ -26,6 +26,8 @@ Test(http_watch, invalid_requests_do_not_reach_the_node)
     const char *const wrong[][2] = {
         {"GET", "/v1/watch?since="},
         {"GET", "/v1/watch?since=1.2"},
+        {"GET", "/v1/watch?since=1@"},
+        {"GET", "/v1/watch?since=1@abc"},
         {"GET", "/v1/watch?key="},
         {"GET", "/v1/watch?key=a&prefix=a"},
         {"GET", "/v1/watch?previous=2"},
