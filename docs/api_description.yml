@@ -13,6 +13,9 @@ info:
     Trilith-Leader. It has the address (HOST:PORT) of the node that leads the key's tablet, if that is
     another node. A client saves a hop by sending the next keys of that tablet there; see /v1/tablets.
 
+    Any request may have the header Trilith-Intended-Node, with the address (HOST:PORT) of the only node
+    that may execute it. Other nodes respond with 421 and the code wrong_node.
+
     A node with --secret-file needs TLS and an access token; docs/security.md lists the right that each
     path needs. A response that denies access has no Trilith- headers, and neither has such a node's
     response to a request without a valid token. For some seconds after its start, the node responds to
@@ -2679,7 +2682,9 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
     UnknownHost:
-      description: The request has no token, and its Host header is not a name of the node (code unknown_host)
+      description: >-
+        The request has no token, and its Host header is not a name of the node (code unknown_host), or
+        Trilith-Intended-Node names another node (code wrong_node)
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}

@@ -151,6 +151,14 @@ void trilith_client_set_single_round(struct trilith_client *client);
  *
  * cluster_id  the expected id, or "" to compare all responding endpoints at the first failover */
 void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id);
+/* Binds the client to one node, whose endpoint may be a load balancer. Requests name the node in
+ * Trilith-Intended-Node, so that other nodes refuse them, and are repeated until that node
+ * responds. Even a single attempt includes these repetitions. If the node is not reached, a request
+ * ends with TRILITH_UNAVAILABLE. It ends with TRILITH_ERROR and the code wrong_node if it is not a
+ * GET, and another node, of a version that ignores the header, may have executed it.
+ *
+ * address  as in the field `node` of a response, or "" to accept any node again */
+void trilith_client_set_node(struct trilith_client *client, const char *address);
 /* Makes a request, a watch or the wait for a lock end early when `is_stopped` returns true. The
  * client calls the function about once a second or more often, on its own thread. It can read a
  * flag that a signal handler or another thread sets. A request ends as if its timeout had passed.

@@ -33,6 +33,10 @@
 #include "client_internal.h"
 #include "trilith/client/client_credentials.h"
 
+/* The responses of other nodes after which an attempt at one particular node ends, and the same
+ * limit for consecutive responses of one node, which suggest that there is no load balancer. */
+#define MISSES_MAX 512u
+#define SAME_MISSES_MAX 32u
 #define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
 #define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX
 #define CONNECT_TIMEOUT_MS 500L
@@ -76,6 +80,7 @@ struct trilith_client {
     uint32_t trusted;    /* the endpoint whose cluster id needs no check; ENDPOINTS_MAX if none */
     uint32_t silent;     /* bit n is set if the last request to endpoint n got no response */
     uint32_t tls_failed; /* bit n is set if the last attempt at endpoint n had CLIENT_TLS_FAILED */
+    char node[ENDPOINT_BYTES_MAX]; /* the only node whose responses are accepted; "" for any */
     bool is_routing;
     struct client_routes routes;
     /* The remaining fields describe the present transfer. */
@@ -235,6 +240,23 @@ void trilith_client_set_cluster(struct trilith_client *client, const char *clust
     (void)snprintf(client->cluster_id, sizeof client->cluster_id, "%s", cluster_id);
 }
 
+void trilith_client_set_node(struct trilith_client *client, const char *address)
+{
+    /* A line break would end the header. */
+    (void)snprintf(client->node, sizeof client->node, "%.*s", (int)strcspn(address, "\r\n"),
+                   address);
+}
+
+/* Returns whether the client is bound to a node, and the response is not from that node. A denial
+ * or a proxy's error names no node, and is accepted as the failure that it is. */
+static bool is_from_other_node(const struct trilith_client *client,
+                               const struct trilith_response *response, long http_status)
+{
+    if (client->node[0] == '\0' || http_status == 0) return false;
+    return response->node[0] != '\0' ? strcmp(response->node, client->node) != 0
+                                     : http_status < 400;
+}
+
 void trilith_client_set_stop(struct trilith_client *client, bool (*is_stopped)(void *context),
                              void *context)
 {
@@ -269,6 +291,7 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     if (status != 200) return client_on_body(data, size, count, client->response);
+    if (is_from_other_node(client, client->response, status)) return 0;
     if (!client->stream->take(client->stream, data, size * count)) return 0;
     /* The clock is read after take(), so that a slow consumer is not mistaken for an idle node. */
     client->idle_deadline_ms = clock_ms() + client->stream->idle_ms;
@@ -618,6 +641,40 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
     return CLIENT_FINAL;
 }
 
+/* Sends the request to the current endpoint until client->node responds. A balancer may choose a
+ * node for each request, so the connection is replaced only if it leads to the same node twice. */
+static enum client_verdict send_to_node(struct trilith_client *client, const char *hint,
+                                        struct request request, struct trilith_response *response)
+{
+    char line[ENDPOINT_BYTES_MAX + 32];
+    (void)snprintf(line, sizeof line, "Trilith-Intended-Node: %s", client->node);
+    struct curl_slist headers = {.data = line, .next = request.headers};
+    request.headers = &headers;
+    char other[sizeof response->node] = "";
+    bool may_be_executed = false;
+    for (uint32_t misses = 0, same = 0; misses < MISSES_MAX && same < SAME_MISSES_MAX; misses++) {
+        enum client_verdict verdict = send_to(client, client->endpoint, hint, &request, response);
+        if (!is_from_other_node(client, response, response->http_status)) return verdict;
+        /* An older node ignores the header. */
+        may_be_executed = strcmp(request.method, "GET") != 0 && verdict != CLIENT_NOT_EXECUTED &&
+                          strcmp(response->code, "wrong_node") != 0;
+        same = strcmp(other, response->node) == 0 ? same + 1 : 0;
+        if (same % 2 == 1) drop_connection(client);
+        memcpy(other, response->node, sizeof other);
+        response_begin(response);
+        if (may_be_executed || clock_ms() >= request.deadline_ms || client_is_stopped(client))
+            break;
+    }
+    response->http_status = may_be_executed ? 421 : 0;
+    (void)snprintf(response->code, sizeof response->code, "wrong_node");
+    (void)snprintf(response->message, sizeof response->message,
+                   "%.130s was not reached: %.130s has led to %.130s%s", client->node,
+                   client->endpoints[client->endpoint],
+                   other[0] != '\0' ? other : "an unnamed node",
+                   may_be_executed ? ", which may have executed the request" : "");
+    return may_be_executed ? CLIENT_FINAL : CLIENT_NOT_EXECUTED;
+}
+
 static enum client_verdict attempt(struct trilith_client *client, const struct request *whole,
                                    struct trilith_response *response)
 {
@@ -636,7 +693,9 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
         enum client_verdict verdict = check_cluster(client, hint, request->deadline_ms, response);
         if (verdict != CLIENT_FINAL) return verdict;
     }
-    enum client_verdict verdict = send_to(client, client->endpoint, hint, request, response);
+    enum client_verdict verdict = client->node[0] != '\0'
+                                      ? send_to_node(client, hint, limited, response)
+                                      : send_to(client, client->endpoint, hint, request, response);
     /* After a lost connection, another process may have this address. */
     if (response->http_status == 0) client->trusted = ENDPOINTS_MAX;
     return verdict;
@@ -654,7 +713,7 @@ static bool uses_tls_now(const struct trilith_client *client)
  * additional attempt. */
 static bool may_route(const struct trilith_client *client, const struct request *request)
 {
-    if (request->tablet == 0 || !client->is_routing) return false;
+    if (request->tablet == 0 || !client->is_routing || client->node[0] != '\0') return false;
     if (client->is_single_attempt || client->attempt_ms != 0) return false;
     if (client->checks_cluster && client->endpoint != client->trusted) return false;
     return uses_tls_now(client) || !has_token(client);

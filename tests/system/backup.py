@@ -134,6 +134,7 @@ class Proxy:
                                                  {"Content-Type": self.headers["Content-Type"]}, 30)
                     if effect != "drop":
                         self.send_response(response.status)
+                        self.send_header("Trilith-Node", response.headers["Trilith-Node"])
                         self.send_header("Content-Length", str(len(response.body)))
                         self.end_headers()
                         self.wfile.write(flip(response.body, len(response.body) // 2) if effect == "flip" else response.body)
@@ -380,6 +381,7 @@ def test_failed_source(_):
     with filled_cluster(3, 8000) as old:
         path = os.path.join(old.dir, "backup")
         node, other = old.followers()
+        rest = [other, old.leader()]      # With fewer endpoints than members, the command would bypass the proxy.
 
         def fail():
             node.kill()
@@ -387,14 +389,14 @@ def test_failed_source(_):
 
         for effect in ("drop", "flip"):
             with Proxy(node, CHUNK + "2", lambda effect=effect: effect) as proxy:
-                data = expect(0, "Saved 8000 keys", [proxy], "backup", "-").stdout
+                data = expect(0, "Saved 8000 keys", [proxy, *rest], "backup", "-").stdout
             expect(0, "8000 keys", [], "verify", "-", input=data)
         with Proxy(node, CHUNK + "2", fail) as proxy:
-            expect(0, "Saved 8001 keys", [proxy], "backup", path)
+            expect(0, "Saved 8001 keys", [proxy, *rest], "backup", path)
         assert summary(rows_of_file(path)) == summary(rows_of_node(other)) and verify(path)["keys"] == 8001
         old.wait_ready([node.start()])
         with Proxy(node, CHUNK + "2", fail) as proxy:
-            data = expect(5, "a pipe cannot be rewound", [proxy], "backup", "-").stdout
+            data = expect(5, "a pipe cannot be rewound", [proxy, *rest], "backup", "-").stdout
         expect(1, "truncated", [], "verify", "-", input=data)
 
 

@@ -96,15 +96,16 @@ def is_json(text):
         return False
 
 
-def test_formats(node):
+def test_formats(node, member=None):
     """A pipe gets JSON only with -o json. Otherwise it gets the bare result, or the table if there is none."""
+    member = member or node.address
     lease = online(node, "lease", "grant", "--ttl", "600").strip()
     for words in (["put", "n", "1", "--lease", lease], ["incr", "n"], ["get", "n"], ["scan", "n"], ["lease", "show", lease],
                   ["lease", "renew", lease], ["delete", "--prefix", "absent"]):
         assert is_json(online(node, "-o", "json", *words)), words
         assert re.fullmatch(r"(n\t)?\d+\n?|n\n", online(node, *words)), words
     for words in (["status"], ["members"], ["shards"], ["log", "show"], ["log", "verify"], ["log", "verify", "--cluster"],
-                  ["txn", "{}"], ["leader", "transfer", node.address], ["members", "keep", node.address, "--dry-run"], ["scrub"],
+                  ["txn", "{}"], ["leader", "transfer", member], ["members", "keep", member, "--dry-run"], ["scrub"],
                   ["upgrade", "finish"], ["fault", "slowDisk", "0"], ["events"]):
         assert is_json(online(node, "-o", "json", *words)), words
         piped = online(node, *words)

@@ -248,12 +248,30 @@ static void choose_audit(struct exchange *exchange, enum need need, enum refusal
         denial == REFUSAL_NONE || (exchange->caller != NULL && audit_take_refusal(server));
 }
 
+/* Returns whether the request names another node, which a load balancer has not chosen. The header
+ * is ignored if the caller may not learn this node's address. */
+static bool is_misdirected(const struct exchange *exchange)
+{
+    for (size_t i = 0; i < exchange->request.fields_count && !exchange->is_position_hidden; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (text_is(field->name, "trilith-intended-node") &&
+            !text_is(text_trim(field->value), exchange->server->options.address)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void router_serve(struct exchange *exchange)
 {
     const struct http_server *server = exchange->server;
     const struct route *route = take_route(exchange);
     enum need need = need_of(exchange, route);
     enum refusal denial = check_access(exchange, need);
+    if (denial == REFUSAL_NONE && is_misdirected(exchange)) {
+        respond_refusal(exchange, REFUSAL_WRONG_NODE);
+        return;
+    }
     choose_audit(exchange, need, denial);
     if (denial != REFUSAL_NONE) {
         respond_denial(exchange, denial);

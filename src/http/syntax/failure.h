@@ -47,6 +47,8 @@ struct failure {
       "a web page of another origin may not send this request")                                    \
     X(REFUSAL_UNKNOWN_HOST, 421, "unknown_host",                                                   \
       "the Host header is not a name of this node; add the name to --alias")                       \
+    X(REFUSAL_WRONG_NODE, 421, "wrong_node",                                                       \
+      "Trilith-Intended-Node is not the address of this node")                                     \
     X(REFUSAL_TOKEN_NAME, 400, "bad_request",                                                      \
       "a token name must have 1 to 64 of the characters A-Za-z0-9._:@- and not be root")           \
     X(REFUSAL_TOKEN_BODY, 400, "bad_request",                                                      \

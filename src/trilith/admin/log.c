@@ -140,7 +140,7 @@ static void check_node(const struct cli *cli, struct checked *node, const struct
     *node = (struct checked){.status = TRILITH_UNAVAILABLE, .message = "no response"};
     (void)snprintf(node->address, sizeof node->address, "%s", address);
     if (member->status == NULL) return;
-    node->client = cli_connect(cli, member->endpoint, verify_timeout_ms(cli));
+    node->client = cli_connect_member(cli, member, verify_timeout_ms(cli));
     if (node->client == NULL) return;
     trilith_client_set_idle_timeout(node->client, verify_timeout_ms(cli) / 1000);
     char path[PATH_BYTES];

@@ -95,6 +95,7 @@ static json_t *get_page(struct cli *cli, uint64_t from, uint64_t limit, int *out
     enum trilith_status status;
     json_t *page = cli_get_json(cli->client, path, &response, &status);
     if (page == NULL) *out_code = cli_report(&response, status, "log show");
+    if (page != NULL) cli_stay_at_node(cli, &response); /* The nodes' logs may differ. */
     trilith_response_clear(&response);
     return page;
 }
@@ -175,5 +176,7 @@ int cli_log_show(struct cli *cli)
 {
     uint64_t from = cli->from;
     int code = from == 0 ? find_newest(cli, &from) : TRILITH_OK;
-    return code == TRILITH_OK ? show_pages(cli, from) : code;
+    if (code == TRILITH_OK) code = show_pages(cli, from);
+    cli_stay_at_node(cli, NULL);
+    return code;
 }

@@ -12,6 +12,7 @@
 
 #include "../cluster/cluster.h"
 #include "../common/retry.h"
+#include "trilith/wire/formats.h"
 
 #define POLL_NS 50000000L
 #define ERROR_BYTES 640u
@@ -52,10 +53,11 @@ int cli_upgrade(struct cli *cli)
     enum trilith_status status;
     json_t *root = post(cli->client, "/v1/cluster/upgrade", "{}", &response, &status);
     if (root == NULL && response.http_status == 404) {
-        (void)fprintf(stderr,
-                      "trilith: %s: every member must run the new version, but %s runs an older "
-                      "one\n",
-                      verb, trilith_client_endpoint(cli->client));
+        (void)fprintf(
+            stderr,
+            "trilith: %s: every member must run the new version, but %s runs an older "
+            "one\n",
+            verb, response.node[0] != '\0' ? response.node : trilith_client_endpoint(cli->client));
         code = TRILITH_ERROR;
     } else if (root == NULL) {
         code = cli_report(&response, response.http_status == 409 ? TRILITH_ERROR : status, verb);
@@ -78,7 +80,8 @@ int cli_upgrade(struct cli *cli)
 
 struct job {
     const struct cli_member *member;
-    struct trilith_client *client;
+    struct trilith_client *client; /* makes single attempts */
+    uint32_t timeout_ms;
     unsigned long long number; /* the number that the node has assigned to the job */
     json_t *status;            /* the node's latest /v1/status */
     char error[ERROR_BYTES];   /* empty unless the job has failed */
@@ -94,23 +97,28 @@ static void fail(struct job *job, const char *reason)
     (void)snprintf(job->error, sizeof job->error, "%s", reason);
 }
 
-/* Sends a POST request to one member, and retries it unless the node lacks free space (507). The
- * library would retry that refusal until the timeout, because it expects another leader. */
-static json_t *post_to_member(const struct cli *cli, const char *endpoint, const char *path,
-                              const char *body, struct trilith_response *response)
+/* Sends a request to the job's member: a POST if there is a body, and otherwise a GET. Retries it
+ * unless the node lacks free space (507). The library would retry that refusal until the timeout,
+ * because it expects another leader. */
+static json_t *job_request(const struct job *job, const char *path, const char *body,
+                           struct trilith_response *response)
 {
-    *response = (struct trilith_response){.message = "out of memory"};
-    struct trilith_client *client = cli_connect(cli, endpoint, cli->timeout_ms);
-    if (client == NULL) return NULL;
-    trilith_client_set_single_attempt(client);
-    const struct retry retry = retry_begin(cli->timeout_ms);
+    const struct retry retry = retry_begin(job->timeout_ms);
     enum trilith_status status;
     json_t *root;
     do {
-        root = post(client, path, body, response, &status);
+        root = body != NULL ? post(job->client, path, body, response, &status)
+                            : cli_get_json(job->client, path, response, &status);
     } while (response->http_status != 507 && retry_again(&retry, status, response));
-    trilith_client_destroy(client);
     return root;
+}
+
+/* Returns whether another node might execute a request for the member. Nodes from before format 5
+ * ignore Trilith-Intended-Node. */
+static bool may_misdirect(const struct cli_member *member)
+{
+    const json_t *group = json_array_get(json_object_get(member->status, "groups"), 0);
+    return member->is_balanced && cli_json_number(group, "format_version") < FORMATS_SESSIONS;
 }
 
 /* Starts a scrub or a rewrite on the member. The caller must call job_end(), even after a
@@ -118,9 +126,9 @@ static json_t *post_to_member(const struct cli *cli, const char *endpoint, const
 static void job_begin(const struct cli *cli, const struct cli_member *member, const char *path,
                       const char *body, struct job *out_job)
 {
-    *out_job = (struct job){.member = member, .status = json_incref(member->status)};
-    if (member->status != NULL)
-        out_job->client = cli_connect(cli, member->endpoint, cli->timeout_ms);
+    *out_job = (struct job){
+        .member = member, .timeout_ms = cli->timeout_ms, .status = json_incref(member->status)};
+    if (member->status != NULL) out_job->client = cli_connect_member(cli, member, cli->timeout_ms);
     if (out_job->client == NULL) {
         const char *denial = json_string_value(member->denial);
         fail(out_job, denial != NULL ? denial : "the node does not respond");
@@ -130,8 +138,14 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
         fail(out_job, "the node runs an older version");
         return;
     }
+    if (may_misdirect(member)) {
+        fail(out_job, "the node can be reached only through a load balancer, which requires "
+                      "`trilith upgrade finish`");
+        return;
+    }
+    trilith_client_set_single_attempt(out_job->client);
     struct trilith_response response;
-    json_t *root = post_to_member(cli, member->endpoint, path, body, &response);
+    json_t *root = job_request(out_job, path, body, &response);
     out_job->number = cli_json_number(root, "number");
     if (root == NULL && response.code[0] != '\0') {
         (void)snprintf(out_job->error, sizeof out_job->error, "%s (%s)", response.message,
@@ -148,8 +162,7 @@ static bool job_poll(struct job *job)
 {
     if (has_failed(job)) return false;
     struct trilith_response response;
-    enum trilith_status status;
-    json_t *root = cli_get_json(job->client, "/v1/status", &response, &status);
+    json_t *root = job_request(job, "/v1/status", NULL, &response);
     const char *stopped = "the node has stopped responding; its log says whether it found damage";
     if (root == NULL) fail(job, cli_is_denied(&response) ? response.message : stopped);
     trilith_response_clear(&response);

@@ -73,9 +73,14 @@ enum outcome {
 
 /* ---- requests ---- */
 
+static const char *name_of(const struct source *source)
+{
+    return source->member->is_balanced ? source->member->address : source->member->endpoint;
+}
+
 static void set_error(struct fetch *fetch, const struct source *source, const char *reason)
 {
-    (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s", source->member->endpoint, reason);
+    (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s", name_of(source), reason);
 }
 
 /* Records why a request failed. The error no_group, from a member without a replica, says nothing
@@ -90,9 +95,8 @@ static void record_failure(struct fetch *fetch, const struct source *source,
     } else if (response->code[0] == '\0') {
         set_error(fetch, source, response->message);
     } else {
-        (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s (%s, HTTP %d)",
-                       source->member->endpoint, response->message, response->code,
-                       response->http_status);
+        (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s (%s, HTTP %d)", name_of(source),
+                       response->message, response->code, response->http_status);
     }
 }
 
@@ -131,12 +135,14 @@ static bool connect_source(struct fetch *fetch, struct source *source)
     if (source->client == NULL) {
         uint32_t timeout_ms =
             TL_MAX(fetch->cli->timeout_ms / REQUEST_TIMEOUT_SHARE, REQUEST_TIMEOUT_MS_MIN);
-        source->client = cli_connect(fetch->cli, source->member->endpoint, timeout_ms);
+        source->client = cli_connect_member(fetch->cli, source->member, timeout_ms);
         if (source->client == NULL) {
             set_error(fetch, source, "the address is not of the form HOST:PORT");
             return false;
         }
         trilith_client_set_single_attempt(source->client);
+        /* Find the member with a GET, because an older node would execute a POST for another. */
+        if (source->member->is_balanced) source->is_checked = false;
     }
     if (source->is_checked) return true;
     json_t *status = request_json(fetch, source, "GET", "/v1/status", NULL);

@@ -453,18 +453,18 @@ static bool is_restoring(struct trilith_client *client)
     return is_closed;
 }
 
-/* Waits until every endpoint has learned from group 0 that the restore is complete. Until then a
- * node still refuses clients. */
-static void await_endpoints(const struct cli *cli)
+/* Waits until every member that can be reached has learned from group 0 that the restore is
+ * complete. Until then a node still refuses clients, and an endpoint may lead to any node. */
+static void await_members(struct cli *cli)
 {
+    struct cli_survey survey;
+    (void)cli_survey_begin(cli, "restore", &survey); /* The restore is complete in any case. */
     uint64_t deadline_ms = backup_clock_ms() + cli->timeout_ms;
-    for (const char *at = cli->endpoints; *at != '\0'; at += *at == ',') {
-        char endpoint[CLI_ENDPOINT_BYTES];
-        size_t count = strcspn(at, ",");
-        (void)snprintf(endpoint, sizeof endpoint, "%.*s", (int)count, at);
-        at += count;
-        struct trilith_client *client = cli_connect(cli, endpoint, READY_REQUEST_MS);
-        TL_ASSERT(client != NULL); /* main() has accepted the same endpoint. */
+    for (size_t i = 0; i < survey.members_count; i++) {
+        const struct cli_member *member = &survey.members[i];
+        if (member->status == NULL) continue;
+        struct trilith_client *client = cli_connect_member(cli, member, READY_REQUEST_MS);
+        TL_ASSERT(client != NULL); /* The survey has used the same endpoint. */
         trilith_client_set_single_attempt(client);
         bool is_closed;
         while ((is_closed = is_restoring(client)) && backup_clock_ms() < deadline_ms) {
@@ -474,10 +474,11 @@ static void await_endpoints(const struct cli *cli)
             (void)fprintf(stderr,
                           "trilith: restore: the restore is complete, but %s does not serve "
                           "clients yet\n",
-                          endpoint);
+                          member->address);
         }
         trilith_client_destroy(client);
     }
+    cli_survey_end(&survey);
 }
 
 /* Returns a new JSON array with the names of the tokens that were stored, or of the others. */
@@ -576,7 +577,7 @@ int cli_restore(struct cli *cli)
     is_ok = is_ok && check_complete(&restore) && verify_and_choose(&restore) &&
             restore_cluster(&restore);
     if (is_ok) {
-        await_endpoints(cli);
+        await_members(cli);
         print_summary(&restore);
         if (restore.tokens_count > 0 && cli_is_open(cli->client)) {
             (void)fprintf(stderr, "trilith: restore: the cluster is open, so the tokens are not "

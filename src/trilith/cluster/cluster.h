@@ -12,7 +12,8 @@ struct cli_member {
     struct json_t *entry;              /* borrowed from `members` of the survey's cluster */
     const char *address;               /* borrowed from the entry */
     char endpoint[CLI_ENDPOINT_BYTES]; /* the endpoint that has its store, or else its address */
-    bool is_endpoint;                  /* true if the user has named the member as an endpoint */
+    bool is_endpoint;                  /* true if one of the user's endpoints has led to it */
+    bool is_balanced;                  /* true if `endpoint` is known to lead to other nodes too */
     struct json_t *status;             /* the member's /v1/status; NULL if it does not respond */
     struct json_t *cluster;            /* the member's /v1/cluster; NULL if it does not respond */
     struct json_t *other;              /* the /v1/status of another store at its address, or NULL */
@@ -39,6 +40,10 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
 void cli_survey_end(struct cli_survey *survey);
 /* Checks that no member's address leads to another cluster or to another node. */
 int cli_survey_check(struct cli *cli, const char *verb, const struct cli_survey *survey);
+/* Creates a client that accepts responses only from this member, even if the member's endpoint is a
+ * load balancer. Returns NULL as trilith_client_create() does. */
+struct trilith_client *cli_connect_member(const struct cli *cli, const struct cli_member *member,
+                                          uint32_t timeout_ms);
 /* Returns the member with this address, preferably one that responds, or NULL if there is none. */
 const struct cli_member *cli_survey_find(const struct cli_survey *survey, const char *address);
 /* Returns the member that reports leading the group with a quorum, or NULL if none does. */

@@ -62,6 +62,8 @@ static json_t *ask(struct cli *cli, long long group, const char *address, bool i
     } else if ((root = cli_parse_json(&response)) == NULL) {
         (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         *out_code = TRILITH_ERROR;
+    } else if (address == NULL && cli->group > 0) {
+        cli_stay_at_node(cli, &response); /* Another node may have no replica of the group. */
     }
     trilith_response_clear(&response);
     return root;
@@ -121,6 +123,8 @@ static int transfer_all(struct cli *cli)
     } else if ((cluster = json_loads((const char *)response.body, 0, NULL)) == NULL) {
         (void)fprintf(stderr, "trilith: leader: the response is not JSON\n");
         code = TRILITH_ERROR;
+    } else if (cli_is_sharded(cluster) && cli->args_count <= 1) {
+        cli_stay_at_node(cli, &response); /* Another node has replicas of other groups. */
     }
     trilith_response_clear(&response);
     size_t i;
@@ -144,7 +148,7 @@ static int connect_successor(struct cli *cli, const char *address,
     int code = cli_survey_begin(cli, "leader", &survey);
     const struct cli_member *member = cli_survey_find(&survey, address);
     if (cli_is_sharded(survey.cluster) && member != NULL && member->status != NULL) {
-        *out_client = cli_connect(cli, member->endpoint, cli->timeout_ms);
+        *out_client = cli_connect_member(cli, member, cli->timeout_ms);
     }
     cli_survey_end(&survey);
     return code;
@@ -160,5 +164,6 @@ int cli_leader(struct cli *cli)
     if (client != NULL) asking.client = client;
     code = cli->group >= 0 ? transfer(&asking, (long long)cli->group) : transfer_all(&asking);
     trilith_client_destroy(client);
+    cli_stay_at_node(cli, NULL);
     return code;
 }

@@ -3,6 +3,9 @@
  * An address is not an identity. A member's name may not resolve where the command runs, and its
  * address may lead to an emptied data directory or to another cluster. So endpoints are matched to
  * members by store id, and a node speaks for a member only if it has that member's store.
+ *
+ * An endpoint may also be a load balancer. Members are asked at their own addresses if possible.
+ * For the others, the survey repeats its requests on new connections until those members respond.
  */
 
 #include <jansson.h>
@@ -11,10 +14,17 @@
 #include <string.h>
 
 #include "cluster.h"
+#include "trilith/base/assert.h"
 #include "trilith/client/client_credentials.h"
 
 #define NODE_TIMEOUT_MS 1000u
 #define NODE_LOOKUP_S 10u /* the DNS timeout; enough for a slow name server */
+/* The requests for each member of the cluster that a search through a balancer may take. A random
+ * balancer then misses a member once in nine million searches. */
+#define SEARCH_ROUNDS_MAX 16u
+#define SEARCH_DOWN_ROUNDS_MAX 3u /* the same, if the cluster has lost contact with the members */
+#define SEARCH_SILENT_ROUNDS 2u   /* what a request without a response counts for */
+#define SEARCH_SAME_MAX 16u /* the responses of one node that show that there is no balancer */
 
 /* Fetches a JSON document and adds it to `node` under `name`. If the credentials are refused, adds
  * the reason as `denial`. Returns whether the document was fetched. */
@@ -30,16 +40,31 @@ static bool add_document(struct trilith_client *client, const char *path, json_t
     return root != NULL;
 }
 
+static struct trilith_client *connect_node(const struct cli *cli, const char *endpoint)
+{
+    struct trilith_client *client = cli_connect(cli, endpoint, NODE_TIMEOUT_MS);
+    if (client == NULL) return NULL;
+    trilith_client_set_resolve_timeout(client, NODE_LOOKUP_S);
+    trilith_client_set_single_attempt(client);
+    return client;
+}
+
+/* Returns the address in a /v1/status, or `otherwise` if there is none. */
+static const char *address_of(const json_t *status, const char *otherwise)
+{
+    const char *address = json_string_value(json_object_get(status, "address"));
+    return address != NULL ? address : otherwise;
+}
+
 /* Returns an object with the node's `status` and `cluster`, as far as the node responds. Both
  * requests use one client, so that the name is looked up only once. */
 static json_t *ask_node(const struct cli *cli, const char *endpoint)
 {
     json_t *node = json_object();
-    struct trilith_client *client = cli_connect(cli, endpoint, NODE_TIMEOUT_MS);
+    struct trilith_client *client = connect_node(cli, endpoint);
     if (client == NULL) return node;
-    trilith_client_set_resolve_timeout(client, NODE_LOOKUP_S);
-    trilith_client_set_single_attempt(client);
     if (add_document(client, "/v1/status", node, "status")) {
+        trilith_client_set_node(client, address_of(json_object_get(node, "status"), ""));
         (void)add_document(client, "/v1/cluster", node, "cluster");
     }
     trilith_client_destroy(client);
@@ -147,6 +172,15 @@ static const char *find_endpoint(json_t *nodes, const struct cli_member *member)
     return found;
 }
 
+static void clear_member(struct cli_member *member)
+{
+    json_decref(TL_TAKE(&member->status));
+    json_decref(TL_TAKE(&member->cluster));
+    json_decref(TL_TAKE(&member->other));
+    json_decref(TL_TAKE(&member->denial));
+}
+
+/* Asks the member at its own address, unless one of `nodes`, which may be NULL, is that member. */
 static void ask_member(const struct cli *cli, json_t *nodes, json_t *entry,
                        struct cli_member *out_member)
 {
@@ -171,6 +205,147 @@ static void ask_member(const struct cli *cli, json_t *nodes, json_t *entry,
     }
     json_decref(node);
 }
+
+/* Prefers the member's own address to the endpoint that has led to the member, because that
+ * endpoint may be a balancer. */
+static void maybe_bypass_endpoint(const struct cli *cli, struct cli_member *member)
+{
+    const char *address = member->endpoint + strlen(client_scheme_of(member->endpoint));
+    if (member->status == NULL || strcmp(address, member->address) == 0) return;
+    struct cli_member direct;
+    ask_member(cli, NULL, member->entry, &direct);
+    direct.is_endpoint = true;
+    if (direct.cluster != NULL) {
+        clear_member(member);
+        *member = direct;
+    } else {
+        clear_member(&direct);
+    }
+}
+
+/* ---- balancers ---- */
+
+/* The search for members through one endpoint. */
+struct search {
+    struct cli_survey *survey;
+    const char *endpoint;
+    bool wants_status;              /* true to collect /v1/status, false for /v1/cluster */
+    char first[CLI_ENDPOINT_BYTES]; /* the first node that has responded */
+    bool is_balancer;               /* true once another node has responded */
+};
+
+static bool is_wanted(const struct search *search, const struct cli_member *member)
+{
+    if (search->wants_status) return member->status == NULL;
+    return member->status != NULL && member->cluster == NULL &&
+           strcmp(member->endpoint, search->endpoint) == 0;
+}
+
+/* Returns how many requests the search is worth; 0 if it is complete. */
+static size_t search_requests_max(const struct search *search)
+{
+    size_t rounds = 0;
+    for (size_t i = 0; i < search->survey->members_count; i++) {
+        const struct cli_member *member = &search->survey->members[i];
+        if (!is_wanted(search, member)) continue;
+        bool is_up = member->status != NULL || json_is_true(json_object_get(member->entry, "live"));
+        rounds = TL_MAX(rounds, is_up ? SEARCH_ROUNDS_MAX : SEARCH_DOWN_ROUNDS_MAX);
+    }
+    size_t count = rounds * search->survey->members_count;
+    return search->is_balancer ? count : TL_MIN(count, SEARCH_SAME_MAX);
+}
+
+/* Gives the document that `node` has sent to the member that lacks it. */
+static void take_document(const struct search *search, const char *node, json_t *document)
+{
+    if (search->wants_status && !json_is_string(json_object_get(document, "store_id"))) return;
+    for (size_t i = 0; i < search->survey->members_count; i++) {
+        struct cli_member *member = &search->survey->members[i];
+        if (!is_wanted(search, member)) continue;
+        if (!search->wants_status) {
+            if (strcmp(node, address_of(member->status, member->address)) != 0) continue;
+            member->cluster = json_incref(document);
+        } else if (have_same(document, member->entry, "store_id")) {
+            clear_member(member);
+            member->status = json_incref(document);
+            member->is_endpoint = true;
+            (void)snprintf(member->endpoint, sizeof member->endpoint, "%s", search->endpoint);
+        } else if (member->other == NULL && have_same(document, member->entry, "address")) {
+            member->other = json_incref(document);
+        }
+    }
+}
+
+/* Requests one kind of document, each time on a new connection, until no member lacks it. Any
+ * node's response is useful, so a node that hangs does not hide the others. */
+static int search_documents(struct cli *cli, const char *verb, struct search *search)
+{
+    int code = TRILITH_OK;
+    for (size_t count = 0; code == TRILITH_OK && count < search_requests_max(search); count++) {
+        struct trilith_client *client = connect_node(cli, search->endpoint);
+        if (client == NULL) break;
+        struct trilith_response response;
+        enum trilith_status status;
+        const char *path = search->wants_status ? "/v1/status" : "/v1/cluster";
+        json_t *document = cli_get_json(client, path, &response, &status);
+        if (response.http_status == 0) {
+            count += SEARCH_SILENT_ROUNDS * search->survey->members_count - 1;
+        } else if (document != NULL) {
+            if (search->first[0] == '\0')
+                memcpy(search->first, response.node, sizeof search->first);
+            search->is_balancer |= strcmp(search->first, response.node) != 0;
+            code = cli_check_cluster(cli, verb, search->endpoint, document);
+            take_document(search, response.node, document);
+        }
+        json_decref(document);
+        trilith_response_clear(&response);
+        trilith_client_destroy(client);
+    }
+    return code;
+}
+
+/* Looks for the members that have not responded behind an endpoint, unless the endpoint is a
+ * member's own address. `status` is the endpoint's first response, or NULL. */
+static int search_endpoint(struct cli *cli, const char *verb, const char *endpoint,
+                           const json_t *status, struct cli_survey *survey)
+{
+    if (cli_survey_find(survey, endpoint + strlen(client_scheme_of(endpoint))) != NULL) {
+        return TRILITH_OK;
+    }
+    struct search search = {.survey = survey, .endpoint = endpoint, .wants_status = true};
+    (void)snprintf(search.first, sizeof search.first, "%s", address_of(status, ""));
+    int code = search_documents(cli, verb, &search);
+    search.wants_status = false;
+    if (code == TRILITH_OK) code = search_documents(cli, verb, &search);
+    for (size_t i = 0; i < survey->members_count && search.is_balancer; i++) {
+        survey->members[i].is_balanced |= strcmp(survey->members[i].endpoint, endpoint) == 0;
+    }
+    return code;
+}
+
+/* Handles the endpoints that may be balancers. A sole endpoint is searched even if its first
+ * request has failed, because that may have gone to a node that hangs. */
+static int search_endpoints(struct cli *cli, const char *verb, json_t *nodes,
+                            struct cli_survey *survey)
+{
+    /* With an endpoint for each member, the members' own addresses are probably of no use. */
+    bool has_few = json_object_size(nodes) < survey->members_count;
+    for (size_t i = 0; i < survey->members_count && has_few; i++) {
+        maybe_bypass_endpoint(cli, &survey->members[i]);
+    }
+    const char *endpoint;
+    json_t *node;
+    json_object_foreach(nodes, endpoint, node)
+    {
+        const json_t *status = json_object_get(node, "status");
+        if (status == NULL && json_object_size(nodes) > 1) continue;
+        int code = search_endpoint(cli, verb, endpoint, status, survey);
+        if (code != TRILITH_OK) return code;
+    }
+    return TRILITH_OK;
+}
+
+/* ---- the survey ---- */
 
 /* Asks without TLS, and therefore without the token. The response is trusted only for a warning. */
 static bool serves_openly(const char *endpoint)
@@ -234,6 +409,7 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
     for (size_t i = 0; i < out_survey->members_count; i++) {
         ask_member(cli, nodes, json_array_get(entries, i), &out_survey->members[i]);
     }
+    if (code == TRILITH_OK) code = search_endpoints(cli, verb, nodes, out_survey);
     correct_advice(cli, out_survey);
     json_decref(nodes);
     return code;
@@ -241,12 +417,7 @@ int cli_survey_begin(struct cli *cli, const char *verb, struct cli_survey *out_s
 
 void cli_survey_end(struct cli_survey *survey)
 {
-    for (size_t i = 0; i < survey->members_count; i++) {
-        json_decref(survey->members[i].status);
-        json_decref(survey->members[i].cluster);
-        json_decref(survey->members[i].other);
-        json_decref(survey->members[i].denial);
-    }
+    for (size_t i = 0; i < survey->members_count; i++) clear_member(&survey->members[i]);
     free(survey->members);
     json_decref(survey->cluster);
     *survey = (struct cli_survey){.cluster = NULL};
@@ -273,6 +444,15 @@ int cli_survey_check(struct cli *cli, const char *verb, const struct cli_survey 
         code = TRILITH_ERROR;
     }
     return code;
+}
+
+struct trilith_client *cli_connect_member(const struct cli *cli, const struct cli_member *member,
+                                          uint32_t timeout_ms)
+{
+    struct trilith_client *client = cli_connect(cli, member->endpoint, timeout_ms);
+    if (client != NULL)
+        trilith_client_set_node(client, address_of(member->status, member->address));
+    return client;
 }
 
 const struct cli_member *cli_survey_find(const struct cli_survey *survey, const char *address)

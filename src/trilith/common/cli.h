@@ -144,6 +144,9 @@ bool cli_load_credentials(struct cli *cli, const struct trilith_credentials_opti
 /* Creates a client with the command's credentials. Returns NULL as trilith_client_create() does. */
 struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
                                    uint32_t timeout_ms);
+/* Binds cli->client to the node that has sent the response, if the only endpoint may be a load
+ * balancer. NULL ends the binding, which a verb must do before it returns to the shell. */
+void cli_stay_at_node(const struct cli *cli, const struct trilith_response *response);
 /* Converts a member's address into an endpoint, with the scheme of the command's endpoints. */
 void cli_member_endpoint(const struct cli *cli, const char *address,
                          char out_endpoint[CLI_ENDPOINT_BYTES]);

@@ -25,6 +25,12 @@ struct trilith_client *cli_connect(const struct cli *cli, const char *endpoints,
     return NULL;
 }
 
+void cli_stay_at_node(const struct cli *cli, const struct trilith_response *response)
+{
+    bool is_bound = response != NULL && strchr(cli->endpoints, ',') == NULL;
+    trilith_client_set_node(cli->client, is_bound ? response->node : "");
+}
+
 /* Returns the URL scheme for members' addresses. If any endpoint uses TLS, the members do too, so
  * that no token is exposed by accident. */
 static const char *scheme_of_members(const struct cli *cli)

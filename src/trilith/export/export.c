@@ -29,7 +29,8 @@ struct export
     bool is_local;
     uint32_t tablets_count;
     uint64_t with_leader; /* bit n is set if tablet n is believed to have a leader */
-    json_t *documents;    /* the /v1/cluster of each responding member, by endpoint */
+    const struct cli_survey *survey;
+    uint64_t silent; /* bit n is set if member n of the survey has stopped responding */
     struct output_file file;
     bool is_denied; /* true if a node has refused the token, as the others would */
     bool has_write_failed;
@@ -182,69 +183,56 @@ static bool read_from_leader(struct export *export, struct cursor *cursor)
     return false;
 }
 
-/* Returns the endpoint whose filled replica has applied the most entries, or NULL. A node of an
- * earlier version does not send `filled`. */
-static const char *find_replica(json_t *documents, uint32_t group)
+/* Returns the index of the member whose filled replica has applied the most entries, or -1. Members
+ * in the set `skipped` do not count, nor does a node of another cluster at a member's address,
+ * because this export saves what is left. A node of an earlier version does not send `filled`. */
+static int find_replica(const struct cli_survey *survey, uint64_t skipped, uint32_t group)
 {
-    const char *found = NULL;
+    int found = -1;
     long long most = -1;
-    const char *endpoint;
-    json_t *document;
-    json_object_foreach(documents, endpoint, document)
-    {
-        const json_t *replica = cli_find_group(document, group);
+    for (size_t i = 0; i < survey->members_count && i < 64; i++) {
+        const json_t *replica = cli_find_group(survey->members[i].cluster, group);
         if (replica == NULL || json_is_false(json_object_get(replica, "filled"))) continue;
-        if (cli_json_integer(replica, "applied") <= most) continue;
+        if ((skipped >> i & 1) != 0 || cli_json_integer(replica, "applied") <= most) continue;
         most = cli_json_integer(replica, "applied");
-        found = endpoint;
+        found = (int)i;
     }
     return found;
 }
 
-/* Reads the rest of the tablet from one replica, and returns whether that succeeded. A node that
- * times out is not asked for other tablets. */
-static bool read_from_replica(struct export *export, const char *endpoint, struct cursor *cursor)
+/* Reads the rest of the tablet from one member's replica, and returns whether that succeeded. A
+ * node that times out is not asked for other tablets. */
+static bool read_from_replica(struct export *export, int index, struct cursor *cursor)
 {
+    const struct cli_member *member = &export->survey->members[index];
     char name[CLI_ENDPOINT_BYTES + 32];
-    (void)snprintf(name, sizeof name, "export: tablet %" PRIu32 " at %s", cursor->group, endpoint);
-    struct source source = {.client = cli_connect(export->cli, endpoint, export->cli->timeout_ms),
+    (void)snprintf(name, sizeof name, "export: tablet %" PRIu32 " at %s", cursor->group,
+                   member->address);
+    struct source source = {.client =
+                                cli_connect_member(export->cli, member, export->cli->timeout_ms),
                             .consistency = "local",
                             .retry_ms = export->cli->timeout_ms,
                             .name = name};
     bool is_read = source.client != NULL && export_rest(export, &source, cursor) == TRILITH_OK;
     trilith_client_destroy(source.client);
-    if (source.is_silent) (void)json_object_del(export->documents, endpoint);
+    if (source.is_silent) export->silent |= UINT64_C(1) << index;
     return is_read;
 }
 
 static int rescue_tablet(struct export *export, struct cursor *cursor)
 {
     bool is_read = read_from_leader(export, cursor);
-    json_t *untried = json_copy(export->documents);
+    uint64_t skipped = export->silent;
     while (!is_read && !must_end(export)) {
-        const char *endpoint = find_replica(untried, cursor->group);
-        if (endpoint == NULL) break;
-        is_read = read_from_replica(export, endpoint, cursor);
-        (void)json_object_del(untried, endpoint);
+        int index = find_replica(export->survey, skipped, cursor->group);
+        if (index < 0) break;
+        is_read = read_from_replica(export, index, cursor);
+        skipped |= UINT64_C(1) << index;
     }
-    json_decref(untried);
     if (must_end(export)) return TRILITH_ERROR;
     if (!is_read && json_array_append_new(export->missing, json_integer(cursor->group)) != 0)
         abort();
     return TRILITH_OK;
-}
-
-/* Returns the documents of the members that respond, by endpoint. A node of another cluster at a
- * member's address is left out and is no error, because this export saves what is left. */
-static json_t *collect_documents(const struct cli_survey *survey)
-{
-    json_t *documents = json_object();
-    for (size_t i = 0; i < survey->members_count; i++) {
-        const struct cli_member *member = &survey->members[i];
-        if (member->cluster == NULL) continue;
-        cli_json_put(documents, member->endpoint, json_incref(member->cluster));
-    }
-    return documents;
 }
 
 /* ---- the command ---- */
@@ -343,7 +331,7 @@ int cli_export(struct cli *cli)
         .is_local = cli->consistency != NULL && strcmp(cli->consistency, "local") == 0,
         .tablets_count = cli_is_sharded(survey.cluster) ? TABLETS_COUNT : 1,
         .with_leader = find_tablets_with_leader(survey.cluster),
-        .documents = collect_documents(&survey),
+        .survey = &survey,
         .missing = json_array(),
         .progress = progress_begin(0, "export"),
     };
@@ -357,7 +345,6 @@ int cli_export(struct cli *cli)
         (void)fprintf(stderr, "trilith: export: there is no cluster yet\n");
         code = TRILITH_UNAVAILABLE;
     }
-    json_decref(export.documents);
     json_decref(export.missing);
     cli_survey_end(&survey);
     return code;

@@ -29,7 +29,8 @@ class Balancer:
     it chooses a node for each request, which must be plain HTTP/1.1 without pipelining or a chunked body. Responses
     are copied as they arrive in both modes, so streams work.
 
-    A node is anything with an `address`. A test may assign `nodes` at any time, which affects later choices."""
+    A node is anything with a `host` and a `port`, or an `address`.
+    A test may assign `nodes` at any time, which affects later choices."""
 
     def __init__(self, nodes, per_request=False):
         self.nodes, self.per_request = list(nodes), per_request
@@ -88,7 +89,7 @@ class Balancer:
                 node = self.nodes[self.turn % len(self.nodes)]
                 self.turn += 1
             if node not in connection.upstreams:
-                host, port = node.address.rsplit(":", 1)
+                host, port = (node.host, node.port) if hasattr(node, "host") else node.address.rsplit(":", 1)
                 try:
                     connection.upstreams[node] = socket.create_connection((host, int(port)))
                 except OSError:

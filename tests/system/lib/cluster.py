@@ -305,6 +305,7 @@ class Fake:
                     return
                 status, document = answered if isinstance(answered, tuple) else (200, answered)
                 self.send_response(status)
+                self.send_header("Trilith-Node", self.headers.get("Trilith-Intended-Node", node.address))
                 self.end_headers()
                 self.wfile.write(json.dumps(document).encode())
 

@@ -156,6 +156,34 @@ Test(client, lost_write_is_not_repeated_in_another_cluster, .timeout = 600)
     trilith_client_destroy(client);
 }
 
+#define RESPONSE_OF(status, node)                                     \
+    "HTTP/1.1 " status "\r\nConnection: close\r\nTrilith-Node: " node \
+    "\r\nContent-Length: 0\r\n\r\n"
+
+/* The node b:1 is an older one, which ignores Trilith-Intended-Node. */
+Test(client, bound_client_accepts_only_the_responses_of_its_node, .timeout = 600)
+{
+    static struct server server = {.responses = {RESPONSE_OF("200 OK", "b:1"), ok_response,
+                                                 RESPONSE_OF("200 OK", "a:1"),
+                                                 RESPONSE_OF("200 OK", "b:1")},
+                                   .responses_count = 4};
+    pthread_t thread;
+    server_start(&server, &thread);
+    struct trilith_client *client = trilith_client_create(server.endpoint, 30000);
+    trilith_client_set_node(client, "a:1");
+    struct trilith_response response;
+    cr_assert_eq(trilith_request(client, "GET", "/", NULL, 0, NULL, false, &response), TRILITH_OK);
+    cr_assert_str_eq(response.node, "a:1");
+    trilith_response_clear(&response);
+    cr_assert_eq(trilith_request(client, "POST", "/", "", 0, NULL, false, &response),
+                 TRILITH_ERROR);
+    cr_assert_str_eq(response.code, "wrong_node");
+    server_stop(&server, thread);
+    cr_assert_not_null(strstr(server.requests[3], "Trilith-Intended-Node: a:1\r\n"));
+    trilith_response_clear(&response);
+    trilith_client_destroy(client);
+}
+
 Test(client, endpoints_with_another_scheme_or_a_hidden_host_are_refused)
 {
     cr_assert_null(trilith_client_create("ftp://a:1", 100));
