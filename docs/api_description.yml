@@ -1388,7 +1388,7 @@ paths:
                       properties:
                         address: {type: string}
                         reachable: {type: boolean}
-                        reason: {type: string, nullable: true, enum: [unreachable, old_version, null]}
+                        reason: {type: string, nullable: true, enum: [unreachable, null]}
                         age_ms: {type: integer, format: int64, nullable: true, description: The time since the report arrived}
                         report:
                           type: object
@@ -1434,7 +1434,7 @@ paths:
                       properties:
                         address: {type: string}
                         reachable: {type: boolean}
-                        reason: {type: string, nullable: true, enum: [unreachable, old_version, null]}
+                        reason: {type: string, nullable: true, enum: [unreachable, null]}
                         samples: {type: array, maxItems: 600, items: {$ref: '#/components/schemas/Sample'}}
                         raft: {type: array, items: {$ref: '#/components/schemas/ReplicaState'}}
         '400': {$ref: '#/components/responses/Error'}
@@ -2243,7 +2243,6 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
-        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
@@ -2269,7 +2268,6 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
-        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
@@ -2295,7 +2293,6 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
-        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
@@ -2311,7 +2308,6 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
-        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}

@@ -74,6 +74,9 @@ static const char *hello_refusal_reason(const struct connection *connection,
     } else if (peer->is_connector) {
         return "wrong_direction";
     }
+    if ((hello->features & HELLO_FEATURES_REQUIRED) != HELLO_FEATURES_REQUIRED) {
+        return "\"its version is too old; upgrade all members to the previous version first\"";
+    }
     *out_peer = peer;
     return NULL;
 }
@@ -104,7 +107,6 @@ static void on_hello(struct connection *connection, const struct hello *hello)
         refuse(connection, hello, is_foreign ? &metrics->foreign_cluster_count : NULL, reason);
         return;
     }
-    peer->lacks_inquiries = (hello->features & HELLO_FEATURE_INQUIRY) == 0;
     if (link_is_broken(transport, peer->member.peer_address)) {
         connection_silence(connection);
         return;

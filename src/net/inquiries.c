@@ -15,16 +15,12 @@ static void notify(const struct transport *transport, uint64_t id, enum inquiry_
     if (handlers->on_end != NULL) handlers->on_end(handlers->context, id, end, reply);
 }
 
-/* Sends a request to another member on a new connection. Does so even if the member has never
- * completed a handshake, because it may have been partitioned since this process started. */
 void inquiries_send(struct pump *pump, raft_id member, const struct inquiry *inquiry, uint64_t id)
 {
     struct transport *transport = &pump->transport;
     const struct peer *peer = transport_find(transport, member);
-    if (peer == NULL || peer->lacks_inquiries) {
-        bool is_up = peer != NULL && peer->links[PEER_CLASS_RAFT].connection != NULL;
-        notify(transport, id, is_up ? INQUIRY_OLD_VERSION : INQUIRY_UNREACHABLE,
-               bytes_make(NULL, 0));
+    if (peer == NULL) {
+        notify(transport, id, INQUIRY_UNREACHABLE, bytes_make(NULL, 0));
         return;
     }
     struct inquiry addressed = *inquiry;

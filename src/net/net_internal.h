@@ -477,9 +477,6 @@ struct peer {
      * its data directory) is smaller than the peer's. */
     bool is_connector;
     bool is_removed;
-    /* True if the peer's last handshake showed that it does not support inquiries (an operator's
-     * requests that one node sends to another). */
-    bool lacks_inquiries;
     uint32_t timers_open_count;
     struct connection *probe;
     struct link links[PEER_CLASSES_COUNT];

@@ -173,10 +173,7 @@ bool link_accepts_successor(const struct link *link)
 void link_maybe_renew(struct link *link)
 {
     if (!link->peer->is_connector || !link_accepts_successor(link) || link->attempt != NULL) return;
-    bool is_supported = (link->connection->features & HELLO_FEATURE_SECURITY) != 0;
-    if (is_supported && connection_line(link->connection) != CREDENTIALS_LINE_FIRST) {
-        link_connect(link);
-    }
+    if (connection_line(link->connection) != CREDENTIALS_LINE_FIRST) link_connect(link);
 }
 
 static void link_hand_over(struct link *link, struct connection *successor)

@@ -15,7 +15,6 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 
 #define HELLO_BYTES 56u
 #define HELLO_FORMAT 2u
-#define HELLO_REQUIRED 0x1fu /* bits of `features` that every supported version sets */
 #define DISK_STATE_FORMAT_FIRST 1u
 #define DISK_STATE_FORMAT 2u          /* the format that adds records_max */
 #define DISK_STATE_FORMAT_REPLICAS 3u /* the format that adds held and destroyed replicas */
@@ -28,10 +27,11 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define LEADER_TRANSFER_REPLY_BYTES 24u
 #define SNAPSHOT_ACK_BYTES 32u
 #define REPORT_HEAD_BYTES 24u
-#define REPORT_GROUP_BYTES 56u /* size of a tablet's entry, excluding 8 bytes for each replica */
+#define REPORT_GROUP_BYTES 56u /* size of a tablet's entry before the replicas and the revision */
+#define REPORT_TAIL_BYTES 48u  /* size of the fields between the entries and the rates */
 #define REPORT_RATES_BYTES (8u * TABLETS_COUNT)
 #define REPORT_FLAG_JOINT 1u
-#define REPORT_FLAG_REVISION 2u
+#define REPORT_FLAG_REVISION 2u /* set in every entry */
 
 _Static_assert(FORWARD_HEAD_BYTES + ENTRY_PAYLOAD_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any command");
@@ -111,7 +111,7 @@ struct buf *hello_encode(const struct hello *hello)
     write_u8(frame, (uint8_t)hello->class);
     write_u8(frame, hello->is_refused ? 1 : 0);
     write_u8(frame, hello->is_successor ? 1 : 0);
-    write_u32(frame, hello->features | (hello->is_refused ? 0 : HELLO_REQUIRED));
+    write_u32(frame, hello->features);
     store_id_write(frame, &hello->cluster_id);
     store_id_write(frame, &hello->from);
     store_id_write(frame, &hello->to);
@@ -126,9 +126,7 @@ enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
     uint8_t class = read_u8(&reader);
     uint8_t is_refused = read_u8(&reader);
     uint8_t is_successor = read_u8(&reader);
-    uint32_t features = read_u32(&reader);
-    uint32_t required = is_refused == 0 ? HELLO_REQUIRED : 0;
-    struct hello hello = {.features = features & ~required};
+    struct hello hello = {.features = read_u32(&reader)};
     store_id_read(&reader, &hello.cluster_id);
     store_id_read(&reader, &hello.from);
     store_id_read(&reader, &hello.to);
@@ -136,7 +134,6 @@ enum tl_err hello_decode(struct bytes payload, struct hello *out_hello)
         is_refused > 1 || is_successor > 1) {
         return TL_ERR_INVALID;
     }
-    if ((features & required) != required) return TL_ERR_INVALID;
     hello.class = (enum peer_class) class;
     hello.is_refused = is_refused == 1;
     hello.is_successor = is_successor == 1;
@@ -375,24 +372,21 @@ enum tl_err disk_state_decode(struct bytes payload, struct disk_state *out_disk_
 static uint32_t report_group_bytes(const struct report *report)
 {
     uint32_t replicas_count = 0;
-    bool has_revision = false;
     for (uint32_t i = 0; i < report->groups_count; i++) {
         const struct report_group *group = &report->groups[i];
         replicas_count = TL_MAX(replicas_count, group->voters_count + group->learners_count);
-        has_revision |= group->has_revision;
     }
     TL_ASSERT(replicas_count <= RAFT_MEMBERS_MAX);
-    uint32_t numbers_count = replicas_count + (has_revision ? 1 : 0);
-    return report->groups_count > 0 ? REPORT_GROUP_BYTES + 8 * numbers_count : 0;
+    return report->groups_count > 0 ? REPORT_GROUP_BYTES + 8 * (replicas_count + 1) : 0;
 }
 
 static void write_report_group(struct buf *frame, const struct report_group *group,
                                uint32_t group_bytes)
 {
+    size_t end = frame->count + group_bytes;
     uint32_t replicas_count = group->voters_count + group->learners_count;
     write_u32(frame, group->group);
-    write_u32(frame, (group->is_joint ? REPORT_FLAG_JOINT : 0) |
-                         (group->has_revision ? REPORT_FLAG_REVISION : 0));
+    write_u32(frame, (group->is_joint ? REPORT_FLAG_JOINT : 0) | REPORT_FLAG_REVISION);
     write_u64(frame, group->term);
     write_u64(frame, group->epoch);
     write_u64(frame, group->rows_count);
@@ -400,12 +394,9 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
     write_u64(frame, (uint64_t)(int64_t)group->can_lose);
     write_u32(frame, group->voters_count);
     write_u32(frame, group->learners_count);
-    for (uint32_t i = 0; REPORT_GROUP_BYTES + 8 * i < group_bytes; i++) {
-        bool is_revision = i == replicas_count && group->has_revision;
-        write_u64(frame, i < replicas_count ? group->replicas[i]
-                         : is_revision      ? group->revision
-                                            : 0);
-    }
+    for (uint32_t i = 0; i < replicas_count; i++) write_u64(frame, group->replicas[i]);
+    write_u64(frame, group->revision);
+    while (frame->count < end) write_u64(frame, 0);
 }
 
 static bool report_has_rates(const struct report *report)
@@ -421,7 +412,7 @@ struct buf *report_encode(const struct report *report)
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     uint32_t group_bytes = report_group_bytes(report);
     struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-                                    6 * sizeof(uint64_t) + REPORT_RATES_BYTES);
+                                    REPORT_TAIL_BYTES + REPORT_RATES_BYTES);
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
@@ -429,19 +420,13 @@ struct buf *report_encode(const struct report *report)
     for (uint32_t i = 0; i < report->groups_count; i++) {
         write_report_group(frame, &report->groups[i], group_bytes);
     }
-    bool has_rates = report->has_space && report_has_rates(report);
-    bool has_revision = report->group_0_revision != 0 || report->has_space;
-    bool has_tables = report->damaged != 0 || report->reusing != 0 || has_revision;
-    if (report->reached != 0 || has_tables) write_u64(frame, report->reached);
-    if (has_tables) {
-        write_u64(frame, report->damaged);
-        write_u64(frame, report->reusing);
-    }
-    if (has_revision) write_u64(frame, report->group_0_revision);
-    if (report->has_space) {
-        write_u64(frame, report->free_bytes);
-        write_u64(frame, report->map_free_bytes);
-    }
+    write_u64(frame, report->reached);
+    write_u64(frame, report->damaged);
+    write_u64(frame, report->reusing);
+    write_u64(frame, report->group_0_revision);
+    write_u64(frame, report->free_bytes);
+    write_u64(frame, report->map_free_bytes);
+    bool has_rates = report_has_rates(report);
     for (uint32_t i = 0; i < TABLETS_COUNT && has_rates; i++) {
         write_u32(frame, report->rates[i].reads_per_s);
         write_u32(frame, report->rates[i].writes_per_s);
@@ -458,7 +443,6 @@ static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
     *out_group = (struct report_group){.group = read_u32(&entry)};
     uint32_t flags = read_u32(&entry);
     out_group->is_joint = (flags & REPORT_FLAG_JOINT) != 0;
-    out_group->has_revision = (flags & REPORT_FLAG_REVISION) != 0;
     out_group->term = read_u64(&entry);
     out_group->epoch = read_u64(&entry);
     out_group->rows_count = read_u64(&entry);
@@ -475,7 +459,7 @@ static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
     if (!is_valid) return false;
     uint32_t replicas_count = out_group->voters_count + out_group->learners_count;
     for (uint32_t i = 0; i < replicas_count; i++) out_group->replicas[i] = read_u64(&entry);
-    if (out_group->has_revision) out_group->revision = read_u64(&entry);
+    out_group->revision = read_u64(&entry);
     return !entry.failed;
 }
 
@@ -493,25 +477,12 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     for (uint32_t i = 0; i < report.groups_count; i++) {
         if (!report_group_decode(&reader, group_bytes, &report.groups[i])) return TL_ERR_INVALID;
     }
-    if (reader_left(&reader) > 0) {
-        report.reached = read_u64(&reader);
-        if (report.reached == 0 && reader_left(&reader) == 0) return TL_ERR_INVALID;
-    }
-    if (reader_left(&reader) > 0) {
-        report.damaged = read_u64(&reader);
-        report.reusing = read_u64(&reader);
-        bool is_last = reader_left(&reader) == 0;
-        if (report.damaged == 0 && report.reusing == 0 && is_last) return TL_ERR_INVALID;
-    }
-    if (reader_left(&reader) > 0) {
-        report.group_0_revision = read_u64(&reader);
-        if (report.group_0_revision == 0 && reader_left(&reader) == 0) return TL_ERR_INVALID;
-    }
-    report.has_space = reader_left(&reader) > 0;
-    if (report.has_space) {
-        report.free_bytes = read_u64(&reader);
-        report.map_free_bytes = read_u64(&reader);
-    }
+    report.reached = read_u64(&reader);
+    report.damaged = read_u64(&reader);
+    report.reusing = read_u64(&reader);
+    report.group_0_revision = read_u64(&reader);
+    report.free_bytes = read_u64(&reader);
+    report.map_free_bytes = read_u64(&reader);
     if (reader_left(&reader) > 0) {
         for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
             report.rates[i].reads_per_s = read_u32(&reader);

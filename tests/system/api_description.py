@@ -56,7 +56,6 @@ STATUSES_NOT_TRIED = (
      f"{RESTORE_STEPS}, {TOKEN_CHANGES}"),
     ("429", "the memory for clients would have to be used up", "get /v1/overview, get /v1/overview/history, get /v1/events"),
     *((status, "another member would have to be down or silent", f"{LINK_FAULTS}, {OTHER_FAULTS}") for status in ("429", "503", "504")),
-    ("409", "another member would have to run an older version", OTHER_FAULTS),
     ("200", "another member would have to end, as it does in overview.py", "post /v1/faults/fail-process"),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
     ("500", "the log on the disk would have to be damaged", "get /v1/log, get /v1/debug/{name}"),

@@ -52,7 +52,7 @@ SYSTEM_TESTS += admin_commands alerts archive backup balancer_cli clocks compat_
 MEMORY_TESTS = admin_commands alerts backup balancer_cli compat_causal compat_key_value_store compat_kvs dashboard \
     deployment dns_names documents etcd_clients etcd_differential etcd_hostile experiments export failover growth hostile http2 \
     library locks members node_config old_names overview readiness repair resharding routing security security_clients \
-    security_hostile security_procedures shards shards_status tentative watches
+    security_hostile security_procedures shards shards_status tentative upgrade watches
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run

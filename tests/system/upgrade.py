@@ -1,38 +1,44 @@
 #!/usr/bin/env python3
-"""A rolling upgrade, and back, under load, with the binaries of both versions.
+"""A rolling upgrade from the previous version, and back, under load, with the programs of both versions.
 
-upgrade.py [--old DIR] [--revision REV] [--rounds N]
+upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded]
 
-Three nodes start with the old version. Each in turn is restarted with the new version, and then with the old again,
-while clients write small values and values of 1 MiB. Whichever versions are mixed: what was acknowledged is there at
-the end, and no client waits long for a write.
+Two clusters are tested at the same time: three nodes without shards, and six nodes with two shards. Each starts with the
+old version, is upgraded, rolled back, and upgraded again. Clients meanwhile send increments with safe retries, and values
+of 1 MiB. Every increment must count once, and leaders must not be passed back and forth while the versions are mixed.
 
-Then the upgrade is finished. `trilith upgrade finish` is refused while a member is old or down, and a restore is refused
-before it. After it, the old version refuses the data directories, and an old node is not admitted.
+Then the upgrade is finished, which is refused while a member is old or down. It enables sessions. Afterwards the old
+version refuses the data directories, and an old node is not admitted. Finally, a backup that the old programs have made
+is restored into a new cluster.
 
---old names the directory of the old trilithd. Without it, it is built from a revision of this repository
-(as the new one is configured, in a directory of its own that is kept for the next time); without git, or
-without that revision, the test is skipped.
+--old names a directory with the old trilithd and trilith. Without it, they are built from a revision of this repository,
+in a directory that is kept for the next run. The test is skipped if git does not have that revision.
 """
 
 import argparse
 import http.client
-import json
 import os
+import re
 import signal
 import subprocess
 import threading
 import time
 
+from concurrent.futures import ThreadPoolExecutor
+
 from lib import cluster
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.needs import need_programs, skip, succeeds
 from limits import at_most
-from watches import Watch
 
-REVISION = "41d977d"            # the oldest version from which a rolling upgrade is supported
+REVISION = "6b2ca41f"           # The previous version; see "A release" in CONTRIBUTING.md.
+OLD_FORMAT, NEW_FORMAT = 4, 5
+KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 LARGE = 1024 * 1024 - 64
-OUTAGE_S = 5                    # of a version that is asked to stop: it hands over first
+OUTAGE_S = 5                    # The longest write. A node that is being stopped transfers its leadership first.
+MIXED_S = 16                    # Tablets return to a restarted preferred leader after 10 s.
+# The changes of a group's leader in that time. One is expected. Two nodes that disagree make about two each second.
+LEADER_CHANGES_MAX = 3
 
 
 def run(*command, **more):
@@ -42,11 +48,11 @@ def run(*command, **more):
 
 
 def build_old(revision):
-    """The directory of the old version's trilithd, built unless it is there."""
+    """Returns the directory of the old programs, and builds them if necessary."""
     source = cluster.ROOT
     target = os.path.join(os.path.abspath(cluster.BUILD), f"old-{revision}")
     build = os.path.join(target, "build")
-    if os.path.exists(os.path.join(build, "trilithd")):
+    if all(os.path.exists(os.path.join(build, name)) for name in ("trilithd", "trilith")):
         return build
     need_programs("git")
     if not succeeds("git", "-C", source, "cat-file", "-e", f"{revision}^{{commit}}"):
@@ -59,128 +65,184 @@ def build_old(revision):
         run("autoreconf", "-i", cwd=target)
     h2o = cluster.h2o_directory()       # The old version has no --with-h2o.
     flags = [f"CPPFLAGS=-isystem {h2o}/include", f"LDFLAGS=-L{h2o}/lib", "LIBS=-lm"] if h2o else []
-    run("../configure", "CFLAGS=-O0", *flags, cwd=build)
-    run("make", "-s", "-j2", "trilithd", cwd=build)
+    run("../configure", "--disable-dependency-tracking", "CFLAGS=-O0 -pipe", *flags, cwd=build)
+    run("make", "-s", "-j2", "trilithd", "trilith", cwd=build)
     return build
 
 
+# ---- clients ----
+
+def increment(node, key, idempotency_key, sequence=None):
+    headers = {"Idempotency-Key": idempotency_key, **({"Trilith-Sequence": str(sequence)} if sequence else {})}
+    return node.request("POST", f"/v1/kv/{key}?op=incr", headers=headers, timeout=6)
+
+
 class Writer(threading.Thread):
-    """Owns one key; every value begins with a number that rises. A write is tried at one node after the
-    other until it is acknowledged."""
+    """Writes rising numbers to one key, as increments or as large values. It retries a write at one node after another,
+    and sends each increment to a second node after it was acknowledged."""
 
     def __init__(self, nodes, number, is_large):
         super().__init__(daemon=True)
         self.nodes, self.key, self.is_large = nodes, f"writer/{number}", is_large
         self.stop = threading.Event()
-        self.acked, self.slowest, self.count = 0, 0.0, 0
+        self.count, self.slowest, self.at, self.wrong = 0, 0.0, number, []
 
     def value(self, number):
-        text = b"%010d" % number
-        return text.ljust(LARGE, b"x") if self.is_large else text
+        return (b"%d" % number).ljust(LARGE if self.is_large else 0, b"x")
+
+    def write(self, number):
+        begin = time.monotonic()
+        while time.monotonic() < begin + 60:
+            self.at += 1
+            node = self.nodes[self.at % len(self.nodes)]
+            try:
+                response = node.put(self.key, self.value(number), timeout=6) if self.is_large \
+                    else increment(node, self.key, f"{self.key}/{number}")
+                if response.status < 500:
+                    self.slowest = max(self.slowest, time.monotonic() - begin)
+                    if response.status >= 300 or not self.is_large and response.json()["value"] != number:
+                        self.wrong.append((number, node.address, response))
+                    return
+            except (OSError, http.client.HTTPException):
+                pass
+            time.sleep(0.02)
+        self.wrong.append((number, "was not acknowledged"))
 
     def run(self):
-        number, at = 0, 0
-        while not self.stop.is_set():
-            number += 1
-            begin = time.monotonic()
-            while not self.stop.is_set():
-                try:
-                    if self.nodes[at % len(self.nodes)].put(self.key, self.value(number),
-                                                            timeout=6).status in (200, 201):
-                        self.acked, self.count = number, self.count + 1
-                        break
-                except (OSError, http.client.HTTPException):
-                    pass
-                at += 1
-                time.sleep(0.02)
-            self.slowest = max(self.slowest, time.monotonic() - begin)
-            time.sleep(0.1 if self.is_large else 0.005)
+        while not self.stop.wait(0.5 if self.is_large else 0.05):
+            self.count += 1
+            for _ in range(1 if self.is_large else 2):
+                self.write(self.count)
 
     def check(self, node):
-        found = node.get(self.key, timeout=10)
-        number = int(found.body[:10])
-        assert found.status == 200 and number >= self.acked, (self.key, number, self.acked)
-        assert found.body == self.value(number)
+        assert self.count > 0 and not self.wrong, (self.key, self.wrong[:3])
+        found = node.get(self.key)
+        assert found.body == self.value(self.count), (self.key, found, self.count)
 
 
-def replace(cluster, node, program):
-    """Stops the node and starts it as another version."""
-    node.process.send_signal(signal.SIGTERM)
-    assert node.wait(20) == 0, f"{node.address} ended with {node.process.returncode}"
-    node.program = program
-    node.start()
-    cluster.wait_ready([node], timeout=30)
-
-
-def refused_count(node):
-    return sum("peer_connection_refused" in line for line in node.log_text().splitlines())
-
-
-def expect(code, text, nodes, *words):
-    done = run_trilith(nodes, *words, text=True)
+def expect(code, text, nodes, *words, **options):
+    done = run_trilith(nodes, *words, text=True, **options)
     assert done.returncode == code and text in done.stdout + done.stderr, (words, done)
     return done.stdout
 
 
-def formats_of(node):
-    """Returns the format marks of the node's groups."""
-    return {g["format_version"] for g in node.request("GET", "/v1/status").json()["groups"]}
+def status_text(nodes):
+    return run_trilith(nodes, "status", text=True).stdout
 
 
-def check_etcd(node, is_finished):
-    """Reads and plain puts of etcd's API work at once. Its other writes need the new formats."""
-    def call(path, request):
-        return node.request("POST", f"/v3/{path}", json.dumps(request)).json()
+def check_equal_increments(nodes, key):
+    """The new client sends equal requests from one process. An old node would take those of a session for retries."""
+    expect(0, "", nodes, "shell", input=f"incr {key}\n" * 3)
+    assert nodes[0].get(key).body == b"3", nodes[0].get(key)
 
-    key = {"key": "ZXRjZA=="}
-    assert "header" in call("kv/put", {**key, "prev_kv": True})
-    assert int(call("kv/range", {"key": "AA==", "range_end": "AA==", "keys_only": True})["count"]) > 1
-    for path, request in (("kv/txn", {"success": [{"request_put": key}]}), ("lease/grant", {"TTL": 1000}),
-                          ("kv/compaction", {"revision": 1}), ("kv/deleterange", key)):
-        response = call(path, request)
-        assert "header" in response if is_finished else response["code"] == 9 and "upgrade finish" in response["error"], response
+
+def check_old_record(node):
+    response = increment(node, "once", "before-the-upgrade")
+    assert response.headers["Trilith-Replayed"] == "true" and node.get("once").body == b"1", response
+
+
+# ---- the cluster ----
+
+def groups_of(node):
+    return node.request("GET", "/v1/status").json()["groups"]
+
+
+def formats_of(nodes):
+    return {group["format_version"] for node in nodes for group in groups_of(node)}
+
+
+def terms_of(nodes):
+    """Returns the highest term of each group. Every change of the leader raises it."""
+    return dict(sorted((group["group"], group["term"]) for node in nodes for group in groups_of(node)))
+
+
+def is_connected(node):
+    return all(member["live"] for member in node.request("GET", "/v1/cluster").json()["members"])
+
+
+def steps_of(c):
+    """Returns lists of nodes that may be down together: one member of each shard, beginning with the preferred leaders."""
+    if "--shards" not in c.options:
+        return [[node] for node in c.nodes]
+    nodes = {node.address: node for node in c.nodes}
+    shards = c.nodes[0].request("GET", "/v1/cluster").json()["shards"]
+    return [[nodes[address] for address in step] for step in zip(*(shard["members"] for shard in shards))]
+
+
+def replace(c, nodes, program):
+    """Restarts the nodes with another program."""
+    for node in nodes:
+        assert node.kill(signal.SIGTERM) == 0, f"{node.address} ended with {node.process.returncode}"
+    for node in nodes:
+        node.program = program
+        node.start()
+    c.wait_ready()
+
+
+def wait_equal(c):
+    """Waits until the replicas of each group have applied the same entries with the same result."""
+    def is_equal():
+        time.sleep(0.1)
+        states = {(g["group"], g["applied"], g["rows_digest"], g["records_digest"]) for n in c.nodes for g in groups_of(n)}
+        return len(states) == len({state[0] for state in states})
+
+    wait_for(is_equal, 30, "equal replicas")
+
+
+# ---- the stages ----
+
+def check_mixed(c, upgraded):
+    """Checks a cluster with both versions, and returns the number of leader changes in MIXED_S."""
+    end, before = time.monotonic() + MIXED_S, terms_of(c.nodes)
+    new, old = upgraded[0], next(node for node in c.nodes if node not in upgraded)
+    for node in (new, old):
+        wait_for(lambda: is_connected(node), 10, "the connections")
+        shown = expect(0, '"space"', [node], "-o", "json", "status")
+        assert '"room"' not in shown, "the command line does not translate the fields of the old version"
+        assert "upgrade" not in status_text([node])
+        other = old if node is new else new
+        wait_for(lambda: run_trilith([node], "members", "can-stop", other.address).returncode == 0, 10, "can-stop")
+        wait_for(lambda: all(each["reachable"] for each in node.request("GET", "/v1/overview").json()["nodes"]), 10,
+                 "the reports of all members")
+        check_equal_increments([node], f"mixed/{node.port}")
+        check_old_record(node)
+    check_sessions_are_refused(new)
+    expect(1, "runs an older one (old_version", [new], "upgrade", "finish")
+    time.sleep(max(0, end - time.monotonic()))
+    changes = {group: term - before[group] for group, term in terms_of(c.nodes).items()}
+    assert max(changes.values()) <= LEADER_CHANGES_MAX, f"leader changes of each group while versions are mixed: {changes}"
+    return sum(changes.values())
+
+
+def check_sessions_are_refused(node):
+    response = node.request_once("POST", "/v1/kv/session?op=incr", None, {"Idempotency-Key": "s", "Trilith-Sequence": "1"}, 10)
+    assert response.status == 503 and response.json()["error"]["code"] == "not_enabled", response
+    assert response.headers["Trilith-Format-Version"] == str(OLD_FORMAT), response.headers
 
 
 def check_unfinished(c, versions):
     """All nodes run the new version before and after this check, and the upgrade remains unfinished."""
     first, last = c.nodes[0], c.nodes[-1]
-    wait_for(lambda: "The upgrade is not finished" in run_trilith(c.nodes, "status", text=True).stdout, 10,
-             "status to report the unfinished upgrade")
-    response = first.request("POST", "/v1/restore/begin", '{"backup":"%s"}' % ("ab" * 32))
-    assert response.status == 503 and response.json()["error"]["code"] == "not_enabled", response
-    assert first.put("brief?ttl=1", "").json()["error"]["code"] == "not_enabled"
-    check_etcd(first, False)
+    wait_for(lambda: "The upgrade is not finished" in status_text(c.nodes), 10, "status to report the unfinished upgrade")
+    check_sessions_are_refused(first)
     assert last.kill(signal.SIGTERM) == 0
-    wait_for(lambda: not all(m["live"] for m in first.request("GET", "/v1/cluster").json()["members"]), 10,
-             "the loss of the connection")
+    wait_for(lambda: not is_connected(first), 10, "the loss of the connection")
     expect(1, f"{last.address} is not connected (member_down", [first], "upgrade", "finish")
-    last.program = versions["old"]          # The refused command has not prevented a rollback.
-    last.start()
-    c.wait_ready()
-    wait_for(lambda: all(m["live"] for m in first.request("GET", "/v1/cluster").json()["members"]), 10, "the connection")
-    expect(1, f"{last.address} runs an older one (old_version", [first], "upgrade", "finish")
-    expect(1, f"{last.address} runs an older one", [last], "upgrade", "finish")
-    reasons = {each["address"]: each["reason"] for each in first.request("GET", "/v1/overview").json()["nodes"]}
-    assert reasons == {node.address: "old_version" if node is last else None for node in c.nodes}, reasons
-    expect(1, f"{last.address}: not checked: the node runs an older version", c.nodes, "scrub")
-    assert "upgrade" not in run_trilith(c.nodes, "status", text=True).stdout
-    replace(c, last, versions["new"])
-    assert all(formats_of(node) == {0} for node in c.nodes)
+    replace(c, [last], versions["old"])     # The refused command has not prevented a rollback.
+    replace(c, [last], versions["new"])
+    assert formats_of(c.nodes) == {OLD_FORMAT}
 
 
 def check_finished(c, versions):
-    wait_for(lambda: "The upgrade is not finished" in run_trilith(c.nodes, "status", text=True).stdout, 10,
-             "the connections of all members")
-    watch = Watch(c.nodes[-1], "key=brief")
+    wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
     expect(0, "The upgrade is finished", c.nodes, "upgrade", "finish")
     expect(0, '"changed": false', c.nodes[1:], "-o", "json", "upgrade", "finish")
-    wait_for(lambda: all(0 not in formats_of(node) for node in c.nodes), 10, "the mark in every group")
-    assert "upgrade" not in run_trilith(c.nodes, "status", text=True).stdout
-    assert c.nodes[0].put("after", "the mark").status == 201
-    check_etcd(c.nodes[0], True)
-    with watch:
-        assert c.nodes[0].put("brief?ttl=1", "").status == 201
-        assert [watch.events()[0]["op"] for _ in range(2)] == ["put", "delete"]
+    wait_for(lambda: formats_of(c.nodes) == {NEW_FORMAT}, 10, "the mark in every group")
+    assert "upgrade" not in status_text(c.nodes)
+    responses = [increment(node, "session", "s", sequence) for node, sequence in zip(c.nodes, (1, 2, 2))]
+    assert [response.json().get("value") for response in responses] == [1, 2, 2], responses
+    assert increment(c.nodes[0], "session", "s", 1).json()["error"]["code"] == "stale_sequence"
+    check_equal_increments(c.nodes, "finished")
     for node, how in zip(c.nodes, (signal.SIGTERM, signal.SIGKILL)):
         node.kill(how)
         node.program = versions["old"]
@@ -188,73 +250,87 @@ def check_finished(c, versions):
         node.program = versions["new"]
         node.start()
         c.wait_ready()
-    newcomer = c.add(c.nodes[0])
-    newcomer.program = versions["old"]
-    c.drop(newcomer.start())
-
-    def is_refused():
-        done = run_trilith(c.nodes, "members", "add", newcomer.address, text=True)
-        assert done.returncode != 0, done
-        return "old_version" in done.stderr
-
-    wait_for(is_refused, 10, "the refusal of an old node")
-    c.wait_members(c.nodes)
-    expect(0, "no damage", c.nodes, "scrub")       # The tables have rows with both kinds of checksum.
-    print("upgrade: finish is refused until all members are new; after it the old version neither starts nor joins")
+    check_old_record(c.nodes[1])
+    joiner = c.add(c.nodes[0])
+    joiner.program = versions["old"]
+    c.drop(joiner.start())
+    wait_for(lambda: "event=member_refused" in c.nodes[0].log_text(), 10, "the refusal of an old node", joiner)
+    assert len(c.nodes[0].members()[0]) == len(c.nodes)
 
 
-def upgrade(old, rounds):
+def check_restore(path, is_sharded):
+    with Cluster(1, ["--await-restore", *(["--shards", "1"] if is_sharded else [])], start=False) as c:
+        node = c.nodes[0].start()
+        node.patience = 30
+        wait_for(lambda: "restor" in status_text(c.nodes), 30, "a node that waits for a restore", node)
+        expect(0, "Restored 2 keys.", c.nodes, "restore", path)
+        assert (node.get("once").body, node.get("old").body) == (b"1", b"3")
+        assert increment(node, "once", "s", 1).json()["value"] == 2
+
+
+def roll(c, versions, rounds):
+    """Upgrades the cluster, and rolls it back and upgrades it again in each round. Returns the result of check_mixed()."""
+    steps = steps_of(c)
+    replace(c, steps[0], versions["new"])
+    changes = check_mixed(c, steps[0])
+    for step in steps[1:]:
+        replace(c, step, versions["new"])
+    for number in range(rounds):
+        for name in ("old", "new"):
+            for step in steps if number % 2 == 0 else reversed(steps):
+                replace(c, step, versions[name])
+    return changes
+
+
+def upgrade(kind, old, rounds):
     versions = {"old": os.path.join(old, "trilithd"), "new": cluster.program("trilithd")}
-    with Cluster(3, start=False) as c:
+    count, options = KINDS[kind]
+    # A long election timeout keeps a busy machine from causing leader changes.
+    with Cluster(count, [*options, "--election-timeout", "1s"], start=False) as c:
         for node in c.nodes:
-            node.program = versions["old"]
+            node.program, node.patience = versions["old"], 30
             node.start()
         c.wait_ready()
-        shown = expect(0, '"space"', c.nodes, "-o", "json", "status")
-        assert '"room"' not in shown, "the command line does not translate the fields of the old version"
-        writers = [Writer(c.nodes, n, n >= 4) for n in range(6)]
+        assert increment(c.nodes[0], "once", "before-the-upgrade").status == 200
+        check_equal_increments(c.nodes, "old")
+        backup = os.path.join(c.dir, "old.backup")
+        run(os.path.join(old, "trilith"), "-e", c.view, "backup", backup)
+        writers = [Writer(list(c.nodes), number, number == 0) for number in range(3)]
         for writer in writers:
             writer.start()
-        time.sleep(1)
-        for number in range(rounds):
-            for name in ("new", "old"):
-                for node in c.nodes if number % 2 == 0 else reversed(c.nodes):
-                    replace(c, node, versions[name])
-                    time.sleep(1)
-        for writer in writers:
-            writer.stop.set()
+        try:
+            changes = roll(c, versions, rounds)
+        finally:
+            for writer in writers:
+                writer.stop.set()
         for writer in writers:
             writer.join()
-        for node in c.nodes:        # the last word is the new version's, on what the old one has written
-            replace(c, node, versions["new"])
-        c.wait_equal()
-        for node in c.nodes:
-            for writer in writers:
-                writer.check(node)
-        slowest = max(w.slowest for w in writers)
-        print(f"upgrade: {rounds} rounds of old to new and back, {sum(w.count for w in writers)} writes "
-              f"({sum(w.count for w in writers if w.is_large)} of 1 MiB) acknowledged, none lost, the "
-              f"slowest after {slowest:.2f} s, connections refused: "
-              f"{[refused_count(n) for n in c.nodes]}")
-        at_most("rolling upgrade: slowest write", slowest, OUTAGE_S, " s")
-        assert all(w.count > 0 for w in writers)
-        for node in c.nodes:
-            node.patience = 30
         check_unfinished(c, versions)
         check_finished(c, versions)
-        c.wait_equal()
-        for writer in writers:
-            writer.check(c.nodes[0])
+        wait_equal(c)
+        for node in c.nodes:
+            refusals = set(re.findall(r"event=peer_connection_refused .*reason=(\S+)", node.log_text()))
+            assert refusals <= {"no_cluster_here_yet", "silent"}, (node.address, refusals)
+            for writer in writers:
+                writer.check(node)
+        check_restore(backup, kind == "sharded")
+    slowest = max(writer.slowest for writer in writers)
+    print(f"upgrade: {kind}: {sum(writer.count for writer in writers)} writes, none lost or repeated, the slowest in "
+          f"{slowest:.2f} s; {changes} leader changes in {MIXED_S} s with mixed versions", flush=True)
+    at_most(f"rolling upgrade, {kind}: slowest write", slowest, OUTAGE_S, " s")
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--old", help="directory of the old trilithd")
+    parser.add_argument("--old", help="directory of the old trilithd and trilith")
     parser.add_argument("--revision", default=REVISION)
     parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--only", choices=KINDS)
     args = parser.parse_args()
-    upgrade(args.old or build_old(args.revision), args.rounds)
+    old = args.old or build_old(args.revision)
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda kind: upgrade(kind, old, args.rounds), [args.only] if args.only else KINDS))
 
 
 if __name__ == "__main__":

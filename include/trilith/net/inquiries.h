@@ -18,7 +18,6 @@
 enum inquiry_end {
     INQUIRY_REPLIED,
     INQUIRY_UNREACHABLE, /* the inquiry was not sent */
-    INQUIRY_OLD_VERSION, /* not sent, because the member's version does not support inquiries */
     INQUIRY_LOST,        /* the inquiry may have been delivered, but no reply arrived */
 };
 

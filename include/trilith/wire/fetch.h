@@ -14,15 +14,12 @@
 #include "trilith/wire/row.h"
 
 enum fetch_kind {
-    FETCH_ROW = 1,   /* the row of a key */
-    FETCH_PAGE = 2,  /* rows of a range, in its order */
-    FETCH_COUNT = 3, /* the number of rows in a range */
-    /* The idempotency record of a key. This kind is sent only to peers with
-     * HELLO_FEATURE_RECORD. */
-    FETCH_RECORD = 4,
+    FETCH_ROW = 1,    /* the row of a key */
+    FETCH_PAGE = 2,   /* rows of a range, in its order */
+    FETCH_COUNT = 3,  /* the number of rows in a range */
+    FETCH_RECORD = 4, /* the idempotency record of a key */
     /* The events for the keys in [start, end) after the revision `position`, which is below the
-     * group's revision. This kind is sent only to peers with HELLO_FEATURE_WATCH, and is not
-     * linearizable. */
+     * group's revision. This kind is not linearizable. */
     FETCH_EVENTS = 5,
 };
 

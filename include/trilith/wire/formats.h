@@ -18,6 +18,8 @@
 #define FORMATS_TAIL 4u     /* the log's tail, which all groups share (log_store.h) */
 #define FORMATS_SESSIONS 5u /* sessions, and idempotency records in a load (command.h) */
 #define FORMATS_NEWEST FORMATS_SESSIONS
+/* The version that every supported peer knows. A cluster may still use a lower version. */
+#define FORMATS_REQUIRED FORMATS_TAIL
 #define FORMATS_MAX 255u /* the largest version that the encodings can represent */
 
 /* Returns the format version that the entry requires, which may be above FORMATS_NEWEST; 0 for most

@@ -66,35 +66,16 @@ TL_MUST_CHECK enum tl_err frame_header_decode(const uint8_t at[FRAME_HEADER_BYTE
 enum tl_err frame_error(uint32_t number);
 bool frame_payload_is_valid(const struct frame_header *header, struct bytes payload);
 
-/* Optional features of the protocol, one bit each. A receiver ignores unknown bits. A connection
- * uses the features that both nodes have announced. Bits 0 to 4 are reserved (FORMAT.md 7). */
+/* The features of the protocol, one bit each. A receiver ignores unknown bits. A connection uses
+ * the features that both nodes have announced. */
 enum hello_feature {
-    /* The node accepts FRAME_RELAY, and its reports name the tablets whose leader it reaches. */
-    HELLO_FEATURE_RELAY = 1 << 5,
-    /* The node executes fetches of the kind FETCH_RECORD. */
-    HELLO_FEATURE_RECORD = 1 << 6,
-    /* The node knows FORMATS_BACKUP, accepts FRAME_REPAIR, and reports the state of its tables. */
-    HELLO_FEATURE_BACKUP = 1 << 7,
-    /* The node reports its revision of group 0, and accepts a connection that replaces a live
-     * one. */
-    HELLO_FEATURE_SECURITY = 1 << 8,
-    /* The node knows FORMATS_WATCH, and executes fetches of the kind FETCH_EVENTS. */
-    HELLO_FEATURE_WATCH = 1 << 9,
-    /* The node knows FORMATS_ETCD. */
-    HELLO_FEATURE_ETCD = 1 << 10,
-    /* The node knows FORMATS_TAIL, and reports the rates of its clients' requests. */
-    HELLO_FEATURE_TAIL = 1 << 11,
-    /* The node replies to FRAME_INQUIRY. */
-    HELLO_FEATURE_INQUIRY = 1 << 12,
+    /* The features of every supported version. A peer that lacks any of them is refused. */
+    HELLO_FEATURES_REQUIRED = (1 << 13) - 1,
     /* The node knows FORMATS_SESSIONS. */
     HELLO_FEATURE_SESSIONS = 1 << 13,
 };
 /* The features of this version. */
-#define HELLO_FEATURES                                                                             \
-    ((uint32_t)HELLO_FEATURE_RELAY | (uint32_t)HELLO_FEATURE_RECORD |                              \
-     (uint32_t)HELLO_FEATURE_BACKUP | (uint32_t)HELLO_FEATURE_SECURITY |                           \
-     (uint32_t)HELLO_FEATURE_WATCH | (uint32_t)HELLO_FEATURE_ETCD | (uint32_t)HELLO_FEATURE_TAIL | \
-     (uint32_t)HELLO_FEATURE_INQUIRY | (uint32_t)HELLO_FEATURE_SESSIONS)
+#define HELLO_FEATURES ((uint32_t)HELLO_FEATURES_REQUIRED | (uint32_t)HELLO_FEATURE_SESSIONS)
 
 struct hello {
     enum peer_class class;
@@ -193,7 +174,6 @@ struct report_group {
     int32_t can_lose; /* number of voters that may still fail; if negative, the number missing */
     uint64_t rows_count;
     uint64_t bytes;    /* size of the tablet's table */
-    bool has_revision; /* false in the report of an older version */
     uint64_t revision; /* the revision that the leader has applied */
     /* The member counts of the latest committed configuration, or of its incoming half if it is
      * joint. Both counts are 0 while the leader's newest configuration is not committed. */
@@ -212,24 +192,18 @@ struct request_rate {
 struct report {
     uint64_t placement_epoch; /* epoch of the placement that the sender has applied */
     uint64_t tentative_count; /* tentative writes that the sender has yet to send (outbox.h) */
-    /* With HELLO_FEATURE_RELAY: bit n is set if the sender reaches a leader of tablet n that has a
-     * quorum. The field is encoded only if it is not 0. */
+    /* the tablets for which the sender reaches a leader that has a quorum; bit n is for group n */
     uint64_t reached;
-    /* With HELLO_FEATURE_BACKUP: sets of groups, which are encoded only if at least one of them is
-     * not empty. */
     uint64_t damaged; /* the groups whose table is damaged on the sender */
     /* the groups whose table has enough free pages although the sender's disk is nearly full */
     uint64_t reusing;
-    /* With HELLO_FEATURE_SECURITY: the revision of group 0 that the sender has applied. The field
-     * is encoded only if it is not 0. */
-    uint64_t group_0_revision;
-    /* With HELLO_FEATURE_TAIL: the sender's free space. It repeats the fields of raft_batch_head,
-     * because not every pair of members exchanges Raft messages. */
-    bool has_space;
+    uint64_t group_0_revision; /* the revision of group 0 that the sender has applied */
+    /* The sender's free space. It repeats the fields of raft_batch_head, because not every pair of
+     * members exchanges Raft messages. */
     uint64_t free_bytes;
     uint64_t map_free_bytes;
-    /* With has_space: the rates of client requests at the sender; rates[0] is for tablet 1. The
-     * field is encoded only if a rate is not 0. */
+    /* The rates of client requests at the sender; rates[0] is for tablet 1. The field is encoded
+     * only if a rate is not 0. */
     struct request_rate rates[TABLETS_COUNT];
     /* The tablets that the sender leads; none in a cluster without shards. */
     uint32_t groups_count;

@@ -143,8 +143,7 @@ extern const struct store_id bootstrap_spare_id;
  * has no cluster, or is a member that has lost contact with the others. */
 struct bootstrap_message {
     enum join_status status; /* the outcome; set only in replies */
-    /* The newest format version that the sender supports. Older versions refuse a message in which
-     * this field is not 0, so it is set only in the reply to a probe that asks for it. */
+    /* the newest format version that the sender supports; set only in the reply to a probe */
     uint8_t formats;
     struct store_id store_id;
     struct store_id cluster_id; /* all zeros if the sender has no cluster */

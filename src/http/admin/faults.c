@@ -280,9 +280,8 @@ static void on_passed(struct exchange *exchange, const char *address, enum inqui
     uint8_t number = read_u8(&reader);
     struct bytes line = read_bytes(&reader, reader_left(&reader));
     inquirer_outdate(exchange->server);
-    if (end == INQUIRY_UNREACHABLE || end == INQUIRY_OLD_VERSION) {
-        respond_refusal(exchange,
-                        end == INQUIRY_OLD_VERSION ? REFUSAL_NODE_OLD : REFUSAL_NODE_UNREACHABLE);
+    if (end == INQUIRY_UNREACHABLE) {
+        respond_refusal(exchange, REFUSAL_NODE_UNREACHABLE);
     } else if (reader.failed || number >= TL_COUNT_OF(passed_refusals) || !utf8_is_valid(line)) {
         respond_failure(exchange, &no_reply);
     } else if (number != 0) {

@@ -37,9 +37,7 @@ static void add_respondent_head(struct text *text, const struct respondent *resp
     if (respondent_is_reachable(respondent)) {
         text_add_string(text, ",\"reachable\":true,\"reason\":null");
     } else {
-        text_add_string(text, ",\"reachable\":false,\"reason\":");
-        text_add_string(text, respondent->end == INQUIRY_OLD_VERSION ? "\"old_version\""
-                                                                     : "\"unreachable\"");
+        text_add_string(text, ",\"reachable\":false,\"reason\":\"unreachable\"");
     }
 }
 

@@ -186,8 +186,6 @@ struct failure {
       "the body must be a JSON object with one field, on (true or false)")                         \
     X(REFUSAL_NODE_UNKNOWN, 404, "unknown_node", "no other node has this address or port")         \
     X(REFUSAL_NODE_UNREACHABLE, 503, "node_unreachable", "that member cannot be reached")          \
-    X(REFUSAL_NODE_OLD, 409, "old_version",                                                        \
-      "that member has an older version; send the request to its own address")                     \
     X(REFUSAL_NODE_AMBIGUOUS, 409, "ambiguous_node",                                               \
       "several nodes have this port; use the node's full address")                                 \
     X(REFUSAL_LINKS, 409, "too_many_links", "too many links are broken; fix one first")

@@ -37,19 +37,17 @@ function shortName(address, addresses) {
     return addresses.length > 1 && part ? part(address) : address;
 }
 
-function describeNode({address, reachable, reason, age_ms: ageMs, report}, overview) {
+function describeNode({address, reachable, age_ms: ageMs, report}, overview) {
     const skewMs = report ? overview.time_ms - ageMs - report.time_ms : 0;
     const isSelf = address === overview.served_by;
     const isOld = report !== null && ageMs > REPORT_AGE_MS_MAX;
-    const hasOldVersion = reason === "old_version";
     const isReporting = report !== null && (isSelf || (reachable && !isOld));
     return {
         address,
         name: shortName(address, addressesOf(overview.nodes)),
         isSelf,
         isReporting,
-        isUnreachable: !isReporting && !hasOldVersion,
-        hasOldVersion,
+        isUnreachable: !isReporting,
         report, // The last report stays when the node becomes unreachable.
         sample: isReporting ? report.samples.at(-1) : undefined,
         reportedMs: report && overview.time_ms - ageMs,

@@ -7,7 +7,6 @@ import {DATA_GROUP, incomingOf, largest, replicaOf, sum} from "./model.js";
 /* Returns the kind and the name of the node's condition, and possibly an explanation. */
 function conditionOf(node, {sides}) {
     if (node.isUnreachable) return ["bad", "unreachable"];
-    if (node.hasOldVersion) return ["note", "older version"];
     const {status} = node.report;
     const [incoming] = incomingOf(node);
     if (status.groups.some(group => group.digests === "diverged")) return ["bad", "diverged"];

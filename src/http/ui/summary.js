@@ -112,9 +112,7 @@ function checkReach({nodes, reporting}) {
     const heard = lost.filter(node =>
         reporting.some(other => !other.isSelf && isLinked(other, node)),
     );
-    const old = nodes.filter(node => node.hasOldVersion);
-    const oldAndDown = old.filter(node => !node.member?.live);
-    const names = addressesOf([...lost, ...oldAndDown]);
+    const names = addressesOf(lost);
     return [
         names.length > 0 && [
             "warn",
@@ -122,10 +120,6 @@ function checkReach({nodes, reporting}) {
                 `${names.length === 1 ? "is" : "are"} unreachable: ${list(names)}.`,
         ],
         heard.length > 0 && ["note", `Other nodes still hear ${list(addressesOf(heard))}.`],
-        old.length > 0 && [
-            "note",
-            `${subject(addressesOf(old), "runs", "run")} an older version, which sends no reports.`,
-        ],
     ];
 }
 

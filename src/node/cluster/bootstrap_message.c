@@ -3,8 +3,7 @@
 #include "cluster.h"
 
 /* The cluster id in a probe, which is a message that asks only for the receiver's cluster id and
- * format version. No real cluster has this id. Older versions, which would refuse a reply with a
- * format version, send their probes with 0xff in the last byte. */
+ * format version. No real cluster has this id. */
 static const struct store_id probe_id = {.bytes = {0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
                                                    0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xfe}};
 

@@ -50,9 +50,15 @@ static struct node_joiner *take_slot(struct node *node, const struct member *mem
     return oldest;
 }
 
-/* Checks that a joining node replies at its peer address. Returns JOIN_STATUS_NONE if it does,
- * _WAIT while the reply is outstanding, _UNREACHED if nothing or another node replies, and
- * _OLD_VERSION if the node does not support the cluster's format version. */
+/* Returns whether the store lacks the cluster's format version, or the required features. */
+static bool is_too_old(const struct node *node, const struct node_joiner *joiner)
+{
+    return joiner->formats < TL_MAX(node_formats(node), FORMATS_REQUIRED);
+}
+
+/* Checks that the store replies at its peer address. Returns JOIN_STATUS_NONE if it does, _WAIT
+ * while the reply is outstanding, _UNREACHED if nothing or another store replies, and _OLD_VERSION
+ * if the store's version is too old. */
 static enum join_status call_back(struct node *node, const struct member *member)
 {
     /* The id comes from a decoded bootstrap message, and the decoder rejects a zero id. */
@@ -69,7 +75,7 @@ static enum join_status call_back(struct node *node, const struct member *member
     }
     if (!joiner->has_reply) return JOIN_STATUS_WAIT;
     if (!joiner->is_reached) return JOIN_STATUS_UNREACHED;
-    return joiner->formats < node_formats(node) ? JOIN_STATUS_OLD_VERSION : JOIN_STATUS_NONE;
+    return is_too_old(node, joiner) ? JOIN_STATUS_OLD_VERSION : JOIN_STATUS_NONE;
 }
 
 void node_joiner_replied(struct node *node, const char *peer_address,
@@ -85,10 +91,9 @@ void node_joiner_replied(struct node *node, const char *peer_address,
             message != NULL && store_id_equal(&message->store_id, &joiner->store_id);
         if (!joiner->is_reached) continue;
         joiner->formats = message->formats;
-        if (message->formats >= node_formats(node)) continue;
+        if (!is_too_old(node, joiner)) continue;
         node_log(node, LOG_LEVEL_WARN, "member_refused",
-                 "address=%s reason=\"its version is too old for the formats of this cluster\"",
-                 message->address);
+                 "address=%s reason=\"its version is too old for this cluster\"", message->address);
     }
 }
 

@@ -270,9 +270,6 @@ static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id s
     if (fetch->fetch.group < NODE_GROUPS_MAX && (peer->damaged >> fetch->fetch.group & 1) != 0) {
         return false;
     }
-    uint32_t features = peer->features[PEER_CLASS_FORWARD];
-    if (fetch->fetch.kind == FETCH_RECORD) return (features & HELLO_FEATURE_RECORD) != 0;
-    if (fetch->fetch.kind == FETCH_EVENTS) return (features & HELLO_FEATURE_WATCH) != 0;
     return peer->is_up[PEER_CLASS_FORWARD];
 }
 

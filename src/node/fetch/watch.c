@@ -201,7 +201,7 @@ static bool check_source(struct node *node, raft_group id)
     if (age_ms < CURRENT_AGE_MS) {
         uint64_t age_ns = TL_MIN(age_ms * 1000000, node->now_ns);
         watches->current_ns = TL_MAX(watches->current_ns, node->now_ns - age_ns);
-    } else if (report->content.has_revision && report->content.can_lose >= 0) {
+    } else if (report->content.can_lose >= 0) {
         watches->current_ns = TL_MAX(watches->current_ns, report->received_ns);
     }
     return node->now_ns < watches->current_ns + LEADERLESS_NS;

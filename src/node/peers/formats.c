@@ -17,12 +17,9 @@ uint32_t node_formats(const struct node *node)
 uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer)
 {
     if (peer->id == node->self) return FORMATS_NEWEST;
-    uint32_t features = peer->features[PEER_CLASS_RAFT];
-    if ((features & HELLO_FEATURE_SESSIONS) != 0) return FORMATS_SESSIONS;
-    if ((features & HELLO_FEATURE_TAIL) != 0) return FORMATS_TAIL;
-    if ((features & HELLO_FEATURE_ETCD) != 0) return FORMATS_ETCD;
-    if ((features & HELLO_FEATURE_WATCH) != 0) return FORMATS_WATCH;
-    return (features & HELLO_FEATURE_BACKUP) != 0 ? FORMATS_BACKUP : 0;
+    if (!peer->is_up[PEER_CLASS_RAFT]) return 0;
+    bool has_sessions = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SESSIONS) != 0;
+    return has_sessions ? FORMATS_SESSIONS : FORMATS_REQUIRED;
 }
 
 void node_group_copy_mark(struct node_group *group)

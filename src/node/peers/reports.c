@@ -120,7 +120,6 @@ void node_group_report(const struct node_group *group, struct report_group *out_
         .is_joint = status.conf.outgoing_count > 0,
         .can_lose = count_spare(group, &status),
         .rows_count = group->state.group.rows_count,
-        .has_revision = true,
         .revision = group->state.group.revision,
         .bytes = table_data_bytes(group->storage.table),
     };
@@ -178,7 +177,7 @@ raft_id node_group_find_relay(const struct node_group *group)
         /* Start the search at a different member for each group, to spread the load of
          * forwarding. */
         const struct node_peer *peer = &node->peers[(i + group->id) % node->peers_count];
-        bool can_relay = (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_RELAY) != 0;
+        bool can_relay = peer->is_up[PEER_CLASS_FORWARD];
         if (can_relay && (peer->reached >> group->id & 1) != 0 && is_heard(node, peer)) {
             return peer->id;
         }
@@ -371,11 +370,14 @@ void node_reports_step(struct node *node)
     maybe_end_window(node);
     struct report report = {.placement_epoch = node->placement->epoch,
                             .tentative_count = node->outbox.entries.count,
+                            .reached = find_reached(node),
+                            .damaged = find_damaged(node),
+                            .reusing = node_space_now(node)->reusing,
+                            .group_0_revision = node->groups[0]->state.group.revision,
                             .free_bytes = node_space_now(node)->free_bytes,
                             .map_free_bytes = node_space_now(node)->map_free_bytes};
     report_tablets(node, &report);
-    uint64_t reached = find_reached(node);
-    uint64_t damaged = find_damaged(node);
+    memcpy(report.rates, node->reports.rates, sizeof report.rates);
     node->reports.sent_ns = node->now_ns;
     node->reports.deadline_ns = NODE_NEVER;
     for (uint32_t i = 0; i < node->peers_count; i++) {
@@ -383,16 +385,6 @@ void node_reports_step(struct node *node)
         if (peer->id == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
         node->metrics.frames_sent_count++;
         node->reports.deadline_ns = node->now_ns + REPORT_LATE_NS;
-        report.reached = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_RELAY) != 0 ? reached : 0;
-        bool has_tables = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0;
-        report.damaged = has_tables ? damaged : 0;
-        report.reusing = has_tables ? node_space_now(node)->reusing : 0;
-        bool has_tokens = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SECURITY) != 0;
-        report.group_0_revision = has_tokens ? node->groups[0]->state.group.revision : 0;
-        report.has_space = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_TAIL) != 0;
-        for (uint32_t k = 0; k < TABLETS_COUNT; k++) {
-            report.rates[k] = report.has_space ? node->reports.rates[k] : (struct request_rate){0};
-        }
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }
@@ -411,10 +403,8 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     peer->reached = report.reached;
     peer->damaged = report.damaged;
     peer->space.reusing = report.reusing;
-    if (report.has_space) {
-        peer->space.free_bytes = report.free_bytes;
-        peer->space.map_free_bytes = report.map_free_bytes;
-    }
+    peer->space.free_bytes = report.free_bytes;
+    peer->space.map_free_bytes = report.map_free_bytes;
     memcpy(peer->rates, report.rates, sizeof peer->rates);
     for (uint32_t i = 0; i < report.groups_count; i++) {
         on_tablet_report(node, peer->id, &report.groups[i]);

@@ -31,14 +31,8 @@ static void send(struct node *node, raft_id peer, const struct repair_request *r
 
 /* ---- the damaged replica ---- */
 
-static bool may_ask(const struct node_group *group, const struct node_peer *peer)
-{
-    return node_group_is_healthy_at(group, peer) &&
-           (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_BACKUP) != 0;
-}
-
-/* Chooses the next peer to ask for a repair, in round-robin order among the peers that may have a
- * healthy replica. Returns NULL if there is none. */
+/* Returns the next peer after the current repair source that may have a healthy replica, or
+ * NULL. */
 static const struct node_peer *choose_source(const struct node_group *group)
 {
     const struct node *node = group->node;
@@ -48,7 +42,7 @@ static const struct node_peer *choose_source(const struct node_group *group)
     }
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[(first + i) % node->peers_count];
-        if (may_ask(group, peer)) return peer;
+        if (node_group_is_healthy_at(group, peer)) return peer;
     }
     return NULL;
 }
@@ -58,7 +52,7 @@ static void ask(struct node_group *group)
     struct node *node = group->node;
     struct group_repair *repair = &group->repair;
     const struct node_peer *source = node_find_peer(node, repair->source);
-    if (source == NULL || !may_ask(group, source) ||
+    if (source == NULL || !node_group_is_healthy_at(group, source) ||
         node->now_ns >= repair->confirmed_ns + REPAIR_CONFIRM_NS) {
         source = choose_source(group);
         if (source == NULL) return;

@@ -52,14 +52,7 @@ int cli_upgrade(struct cli *cli)
     struct trilith_response response;
     enum trilith_status status;
     json_t *root = post(cli->client, "/v1/cluster/upgrade", "{}", &response, &status);
-    if (root == NULL && response.http_status == 404) {
-        (void)fprintf(
-            stderr,
-            "trilith: %s: every member must run the new version, but %s runs an older "
-            "one\n",
-            verb, response.node[0] != '\0' ? response.node : trilith_client_endpoint(cli->client));
-        code = TRILITH_ERROR;
-    } else if (root == NULL) {
+    if (root == NULL) {
         code = cli_report(&response, response.http_status == 409 ? TRILITH_ERROR : status, verb);
     } else if (cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
@@ -132,10 +125,6 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
     if (out_job->client == NULL) {
         const char *denial = json_string_value(member->denial);
         fail(out_job, denial != NULL ? denial : "the node does not respond");
-        return;
-    }
-    if (json_object_get(member->status, "scrub") == NULL) {
-        fail(out_job, "the node runs an older version");
         return;
     }
     if (may_misdirect(member)) {

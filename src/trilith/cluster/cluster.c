@@ -34,10 +34,7 @@ bool cli_reaches_leader(const struct cli_member *member, long long group)
 {
     if (json_array_size(json_object_get(member->status, "groups")) == 0) return false;
     const json_t *without = json_object_get(member->status, "without_leader");
-    if (without != NULL)
-        return group >= 0 && group < 64 && (cli_group_set(without) >> group & 1) == 0;
-    /* Older versions do not send `without_leader`. */
-    return json_is_true(json_object_get(cli_find_group(member->status, group), "has_quorum"));
+    return group >= 0 && group < 64 && (cli_group_set(without) >> group & 1) == 0;
 }
 
 static bool is_reached(const struct cli_survey *survey, long long group)

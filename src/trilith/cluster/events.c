@@ -44,7 +44,7 @@ static void warn_of_unreachable(const json_t *addresses)
     {
         (void)fputs("trilith: events: the events of ", stderr);
         print_plain(stderr, json_is_string(address) ? json_string_value(address) : "a member");
-        (void)fputs(" may be missing, because it is unreachable or has an older version\n", stderr);
+        (void)fputs(" may be missing, because it is unreachable\n", stderr);
     }
 }
 

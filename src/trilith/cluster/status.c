@@ -36,7 +36,7 @@ static bool is_diverged(const json_t *group)
 static bool is_damaged(const json_t *group)
 {
     const char *state = json_string_value(json_object_get(group, "table"));
-    return state != NULL && strcmp(state, "ok") != 0; /* Older versions do not send the field. */
+    return state != NULL && strcmp(state, "ok") != 0;
 }
 
 static void add_row(struct cli_table *table, const char *address, const json_t *group)
@@ -286,8 +286,7 @@ static bool is_cut_off(const struct cli_survey *survey, long long group)
     bool has_endpoint = false;
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
-        bool is_known = json_object_get(member->status, "without_leader") != NULL;
-        if (!member->is_endpoint || !is_known) continue;
+        if (!member->is_endpoint || member->status == NULL) continue;
         if (cli_reaches_leader(member, group) && !has_diverged(member->status)) return false;
         has_endpoint = true;
     }

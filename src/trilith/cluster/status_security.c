@@ -13,8 +13,7 @@
 #define ID_SHOWN_BYTES 8     /* the hex digits shown of a secret's id; JSON has all 32 */
 #define OPEN_MEANS "anyone who reaches a port can read and change all data"
 
-/* Returns the field `security` of the member's status, or NULL if the member does not respond or
- * runs a version without security. */
+/* Returns the field `security` of the member's status, or NULL if the member does not respond. */
 static const json_t *security_of(const struct cli_member *member)
 {
     return json_object_get(member->status, "security");

@@ -185,7 +185,7 @@ static bool read_from_leader(struct export *export, struct cursor *cursor)
 
 /* Returns the index of the member whose filled replica has applied the most entries, or -1. Members
  * in the set `skipped` do not count, nor does a node of another cluster at a member's address,
- * because this export saves what is left. A node of an earlier version does not send `filled`. */
+ * because this export saves what is left. */
 static int find_replica(const struct cli_survey *survey, uint64_t skipped, uint32_t group)
 {
     int found = -1;

@@ -80,14 +80,6 @@ Test(http_overview, the_report_of_an_older_node_gets_the_current_names)
     cr_assert(shows("/v1/overview", "{\"incarnation\":\"7\",\"disk\":{\"space\":\"disk_full\"},"));
 }
 
-Test(http_overview, an_old_member_is_named_as_such)
-{
-    fake.inquiry_end = INQUIRY_OLD_VERSION;
-    cr_assert(shows("/v1/overview", "\"reachable\":false,\"reason\":\"old_version\""));
-    expect_failure(request("POST", "/v1/faults/fail-process?node=two.test:8082", "", NULL), 409,
-                   "old_version");
-}
-
 Test(http_overview, a_silent_member_is_asked_only_once)
 {
     fake.are_peers_silent = true;

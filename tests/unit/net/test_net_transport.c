@@ -315,6 +315,7 @@ static void say_full_hello(int fd, uint8_t from, uint8_t to, enum peer_class cla
 static void say_hello(int fd, uint8_t cluster, uint8_t from, uint8_t to, enum peer_class class)
 {
     const struct hello hello = {.class = class,
+                                .features = HELLO_FEATURES_REQUIRED,
                                 .cluster_id = world_id(cluster),
                                 .from = world_id(from),
                                 .to = world_id(to)};
@@ -396,6 +397,7 @@ Test(net_transport, hello_may_arrive_byte_by_byte)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(5);
     const struct hello hello = {.class = PEER_CLASS_BULK,
+                                .features = HELLO_FEATURES_REQUIRED,
                                 .cluster_id = world_id(9),
                                 .from = world_id(1),
                                 .to = world_id(2)};
@@ -444,6 +446,23 @@ static struct hello await_hello(int fd)
         world_run_for(1);
     }
     return take_hello(fd);
+}
+
+Test(net_transport, peer_without_a_required_feature_is_refused)
+{
+    world_set_peers(high, 9, numbers, ports, 2);
+    world_run_for(5);
+    for (uint32_t bit = 1; bit < HELLO_FEATURES_REQUIRED; bit <<= 1) {
+        const struct hello hello = {.features = HELLO_FEATURES & ~bit,
+                                    .cluster_id = world_id(9),
+                                    .from = world_id(1),
+                                    .to = world_id(2)};
+        int fd = world_connect(ports[1]);
+        write_hello(fd, &hello);
+        cr_assert(await_hello(fd).is_refused, "bit %#x", bit);
+        (void)close(fd);
+    }
+    cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 0);
 }
 
 /* Low's peer is this socket. */

@@ -559,19 +559,34 @@ Test(node_shards, writes_go_around_a_broken_link)
     cluster_destroy(cluster);
 }
 
-Test(node_shards, no_write_is_relayed_through_an_earlier_version)
+/* ---- preferred leaders ---- */
+
+static uint32_t count_led(const struct site *site)
 {
-    struct cluster *cluster = cluster_create(4);
-    for (uint32_t i = 0; i < 4; i++) cluster->sites[i].options.shards_count = 2;
-    cluster->sites[1].features = cluster->sites[2].features =
-        HELLO_FEATURES & ~(uint32_t)HELLO_FEATURE_RELAY;
-    cluster_form(cluster);
-    cluster_cut(cluster, 0, 3);
-    cluster_pass(cluster, 2 * CLUSTER_S);
+    uint32_t count = 0;
     for (raft_group id = 1; id <= TABLETS_COUNT; id++) {
-        cr_assert_eq(node_group_find_relay(node_find_route(cluster->sites[0].node, id)),
-                     RAFT_ID_NONE);
+        count += node_find_route(site->node, id)->leader.id == node_self(site->node);
     }
+    return count;
+}
+
+/* Restarts the preferred leader with these features, and returns how many tablets it gets back. */
+static uint32_t count_returned(struct cluster *cluster, uint32_t features)
+{
+    struct site *site = &cluster->sites[0];
+    site_kill(site);
+    cluster_pass(cluster, 3 * CLUSTER_S);
+    site->features = features;
+    site_start(site);
+    cluster_pass(cluster, 36 * CLUSTER_S);
+    return count_led(site);
+}
+
+Test(node_shards, no_tablet_is_returned_to_a_preferred_leader_of_an_older_version)
+{
+    struct cluster *cluster = form(3, 1, 0);
+    cr_assert_eq(count_returned(cluster, HELLO_FEATURES_REQUIRED), 0);
+    cr_assert_eq(count_returned(cluster, HELLO_FEATURES), TABLETS_COUNT);
     cluster_destroy(cluster);
 }
 
@@ -606,10 +621,6 @@ Test(node_shards, the_rates_of_a_tablet_are_the_sums_of_the_members_that_report_
     cluster_form(cluster);
     count_requests(cluster, 4);
     for (uint32_t i = 0; i < 4; i++) expect_rates(&cluster->sites[i], 4);
-    node_find_peer(cluster->sites[1].node, node_self(cluster->sites[0].node))
-        ->features[PEER_CLASS_RAFT] &= ~(uint32_t)HELLO_FEATURE_TAIL;
-    count_requests(cluster, 4);
-    expect_rates(&cluster->sites[0], 3); /* an earlier version gets no rates */
     cluster_isolate(cluster, 3);
     count_requests(cluster, 4);
     expect_rates(&cluster->sites[1], 3);

@@ -128,7 +128,7 @@ Test(hello, is_the_documented_one_and_read_back)
     cr_assert_eq(hello_decode(payload_of(frame), &hello), TL_OK);
     cr_assert_eq(hello.class, PEER_CLASS_FORWARD);
     cr_assert_not(hello.is_refused);
-    cr_assert_eq(hello.features, HELLO_FEATURE_RELAY);
+    cr_assert_eq(hello.features, HELLO_FEATURES_REQUIRED);
     cr_assert(store_id_equal(&hello.cluster_id, &sample_genesis_value.cluster_id));
     cr_assert(store_id_equal(&hello.from, &sample_genesis_value.members[0].store_id));
     cr_assert(store_id_equal(&hello.to, &sample_genesis_value.members[1].store_id));
@@ -167,8 +167,7 @@ static void assert_refuses_bytes(struct buf *frame, const struct bad_byte *bad, 
 
 Test(hello, prefixes_and_values_that_mean_nothing_are_refused)
 {
-    static const struct bad_byte bad[] = {
-        {0, 1}, {0, 3}, {1, PEER_CLASSES_COUNT}, {2, 2}, {3, 2}, {4, 0x0f}, {4, 0x1e}};
+    static const struct bad_byte bad[] = {{0, 1}, {0, 3}, {1, PEER_CLASSES_COUNT}, {2, 2}, {3, 2}};
     assert_refuses_bytes(sample_hello(), bad, TL_COUNT_OF(bad));
 }
 
@@ -428,6 +427,9 @@ Test(report, is_the_documented_one_and_read_back)
     cr_assert_eq(report.placement_epoch, 6);
     cr_assert_eq(report.tentative_count, 2);
     cr_assert_eq(report.groups_count, 0);
+    cr_assert(report.reached == 6 && report.damaged == 2 && report.reusing == 4);
+    cr_assert(report.group_0_revision == 9 && report.free_bytes == 4096);
+    cr_assert_eq(report.map_free_bytes, 8192);
     assert_refuses_prefixes(payload_of(frame), accepts_report);
     assert_refuses_one_byte_more(payload_of(frame), accepts_report);
     buf_release(frame);
@@ -441,35 +443,23 @@ static const struct report_group led[] = {
      .can_lose = -1,
      .rows_count = 100,
      .bytes = 4096,
+     .revision = 77,
      .voters_count = 2,
      .learners_count = 1,
      .replicas = {0x1100000000, 0x2200000004, 0x3300000005}},
     {.group = TABLETS_COUNT, .term = 10, .can_lose = 1, .voters_count = 1, .replicas = {7}},
 };
 
-Test(report, reached_tablets_follow_the_groups_unless_there_are_none)
-{
-    struct report report = {.groups_count = 1, .groups = {led[0]}, .reached = 6};
-    struct buf *frame = report_encode(&report);
-    cr_assert_eq(report_decode(payload_of(frame), &report), TL_OK);
-    cr_assert_eq(report.reached, 6);
-    assert_refuses_one_byte_more(payload_of(frame), accepts_report);
-    frame->data[frame->count - sizeof report.reached] = 0;
-    cr_assert_not(accepts_report(payload_of(frame)), "an empty set is not encoded");
-    buf_release(frame);
-}
-
 Test(report, rates_come_last_unless_all_are_zero)
 {
-    struct report report = {.has_space = true,
-                            .free_bytes = 5,
+    struct report report = {.free_bytes = 5,
                             .map_free_bytes = 6,
                             .rates[TABLETS_COUNT - 1] = {.reads_per_s = 7, .writes_per_s = 9}};
     struct buf *frame = report_encode(&report);
     cr_assert_eq(payload_of(frame).count, 24 + 6 * 8 + TABLETS_COUNT * 8);
     struct report again;
     cr_assert_eq(report_decode(payload_of(frame), &again), TL_OK);
-    cr_assert(again.has_space && again.free_bytes == 5 && again.map_free_bytes == 6);
+    cr_assert(again.free_bytes == 5 && again.map_free_bytes == 6);
     cr_assert_arr_eq(again.rates, report.rates, sizeof report.rates);
     assert_refuses_one_byte_more(payload_of(frame), accepts_report);
     cr_assert_not(accepts_report(bytes_make(payload_of(frame).data, payload_of(frame).count - 4)));

@@ -333,7 +333,7 @@ struct buf *sample_hello(void)
 {
     const struct hello hello = {
         .class = PEER_CLASS_FORWARD,
-        .features = HELLO_FEATURE_RELAY,
+        .features = HELLO_FEATURES_REQUIRED,
         .cluster_id = CLUSTER_ID,
         .from = STORE_ID(1),
         .to = STORE_ID(2),
@@ -407,7 +407,14 @@ struct buf *sample_forward_reply(void)
 
 struct buf *sample_report(void)
 {
-    const struct report report = {.placement_epoch = 6, .tentative_count = 2};
+    const struct report report = {.placement_epoch = 6,
+                                  .tentative_count = 2,
+                                  .reached = 6,
+                                  .damaged = 2,
+                                  .reusing = 4,
+                                  .group_0_revision = 9,
+                                  .free_bytes = 4096,
+                                  .map_free_bytes = 8192};
     return report_encode(&report);
 }
 
