@@ -108,7 +108,10 @@ bool placement_forget(struct placement *placement,
 
 /* Returns the replica that should lead the tablet when possible, or NULL. That is the replica on
  * the first member of the tablet's shard that has a replica. With one leader for a shard, the
- * writes of all its tablets share their frames and their log commits. */
+ * writes of all its tablets share their frames and their log commits.
+ *
+ * A release that changes this rule must add a feature bit (frame.h), because nodes with the same
+ * features must agree on the result (leadership/leader.c). */
 const struct tablet_replica *placement_preferred_leader(const struct placement *placement,
                                                         raft_group tablet);
 

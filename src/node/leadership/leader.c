@@ -10,7 +10,10 @@
  * If the keys are split over tablets (Raft groups with 1/24 of the keys each), each tablet has a
  * preferred leader, which is the same for all tablets of a shard (a set of nodes).
  * Another leader transfers leadership to it when it has been connected for a while. Only one tablet
- * at a time does so, because a group accepts no proposals during a transfer.
+ * at a time does so, because a group accepts no proposals during a transfer. Two versions may
+ * prefer different leaders, and would pass a tablet back and forth for as long as both run. So a
+ * node never makes such a transfer to an older version: leadership moves only towards the newest
+ * version, whose nodes agree.
  *
  * A leader without free space for new data transfers leadership to a voter whose free space exceeds
  * the limit by a margin, if a quorum has free space. Otherwise it stays the leader, serves reads
@@ -283,6 +286,7 @@ static bool is_preferable(struct node *node, const struct raft_status *status, r
     raft_id id = node_store_of(node, replica);
     const struct node_peer *peer = node_find_peer(node, id);
     if (peer == NULL || peer->up_since_ns == 0) return false;
+    if (peer->features[PEER_CLASS_RAFT] != HELLO_FEATURES) return false; /* an older version */
     return node->now_ns >= peer->up_since_ns + PREFER_UP_NS && has_healthy_disk(node, id) &&
            node_space_lack(node, id) == TL_OK && !node_differs(node, id) &&
            node_check_successor(status, replica) == TRANSFER_DONE;
