@@ -312,6 +312,9 @@ struct raft {
     bool has_departing;        /* true if some peer is no longer in the active configuration */
     uint64_t heartbeat_ns;     /* on the leader, when the next heartbeat is due */
     uint64_t commit_notify_ns; /* on the leader, when to send the commit index; 0 if not due */
+    uint64_t committed_ns;     /* on the leader, when it last advanced the commit index */
+    /* True if that was at least RAFT_COMMIT_NOTIFY_NS after the previous time. */
+    bool is_commit_isolated;
 
     /* Fields that a leader uses. */
     uint64_t leading_began_ns;

@@ -218,12 +218,15 @@ static raft_index match_of(const void *context, raft_id id)
     return raft->ops.durable;
 }
 
-/* Schedules a heartbeat that tells the peers the new commit index, unless an append carries it
- * within RAFT_COMMIT_NOTIFY_NS. */
+/* Peers that may not know the commit index get a heartbeat with it, unless an append carries it
+ * within RAFT_COMMIT_NOTIFY_NS. The heartbeat is due at once if no append is likely to follow: no
+ * entry is pending, and commits are infrequent. */
 static void schedule_commit_notify(struct raft *raft)
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
-    if (raft->commit_notify_ns == 0) {
+    if (raft->is_commit_isolated && raft->commit == raft->log.last) {
+        raft->commit_notify_ns = raft->now_ns + 1; /* in the next turn */
+    } else if (raft->commit_notify_ns == 0) {
         raft->commit_notify_ns = raft->now_ns + RAFT_COMMIT_NOTIFY_NS;
     }
 }
@@ -240,6 +243,8 @@ void raft_maybe_commit(struct raft *raft)
     if (raft_log_term(&raft->log, index) == raft->term) {
         raft_commit_to(raft, index);
         raft->leader_commit = raft->commit;
+        raft->is_commit_isolated = raft->now_ns - raft->committed_ns >= RAFT_COMMIT_NOTIFY_NS;
+        raft->committed_ns = raft->now_ns;
         schedule_commit_notify(raft);
     }
 }

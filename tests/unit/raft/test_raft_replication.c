@@ -609,3 +609,50 @@ Test(raft_replication, applying_what_is_not_applicable_stops_the_process, .signa
     cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
     raft_applied(cluster_at(c, 1)->raft, 2);
 }
+
+/* Commits an entry with node 2's acknowledgement, and runs the leader's next turn a nanosecond
+ * later. Returns the number of heartbeats to node 2. */
+static uint32_t commit_and_count_heartbeats(void)
+{
+    cluster_write(c, 1, 1);
+    cluster_deliver(c, 1, 2, UINT32_MAX);
+    cluster_write(c, 2, 1);
+    cluster_deliver(c, 2, 1, UINT32_MAX);
+    cluster_advance(c, 1, 1);
+    return cluster_count(c, RAFT_HEARTBEAT, 1, 2);
+}
+
+Test(raft_replication, an_isolated_commit_is_announced_at_once)
+{
+    make_leader();
+    cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
+    cr_assert_eq(commit_and_count_heartbeats(), 1);
+    cr_assert_eq(cluster_find(c, RAFT_HEARTBEAT, 1, 2)->commit, 2);
+    cluster_settle(c);
+    cluster_advance(c, 1, 1);
+    cluster_settle(c);
+    cr_assert_eq(cluster_status(c, 3).commit, 2, "also to a follower that acknowledges later");
+}
+
+Test(raft_replication, a_commit_soon_after_another_waits_for_an_append)
+{
+    make_leader();
+    cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
+    cr_assert_eq(commit_and_count_heartbeats(), 1);
+    cluster_settle(c);
+    cluster_advance(c, 1, 1 * MS);
+    cr_assert_eq(cluster_propose(c, 1, "y"), TL_OK);
+    cr_assert_eq(commit_and_count_heartbeats(), 0);
+    cr_assert_eq(cluster_status(c, 1).commit, 3);
+    cluster_advance(c, 1, 2 * MS);
+    cr_assert_eq(cluster_count(c, RAFT_HEARTBEAT, 1, 2), 1);
+}
+
+Test(raft_replication, a_commit_with_a_pending_entry_waits_for_an_append)
+{
+    make_leader();
+    cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
+    cr_assert_eq(cluster_propose(c, 1, "y"), TL_OK);
+    cr_assert_eq(commit_and_count_heartbeats(), 0);
+    cr_assert_eq(cluster_status(c, 1).commit, 2);
+}
