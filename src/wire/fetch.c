@@ -6,6 +6,7 @@
 #define FLAG_NO_VALUES 2u
 #define FLAG_PREVIOUS 4u
 #define FLAG_PROBE 8u
+#define FLAG_NO_LARGE_VALUES 16u
 #define REPLY_HEAD_BYTES 48u
 #define REPLY_RECORD_BYTES 32u
 #define REPLY_FLAG_LAST 1u
@@ -101,6 +102,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     if ((is_page || is_events) && fetch->has_no_values) flags |= FLAG_NO_VALUES;
     if (is_events && fetch->has_previous) flags |= FLAG_PREVIOUS;
     if (is_events && fetch->is_probe) flags |= FLAG_PROBE;
+    if (is_page && fetch->omits_large_values) flags |= FLAG_NO_LARGE_VALUES;
     struct buf *frame = frame_begin(FETCH_BYTES_MAX);
     write_u64(frame, fetch->request_id);
     write_u32(frame, fetch->group);
@@ -141,7 +143,8 @@ static bool is_of_kind(const struct fetch *fetch, uint8_t flags)
     case FETCH_RECORD:
         return flags == 0 && fetch->rows_max == 0 && fetch->key.count == HASH_BYTES;
     case FETCH_PAGE:
-        return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES)) == 0 && fetch->rows_max > 0;
+        return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES | FLAG_NO_LARGE_VALUES)) == 0 &&
+               fetch->rows_max > 0;
     case FETCH_COUNT:
         return (flags & ~FLAG_REVERSE) == 0 && fetch->rows_max == 0;
     case FETCH_EVENTS:
@@ -184,6 +187,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     fetch.has_no_values = (flags & FLAG_NO_VALUES) != 0;
     fetch.has_previous = (flags & FLAG_PREVIOUS) != 0;
     fetch.is_probe = (flags & FLAG_PROBE) != 0;
+    fetch.omits_large_values = (flags & FLAG_NO_LARGE_VALUES) != 0;
     *out_fetch = fetch;
     return TL_OK;
 }

@@ -28,6 +28,7 @@ struct scan_page {
     uint32_t rows_max;      /* >= 1 */
     size_t bytes_max;       /* limit of key and value bytes; the first row may exceed it */
     bool has_no_values;     /* true if values are neither checked nor counted */
+    size_t value_bytes_max; /* larger values are counted, but not checked or passed; 0: no limit */
     uint64_t lease_time_us; /* the lease clock, for the ttl_s of the rows */
     /* Callback for each row, or NULL to count the rows only. */
     void (*on_row)(void *context, struct bytes key, const struct row_header *header,

@@ -38,6 +38,9 @@ struct fetch {
     bool is_reverse;
     bool has_no_values; /* true to omit the values of the rows (FETCH_PAGE) */
     uint32_t rows_max;  /* row limit of FETCH_PAGE; at least 1 */
+    /* FETCH_PAGE: true if values above FETCH_SMALL_VALUE_BYTES may be omitted. They still count
+     * toward FETCH_PAGE_BYTES. The flag is sent only to peers with HELLO_FEATURE_SESSIONS. */
+    bool omits_large_values;
     /* Arguments of FETCH_EVENTS, which also uses start, end and has_no_values. */
     uint64_t position;
     bool has_previous;
@@ -67,6 +70,7 @@ struct fetch_record {
  * values. It has at least one row unless the range is empty. */
 #define FETCH_ROWS_MAX 1024u
 #define FETCH_PAGE_BYTES (512u * 1024u)
+#define FETCH_SMALL_VALUE_BYTES 1024u
 
 /* The result of a fetch. Its bytes are borrowed from the reply frame, or from the view that was
  * read. */

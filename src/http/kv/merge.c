@@ -8,7 +8,7 @@ struct run {
     bool has_row;
     struct bytes key;
     struct bytes row;   /* the encoded row in the page */
-    size_t value_bytes; /* length of the row's value */
+    size_t value_bytes; /* length of the row's value, even if the value is omitted */
 };
 
 static void run_next(struct run *run)
@@ -20,7 +20,7 @@ static void run_next(struct run *run)
     run->has_row = fetch_row_next(&run->reader, &run->key, &header, &content_type, &value);
     if (!run->has_row) return;
     run->row = bytes_make(at, (size_t)(run->reader.at - at));
-    run->value_bytes = value.count;
+    run->value_bytes = header.value_bytes;
 }
 
 static struct run run_begin(struct bytes rows)
@@ -85,7 +85,7 @@ struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, b
         const uint8_t *at = buf->data + buf->count;
         write_bytes(buf, run->row);
         merge->last = bytes_make(at + (run->key.data - run->row.data), run->key.count);
-        merge->bytes += run->key.count + run->value_bytes;
+        merge->bytes += run->key.count + (merge->has_no_values ? 0 : run->value_bytes);
         merge->rows_count++;
     }
     merge->rows = buf_bytes(buf);
@@ -101,16 +101,28 @@ bool merge_needs(const struct merge *merge, uint32_t source)
     return !is_full(merge) || is_before(merge, last_of(from), merge->last);
 }
 
-uint32_t merge_count_certain(const struct merge *merge)
+uint32_t merge_find_limiting(const struct merge *merge)
 {
-    struct bytes end = bytes_make(NULL, 0); /* all tablets' rows are known up to this key */
+    uint32_t found = TABLETS_COUNT;
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         const struct merge_source *source = &merge->sources[i];
         if (source->is_complete) continue;
-        if (source->last_bytes == 0) return 0;
-        if (end.count == 0 || is_before(merge, last_of(source), end)) end = last_of(source);
+        if (source->last_bytes == 0) return i;
+        if (found == TABLETS_COUNT ||
+            is_before(merge, last_of(source), last_of(&merge->sources[found]))) {
+            found = i;
+        }
     }
-    if (end.count == 0) return merge->rows_count;
+    return found;
+}
+
+uint32_t merge_count_certain(const struct merge *merge)
+{
+    uint32_t limiting = merge_find_limiting(merge);
+    if (limiting == TABLETS_COUNT) return merge->rows_count;
+    /* All tablets' rows are known up to this key. */
+    struct bytes end = last_of(&merge->sources[limiting]);
+    if (end.count == 0) return 0;
     uint32_t count = 0;
     for (struct run run = run_begin(merge->rows); run.has_row; run_next(&run)) {
         if (is_before(merge, end, run.key)) break;

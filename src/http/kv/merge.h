@@ -22,10 +22,11 @@ struct merge_source {
 };
 
 struct merge {
-    /* The caller sets these three fields, and zeroes all others. */
+    /* The caller sets these four fields, and zeroes all others. */
     bool is_reverse;
-    uint32_t rows_max; /* >= 1 */
-    size_t bytes_max;  /* limit of key and value bytes; the first row may exceed it */
+    bool has_no_values; /* if false, values that a tablet has omitted count toward bytes_max */
+    uint32_t rows_max;  /* >= 1 */
+    size_t bytes_max;   /* limit of key and value bytes; the first row may exceed it */
     /* merge_add() sets the remaining fields. */
     struct bytes rows; /* the merged rows, for fetch_row_next(); in merge_add()'s buffer */
     uint32_t rows_count;
@@ -41,6 +42,9 @@ struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, b
 
 /* Returns whether rows of the tablet that have not arrived yet may belong to the page. */
 bool merge_needs(const struct merge *merge, uint32_t source);
+
+/* Returns the incomplete tablet whose known rows end first, or TABLETS_COUNT if there is none. */
+uint32_t merge_find_limiting(const struct merge *merge);
 
 /* Returns the number of rows at the beginning that are final: no row that has not arrived yet can
  * come before them. */

@@ -5,7 +5,10 @@
  * COUNT_TIME_NS in each and with a new view, until the request's timeout.
  *
  * In a sharded cluster every range has keys in all tablets. Each tablet is asked for its share of
- * the page. Tablets with more rows in the page's part of the range are asked again.
+ * the page. Tablets with more rows in the page's part of the range are asked again. These
+ * fetches omit large values, because most of the rows that they return may lie after a page that
+ * ends at its limit of bytes. If the page lacks a value, a second pass then reads exactly the
+ * page's part of the range, with all values.
  */
 
 #include "kv.h"
@@ -18,7 +21,7 @@
 #define COUNT_TIME_NS 1000000ull /* the time that a count may run in one turn */
 #define RESPONSE_BYTES 16384u
 #define RESPONSE_HEAD "{\"items\":["
-#define ROUNDS_MAX 2u /* rounds of fetches from the tablets for one page */
+#define ROUNDS_MAX 4u /* rounds of fetches from the tablets in one pass */
 #define TABLETS_ALL ((1u << (TABLETS_COUNT + 1)) - 2u)
 
 struct scan {
@@ -28,10 +31,13 @@ struct scan {
     uint64_t limit_ns;   /* the time at which this page, or this turn of a count, must end */
     uint64_t rows_count; /* rows counted in earlier turns */
     struct text text;    /* the response so far */
-    uint8_t after[KEY_BYTES_MAX]; /* the key after which a count continues */
+    /* The key after which a count continues, or at which the fetches of a round end. */
+    uint8_t key[KEY_BYTES_MAX];
     /* These fields are used for a page that is merged from several tablets. */
     struct merge *merge;
-    uint32_t tablets_count; /* the number of tablets queried in the first round */
+    bool omits_large_values; /* true in the first of two possible passes */
+    bool is_narrowed;        /* true if the second pass reads only up to `bound` */
+    uint8_t bound[KEY_BYTES_MAX];
     uint32_t rounds_count;
     uint32_t sources[TABLETS_COUNT]; /* the merge source of each fetch in this round */
 };
@@ -236,8 +242,8 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
         respond_scan(exchange, scan->rows_count);
         return;
     }
-    memcpy(scan->after, page->next, page->next_bytes);
-    page->range.after = bytes_make(scan->after, page->next_bytes);
+    memcpy(scan->key, page->next, page->next_bytes);
+    page->range.after = bytes_make(scan->key, page->next_bytes);
     exchange->server->counters.scan_slices_count++;
     exchange_pause_view(exchange);
 }
@@ -274,8 +280,9 @@ static void respond_merged(struct exchange *exchange)
         page->next_bytes = key.count;
         page->rows_count++;
     }
-    page->is_last = count == merge->rows_count && merge_is_complete(merge);
-    if (count == 0 && !page->is_last) { /* a tablet has returned no row, so there is no `next` */
+    bool is_complete = count == merge->rows_count && merge_is_complete(merge);
+    page->is_last = is_complete && !scan->is_narrowed;
+    if (count == 0 && !is_complete) { /* a tablet has returned no row, so there is no `next` */
         respond_failure(exchange, failure_of_err(TL_ERR_TIMEOUT));
         return;
     }
@@ -283,14 +290,26 @@ static void respond_merged(struct exchange *exchange)
     respond_scan(exchange, count);
 }
 
-/* Returns how many rows to request from each tablet. The tablets' shares of a page are nearly
- * equal, so the first round asks for somewhat more than a share, and a second round is rare. The
- * second round asks for enough rows to avoid a third. */
-static uint32_t rows_to_ask(const struct scan *scan)
+/* Returns how many rows to request from a tablet, if `tablets_count` tablets are asked. Keys
+ * without a tag are spread evenly, so each tablet is asked for somewhat more than its share of the
+ * missing rows. Keys with a tag are not, so the tablet that limits the page is asked for all. */
+static uint32_t rows_to_ask(const struct scan *scan, uint32_t source, uint32_t tablets_count,
+                            uint32_t missing_count)
 {
-    uint32_t limit = scan->page.rows_max;
-    if (scan->rounds_count > 0) return limit - merge_count_certain(scan->merge);
-    return TL_MIN(limit, 2 * limit / scan->tablets_count + 12);
+    bool is_limiting = scan->rounds_count > 0 && source == merge_find_limiting(scan->merge);
+    if (is_limiting || !scan->omits_large_values) return missing_count;
+    return TL_MIN(missing_count * 5 / 4 / tablets_count + 1, missing_count);
+}
+
+/* Returns the part of the range in which rows may still belong to the page. */
+static struct scan_range range_to_ask(struct scan *scan)
+{
+    struct scan_range range = scan->page.range;
+    const struct merge *merge = scan->merge;
+    if (!merge->is_cut) return range;
+    memcpy(scan->key, merge->last.data, merge->last.count);
+    *(range.is_reverse ? &range.start : &range.end) = bytes_make(scan->key, merge->last.count);
+    return range;
 }
 
 static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t at,
@@ -302,20 +321,88 @@ static bool ask_tablets(struct exchange *exchange)
     struct scan *scan = exchange->scan;
     struct fetch fetches[TABLETS_COUNT];
     uint32_t count = 0;
-    uint32_t rows_max = rows_to_ask(scan);
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        const struct merge_source *source = &scan->merge->sources[i];
-        if (!merge_needs(scan->merge, i)) continue;
-        struct fetch *fetch = &fetches[count];
-        *fetch = fetch_of_range(FETCH_PAGE, i + 1, &scan->page.range);
-        fetch->has_no_values = scan->page.has_no_values;
-        fetch->rows_max = TL_MAX(rows_max, 1u);
-        if (source->last_bytes > 0) fetch->after = bytes_make(source->last, source->last_bytes);
-        scan->sources[count++] = i;
+        if (merge_needs(scan->merge, i)) scan->sources[count++] = i;
     }
     if (count == 0) return false;
+    const struct scan_range range = range_to_ask(scan);
+    uint32_t missing_count = scan->page.rows_max - merge_count_certain(scan->merge);
+    for (uint32_t i = 0; i < count; i++) {
+        const struct merge_source *source = &scan->merge->sources[scan->sources[i]];
+        struct fetch *fetch = &fetches[i];
+        *fetch = fetch_of_range(FETCH_PAGE, scan->sources[i] + 1, &range);
+        fetch->has_no_values = scan->page.has_no_values;
+        fetch->omits_large_values = scan->omits_large_values;
+        fetch->rows_max = rows_to_ask(scan, scan->sources[i], count, TL_MAX(missing_count, 1u));
+        if (source->last_bytes > 0) fetch->after = bytes_make(source->last, source->last_bytes);
+    }
     scan->rounds_count++;
     exchange_fetch(exchange, fetches, count, on_tablet_page);
+    return true;
+}
+
+/* Begins to merge the rows of a set of tablets, in which bit n stands for tablet n. */
+static void begin_pass(struct exchange *exchange, uint32_t tablets)
+{
+    struct scan *scan = exchange->scan;
+    *scan->merge = (struct merge){
+        .is_reverse = scan->page.range.is_reverse,
+        .has_no_values = scan->page.has_no_values,
+        .rows_max = scan->page.rows_max,
+        .bytes_max = scan->page.bytes_max,
+    };
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        scan->merge->sources[i].is_complete = (tablets & (1u << (i + 1))) == 0;
+    }
+    scan->rounds_count = 0;
+    (void)ask_tablets(exchange); /* at least one tablet is asked */
+}
+
+/* Restricts the scan's range to the keys up to and including `last`, in the scan's direction. */
+static void narrow_range(struct scan *scan, struct bytes last)
+{
+    struct scan_page *page = &scan->page;
+    size_t count = last.count;
+    scan->is_narrowed = true;
+    memcpy(page->next, last.data, count); /* in case all rows are deleted meanwhile */
+    page->next_bytes = count;
+    memcpy(scan->bound, last.data, count);
+    if (page->range.is_reverse) {
+        page->range.start = bytes_make(scan->bound, count);
+        return;
+    }
+    /* The end is exclusive, so it is the next possible key. */
+    if (count < KEY_BYTES_MAX) {
+        scan->bound[count++] = 0;
+    } else {
+        while (count > 0 && scan->bound[count - 1] == 0xff) count--;
+        if (count == 0) return;
+        scan->bound[count - 1]++;
+    }
+    page->range.end = bytes_make(scan->bound, count);
+}
+
+/* Begins the second pass if the page lacks a value. Returns whether it has begun. */
+static bool maybe_fetch_values(struct exchange *exchange)
+{
+    struct scan *scan = exchange->scan;
+    const struct merge *merge = scan->merge;
+    if (!scan->omits_large_values || scan->page.has_no_values) return false;
+    uint32_t count = merge_count_certain(merge);
+    struct reader reader = reader_make(merge->rows);
+    struct bytes key = {0}, content_type, value;
+    struct row_header header;
+    uint32_t tablets = 0;
+    bool lacks_value = false;
+    for (uint32_t i = 0; i < count && fetch_row_next(&reader, &key, &header, &content_type, &value);
+         i++) {
+        tablets |= 1u << tablet_of_key(key);
+        lacks_value = lacks_value || value.count != header.value_bytes;
+    }
+    if (!lacks_value) return false;
+    if (count < merge->rows_count || !merge_is_complete(merge)) narrow_range(scan, key);
+    scan->omits_large_values = false;
+    begin_pass(exchange, tablets);
     return true;
 }
 
@@ -342,6 +429,7 @@ static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t 
                   merge_add(scan->merge, scan->sources[at], result->rows, result->is_last));
     if (exchange->waiting == EXCHANGE_FETCHING) return;
     if (scan->rounds_count < ROUNDS_MAX && ask_tablets(exchange)) return;
+    if (maybe_fetch_values(exchange)) return;
     if (http_turn_has_budget(exchange->server)) {
         respond_merged(exchange);
     } else {
@@ -360,17 +448,8 @@ static void serve_tablets(struct exchange *exchange)
         return;
     }
     scan->merge = exchange_alloc(exchange, sizeof *scan->merge);
-    *scan->merge = (struct merge){
-        .is_reverse = scan->page.range.is_reverse,
-        .rows_max = scan->page.rows_max,
-        .bytes_max = scan->page.bytes_max,
-    };
-    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        bool is_asked = (tablets & (1u << (i + 1))) != 0;
-        scan->merge->sources[i].is_complete = !is_asked;
-        scan->tablets_count += is_asked;
-    }
-    (void)ask_tablets(exchange); /* at least one tablet is asked */
+    scan->omits_large_values = tablets == TABLETS_ALL;
+    begin_pass(exchange, tablets);
 }
 
 /* Returns whether the scan reads the replica on this node. In a sharded cluster only a local scan

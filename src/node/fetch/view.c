@@ -23,8 +23,7 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
 {
     struct slice *slice = context;
     struct bytes row = slice->page.row;
-    (void)value;
-    if (slice->page.has_no_values) row.count -= header->value_bytes;
+    if (value.count == 0) row.count -= header->value_bytes; /* the value is omitted */
     fetch_row_write(slice->rows, key, row);
     fetch_row_write_ttl(slice->rows, header);
 }
@@ -109,6 +108,7 @@ static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fet
         .rows_max = is_page ? TL_MIN(asked->rows_max, FETCH_ROWS_MAX) : UINT32_MAX,
         .bytes_max = FETCH_PAGE_BYTES,
         .has_no_values = asked->has_no_values,
+        .value_bytes_max = asked->omits_large_values ? FETCH_SMALL_VALUE_BYTES : 0,
         .lease_time_us = slice->lease_time_us,
         .on_row = is_page ? on_row : NULL,
         .is_time_up = is_time_up,

@@ -133,12 +133,13 @@ static bool take_row(struct walk_state *state, struct bytes key, struct bytes ro
     }
     if (state->err != TL_OK) return false;
     struct bytes value = {0};
-    if (!page->has_no_values) {
+    bool is_large = page->value_bytes_max > 0 && header.value_bytes > page->value_bytes_max;
+    if (!page->has_no_values && !is_large) {
         value = row_value(row, &header);
         if (!row_value_is_valid(row, &header)) state->err = TL_ERR_CORRUPT;
         if (state->err != TL_OK) return false;
     }
-    state->bytes += key.count + value.count;
+    state->bytes += key.count + (page->has_no_values ? 0 : header.value_bytes);
     page->row = row;
     page->on_row(page->context, key, &header, value);
     return true;

@@ -167,22 +167,27 @@ static struct buf *read_tablet(const struct fetch *fetch, struct fetch_result *r
     if (fetch->kind == FETCH_PAGE && fake.fetch_rows_max > 0) {
         rows_max = TL_MIN(rows_max, fake.fetch_rows_max);
     }
+    size_t bytes = 0;
     *result = (struct fetch_result){
         .applied = FAKE_APPLIED, .revision = 40 + fetch->group, .time_us = 4000, .is_last = true};
     for (uint32_t i = 0; i < fake.rows_count; i++) {
         const struct fake_row *each = &fake.rows[fetch->is_reverse ? fake.rows_count - 1 - i : i];
         struct bytes key = bytes_of(each->key);
         if (tablet_of_key(key) != fetch->group || !is_in_range(key, fetch)) continue;
-        if (result->rows_count == rows_max) {
+        if (result->rows_count == rows_max || bytes >= FETCH_PAGE_BYTES) {
             result->is_last = false;
             break;
         }
         struct bytes row = buf_bytes(each->row);
-        if (fetch->has_no_values) row.count = ROW_HEADER_BYTES + strlen(FAKE_CONTENT_TYPE);
+        size_t value_bytes = row.count - ROW_HEADER_BYTES - strlen(FAKE_CONTENT_TYPE);
+        bool is_large = fetch->omits_large_values && value_bytes > FETCH_SMALL_VALUE_BYTES;
+        if (fetch->has_no_values || is_large) row.count -= value_bytes;
+        if (fetch->kind == FETCH_PAGE && !fetch->has_no_values) bytes += key.count + value_bytes;
         if (fetch->kind != FETCH_COUNT) fetch_row_write(rows, key, row);
         result->rows_count++;
     }
     result->rows = buf_bytes(rows);
+    fake.fetched_bytes += rows->count;
     return rows;
 }
 
@@ -190,6 +195,10 @@ static void response_fetch(struct node_fetch *fetch)
 {
     struct fetch_result result;
     enum tl_err err = fake.fetch_errs[fetch->fetch.group];
+    if (fake.fetches_count == fake.deletes_first_row_at) {
+        buf_release(fake.rows[0].row);
+        memmove(fake.rows, fake.rows + 1, --fake.rows_count * sizeof fake.rows[0]);
+    }
     struct buf *rows = read_tablet(&fetch->fetch, &result);
     if (err == TL_OK && fetch->fetch.kind == FETCH_ROW && result.rows_count == 0) {
         err = TL_ERR_NOT_FOUND;

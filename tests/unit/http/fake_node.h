@@ -85,7 +85,8 @@ struct fake_node {
     struct node_tablet_status tablets[TABLETS_COUNT]; /* without group and shard */
     enum tl_err fetch_errs[TABLETS_COUNT + 1];        /* given to on_done */
     enum tl_err fetch_refusals[TABLETS_COUNT + 1];    /* returned at once when not TL_OK */
-    uint32_t fetch_rows_max; /* a page ends after so many rows; 0: no such limit */
+    uint32_t fetch_rows_max;       /* a page ends after so many rows; 0: no such limit */
+    uint32_t deletes_first_row_at; /* the fetches_count at which rows[0] is deleted; 0: never */
     uint32_t rows_count;
     struct fake_row rows[FAKE_ROWS_MAX]; /* by key; owned */
     uint32_t transfers_count;
@@ -117,6 +118,7 @@ struct fake_node {
     struct fetch seen_fetch; /* copy of the last one; its texts may be gone */
     bool fetch_was_patient;
     uint32_t fetches_count;
+    size_t fetched_bytes; /* the size of the rows in all results */
     uint32_t fetches_cancelled_count;
     struct node_log_query seen_log_query;
     uint32_t log_queries_count;

@@ -13,7 +13,7 @@
 #include "fake_node.h"
 #include "trilith/http/http_server.h"
 
-#define RESPONSE_BYTES_MAX (256u * 1024u)
+#define RESPONSE_BYTES_MAX (2048u * 1024u)
 #define TEST_VALUE_BYTES_MAX 4096u
 #define TEST_CONNECTIONS_MAX 16u
 #define TEST_HELD_BYTES_MAX (64u * 1024u * 1024u)

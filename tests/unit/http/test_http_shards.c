@@ -320,9 +320,99 @@ Test(http_shards, a_tablet_with_all_rows_is_asked_twice)
 Test(http_shards, short_pages_of_tablets_make_short_pages)
 {
     add_rows(300, "k");
-    fake.fetch_rows_max = 3;
+    fake.fetch_rows_max = 1;
     cr_assert_gt(walk("limit=200", 300, "k", false), 2);
     cr_assert_gt(walk("limit=200&reverse=1", 300, "k", true), 2);
+}
+
+struct scan_case {
+    const char *prefix;
+    uint32_t rows_count;
+    uint32_t value_bytes;
+    uint32_t large_interval; /* every so many rows one has 100,000 bytes instead; 0 if none */
+    uint32_t limit;
+};
+
+static size_t value_bytes_of(const struct scan_case *scan, uint32_t number)
+{
+    bool is_large = scan->large_interval > 0 && number % scan->large_interval == 1;
+    return is_large ? 100000 : scan->value_bytes;
+}
+
+/* Reads all pages, and checks every key and value, and that each page but the last is full. */
+static void check_pages(const struct scan_case *scan, bool is_reverse)
+{
+    char target[128];
+    int head_bytes =
+        snprintf(target, sizeof target, "/v1/kv?limit=%u&reverse=%d", scan->limit, is_reverse);
+    uint32_t seen_count = 0;
+    for (bool is_last = false; !is_last;) {
+        json_t *page = json_loads(body_of(get(target)), 0, NULL);
+        const json_t *items = json_object_get(page, "items");
+        size_t bytes = 0;
+        for (size_t i = 0; i < json_array_size(items); i++, seen_count++) {
+            const json_t *item = json_array_get(items, i);
+            uint32_t number = is_reverse ? scan->rows_count - 1 - seen_count : seen_count;
+            char key[32];
+            (void)snprintf(key, sizeof key, "%s%04u", scan->prefix, (unsigned)number);
+            cr_assert_str_eq(json_string_value(json_object_get(item, "key")), key);
+            cr_assert_eq(json_string_length(json_object_get(item, "value")),
+                         value_bytes_of(scan, number));
+            bytes += strlen(key) + value_bytes_of(scan, number);
+        }
+        const char *next = json_string_value(json_object_get(page, "next"));
+        is_last = next == NULL;
+        cr_assert(is_last || json_array_size(items) == scan->limit || bytes >= 1024 * 1024);
+        if (!is_last) {
+            (void)snprintf(target + head_bytes, sizeof target - (size_t)head_bytes, "&after=%s",
+                           next);
+        }
+        json_decref(page);
+    }
+    cr_assert_eq(seen_count, scan->rows_count);
+}
+
+Test(http_shards, tablets_send_at_most_twice_the_rows_of_a_scan)
+{
+    static const struct scan_case cases[] = {
+        {"k", 2000, 10, 0, 100},     {"k", 4000, 256, 0, 1000},     {"k", 2000, 256, 500, 1000},
+        {"k", 1000, 10000, 0, 1000}, {"k", 200, 40000, 0, 100},     {"k", 30, 600000, 0, 1000},
+        {TAGGED, 1000, 256, 0, 100}, {TAGGED, 100, 40000, 0, 1000},
+    };
+    static char value[600001];
+    for (const struct scan_case *scan = cases; scan < cases + TL_COUNT_OF(cases); scan++) {
+        while (fake.rows_count > 0) buf_release(fake.rows[--fake.rows_count].row);
+        size_t stored_bytes = 0;
+        for (uint32_t i = 0; i < scan->rows_count; i++) {
+            char key[32];
+            (void)snprintf(key, sizeof key, "%s%04u", scan->prefix, (unsigned)i);
+            memset(value, 'v', value_bytes_of(scan, i));
+            value[value_bytes_of(scan, i)] = '\0';
+            fake_add_row(key, value, 2 + i);
+            stored_bytes += strlen(key) + fake.rows[i].row->count;
+        }
+        for (int is_reverse = 0; is_reverse <= 1; is_reverse++) {
+            fake.fetched_bytes = 0;
+            check_pages(scan, is_reverse);
+            cr_expect_leq(fake.fetched_bytes, 2 * stored_bytes, "case %d: %zu bytes for %zu",
+                          (int)(scan - cases), fake.fetched_bytes, stored_bytes);
+        }
+    }
+}
+
+Test(http_shards, a_page_whose_rows_are_deleted_between_its_passes_is_empty_but_not_the_last)
+{
+    static char value[FETCH_SMALL_VALUE_BYTES + 2];
+    memset(value, 'v', sizeof value - 1);
+    fake_add_row("a", value, 2);
+    fake_add_row("b", value, 3);
+    static const char head[] = "GET /v1/kv?limit=1 HTTP/1.1\r\nHost: x\r\n\r\n";
+    int fd = client_connect();
+    fake.deletes_first_row_at = TABLETS_COUNT + 1;
+    client_send(fd, head, strlen(head));
+    cr_assert_str_eq(body_of(client_receive(fd, true)),
+                     "{\"items\":[],\"next\":\"a\",\"count\":0}");
+    close(fd);
 }
 
 Test(http_shards, a_count_is_the_sum_of_all_tablets)
