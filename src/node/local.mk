@@ -14,6 +14,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/change.c src/n
     src/node/rules/send_rate.c src/node/snapshot/install.c src/node/snapshot/job.c \
     src/node/snapshot/receive.c src/node/snapshot/send.c src/node/status.c src/node/turn.c \
     src/node/snapshot/backup.c src/node/snapshot/defrag.c src/node/snapshot/repair.c \
+    src/node/snapshot/delegate.c \
     src/node/snapshot/scrub.c src/node/peers/formats.c src/node/fetch/watch.c \
     src/node/requests/expiry.c src/node/rules/lease_clock.c src/node/rules/lease_clock.h \
     src/node/rules/interval_tree.c src/node/rules/interval_tree.h \

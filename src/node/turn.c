@@ -189,6 +189,7 @@ static uint64_t next_deadline(const struct node *node)
         if (node->groups[i]->writes.has_more) deadline_ns = node->now_ns;
     }
     deadline_ns = TL_MIN(deadline_ns, node_send_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node_delegations_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_receive_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_repairs_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_backups_deadline(node));
@@ -202,6 +203,7 @@ static void turn_groups(struct node *node)
 {
     TL_ASSERT(node->groups_count > 0);
     uint32_t passes_count = 0;
+    node_delegations_step(node);
     node_send_step(node);
     node_receive_step(node);
     if (node->is_failed) return;

@@ -496,12 +496,15 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
 }
 
 #define REPAIR_REQUEST_BYTES 24u
+#define REPAIR_FLAG_CONFIRMATION 1u
+#define REPAIR_FLAG_DELEGATED 2u
 
 struct buf *repair_request_encode(const struct repair_request *request)
 {
     struct buf *frame = frame_begin(REPAIR_REQUEST_BYTES);
     write_u32(frame, request->group);
-    write_u32(frame, request->is_confirmation ? 1 : 0);
+    write_u32(frame, (request->is_confirmation ? REPAIR_FLAG_CONFIRMATION : 0) |
+                         (request->is_delegated ? REPAIR_FLAG_DELEGATED : 0));
     write_u64(frame, request->replica);
     write_u64(frame, request->index_min);
     frame_seal(frame, FRAME_REPAIR);
@@ -513,11 +516,12 @@ enum tl_err repair_request_decode(struct bytes payload, struct repair_request *o
     struct reader reader = reader_make(payload);
     struct repair_request request = {.group = read_u32(&reader)};
     uint32_t flags = read_u32(&reader);
-    request.is_confirmation = flags == 1;
+    request.is_confirmation = (flags & REPAIR_FLAG_CONFIRMATION) != 0;
+    request.is_delegated = (flags & REPAIR_FLAG_DELEGATED) != 0;
     request.replica = read_u64(&reader);
     request.index_min = read_u64(&reader);
-    if (!reader_is_done(&reader) || flags > 1 || request.group == 0 ||
-        request.replica == RAFT_ID_NONE) {
+    if (!reader_is_done(&reader) || flags > (REPAIR_FLAG_CONFIRMATION | REPAIR_FLAG_DELEGATED) ||
+        request.group == 0 || request.replica == RAFT_ID_NONE) {
         return TL_ERR_INVALID;
     }
     *out_request = request;

@@ -670,6 +670,7 @@ static void count_up(struct sim *sim, struct sim_node *node)
     const struct node_metrics *metrics = node_get_metrics(node->node);
     counters->forwards += metrics->writes_forwarded_count;
     counters->snapshots_sent += metrics->snapshots_sent_count;
+    counters->snapshots_delegated += metrics->snapshots_delegated_count;
     counters->snapshot_resumes += metrics->snapshot_resumes_count;
     counters->snapshots_failed += metrics->snapshots_failed_count;
     counters->installs += metrics->snapshots_installed_count;

@@ -98,6 +98,7 @@
     X(replayed_at_start)        \
     X(bootstraps_with_crash)    \
     X(snapshots_sent)           \
+    X(snapshots_delegated)      \
     X(snapshot_resumes)         \
     X(snapshots_failed)         \
     X(installs)                 \

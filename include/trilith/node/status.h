@@ -264,6 +264,7 @@ struct node_metrics {
     uint64_t messages_ignored_count;
     /* snapshots that were sent and that the receiver has installed */
     uint64_t snapshots_sent_count;
+    uint64_t snapshots_delegated_count; /* the sent snapshots that a leader had delegated */
     uint64_t snapshots_installed_count; /* snapshots installed on this node */
     uint64_t snapshots_failed_count;    /* snapshot transfers aborted as sender or receiver */
     uint64_t snapshot_resumes_count;

@@ -212,15 +212,17 @@ struct report {
 struct buf *report_encode(const struct report *report); /* returns a sealed frame */
 TL_MUST_CHECK enum tl_err report_decode(struct bytes payload, struct report *out_report);
 
-/* A request to a replica for a snapshot that replaces the sender's damaged table. The sender
- * repeats the request until the table is repaired, and the receiver confirms each request while it
- * prepares the snapshot.
- */
+/* Asks a replica for a snapshot that replaces the sender's damaged table or, if the request is
+ * delegated, for a snapshot that the leader's learner needs. The sender repeats the request, and
+ * the receiver confirms each one while it works on the snapshot. */
 struct repair_request {
     bool is_confirmation;
+    bool is_delegated; /* only between peers with HELLO_FEATURE_SESSIONS */
     raft_group group;
-    raft_id replica;      /* id of the damaged replica */
-    raft_index index_min; /* the lowest snapshot index from which the replica's log continues */
+    raft_id replica; /* the replica that needs the snapshot */
+    /* The lowest index from which the log continues. In the confirmation of a delegated request,
+     * the lowest index that the snapshot will have. */
+    raft_index index_min;
 };
 /* returns a sealed frame */
 struct buf *repair_request_encode(const struct repair_request *request);

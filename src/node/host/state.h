@@ -290,11 +290,21 @@ struct snapshot_trail {
     uint64_t until_ns;
 };
 
+/* A snapshot that a follower sends in place of this leader (snapshot/delegate.c). */
+struct snapshot_delegation {
+    raft_id peer;      /* the learner; RAFT_ID_NONE unless a follower has confirmed a request */
+    raft_id source;    /* the store of the follower that was asked last */
+    raft_index index;  /* the lowest index that the snapshot will have */
+    uint64_t ask_ns;   /* the time of the next request */
+    uint64_t until_ns; /* when the delegation ends without a further confirmation */
+};
+
 struct node_sending {
     enum sending_state state;
     raft_group group;
     raft_id peer;
-    bool is_repair; /* true if the peer requested the snapshot to replace its damaged table */
+    bool is_requested; /* true if the snapshot was requested with a FRAME_REPAIR */
+    bool is_delegated; /* true if that request came from the leader */
     struct node_snapshot_job job;
     struct snapshot *snapshot; /* the snapshot being sent; NULL while the snapshot thread owns it */
     struct snapshot_info info; /* the snapshot's description; valid from SENDING_OFFERING on */
@@ -576,9 +586,9 @@ struct group_snapshot {
     bool is_wanted;    /* true if a peer needs a snapshot from this leader */
     uint64_t check_ns; /* the time of the next search for a peer that needs a snapshot */
     struct snapshot_trail trail;
-    struct repair_request repair; /* the last accepted request of a peer with a damaged table */
-    /* when the peer's request for a snapshot to repair its table expires */
-    uint64_t repair_until_ns;
+    struct snapshot_delegation delegation;
+    struct repair_request repair; /* the last accepted request of a damaged peer or the leader */
+    uint64_t repair_until_ns;     /* the time at which `repair` expires */
 };
 
 /* When a leader may next try to transfer its leadership (leadership/leader.c). */

@@ -17,12 +17,10 @@
 
 #include "snapshot.h"
 
-#define REPAIR_ASK_NS 250000000ull /* the interval between repair requests */
-/* The time after which a damaged replica asks another peer if its repair request is not
- * confirmed. */
+/* The time without a confirmation after which the next replica is asked. */
 #define REPAIR_CONFIRM_NS 1000000000ull
 
-static void send(struct node *node, raft_id peer, const struct repair_request *request)
+void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request)
 {
     node->metrics.frames_sent_count++;
     /* Losing this message does no harm, because the damaged replica repeats its repair request. */
@@ -64,7 +62,7 @@ static void ask(struct node_group *group)
         .replica = group->replica.id,
         .index_min = TL_MAX(group->log.base_index, 1u),
     };
-    send(node, source->id, &request);
+    node_repair_send(node, source->id, &request);
 }
 
 void node_repairs_step(struct node *node)
@@ -75,7 +73,7 @@ void node_repairs_step(struct node *node)
         node_group_refuse_reads(group, TL_ERR_DAMAGED);
         node_group_lose_writes(group);
         if (node->now_ns < group->repair.ask_ns) continue;
-        group->repair.ask_ns = node->now_ns + REPAIR_ASK_NS;
+        group->repair.ask_ns = node->now_ns + SNAPSHOT_ASK_NS;
         bool is_wanted = !node->is_draining && !group->replica.is_muted;
         if (is_wanted && node_receive_find(node, group->id) == NULL) ask(group);
     }
@@ -101,13 +99,19 @@ enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload
     struct node_group *group = node_find_group(node, request.group);
     if (group == NULL) return TL_OK;
     if (request.is_confirmation) {
-        if (peer == group->repair.source) group->repair.confirmed_ns = node->now_ns;
+        if (request.is_delegated) {
+            node_delegation_confirm(group, peer, &request);
+        } else if (peer == group->repair.source) {
+            group->repair.confirmed_ns = node->now_ns;
+        }
         return TL_OK;
     }
-    if (node_store_of(node, request.replica) != peer) return TL_ERR_INVALID;
-    if (node_send_accept_repair(group, &request)) {
+    if (!request.is_delegated && node_store_of(node, request.replica) != peer)
+        return TL_ERR_INVALID;
+    if (request.is_delegated ? node_send_accept_delegation(group, &request)
+                             : node_send_accept_repair(group, &request)) {
         request.is_confirmation = true;
-        send(node, peer, &request);
+        node_repair_send(node, peer, &request);
     }
     return TL_OK;
 }

@@ -117,19 +117,23 @@ static void release(struct node *node, struct node_sending *sending)
     node_snapshot_give(node, &sending->job, SNAPSHOT_JOB_RELEASE);
 }
 
-static void keep_log_for_peer(struct node_group *group, const struct node_sending *sending)
+void node_send_keep_log(struct node_group *group, raft_id replica, raft_index index)
 {
-    TL_ASSERT(sending->info.chunks_count > 0); /* the snapshot has been divided into chunks */
     group->snapshot.trail = (struct snapshot_trail){
-        .peer = sending->peer,
-        .from = sending->info.state.index + 1,
+        .peer = replica,
+        .from = index + 1,
         .until_ns = group->node->now_ns + SNAPSHOT_CATCH_UP_NS,
     };
 }
 
-/* Delays the next attempt to send a snapshot to a peer after a failure, with exponential backoff.
- * The delay includes cut_ns, the time that creating the snapshot took, so that this expensive step
- * uses at most half of the time even if all attempts fail. */
+void node_send_record_outdated(struct node *node)
+{
+    node->snapshots.outdated_count = TL_MIN(node->snapshots.outdated_count + 1, OUTDATED_COUNT_MAX);
+}
+
+/* Delays the next attempt after a failure, with exponential backoff. The delay includes the time
+ * that cutting the snapshot took, so that this expensive step uses at most half of the time even if
+ * all attempts fail. */
 static void delay_retry(struct node *node, raft_group group, raft_id id, uint64_t cut_ns)
 {
     TL_ASSERT(group < NODE_GROUPS_MAX);
@@ -171,11 +175,16 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
         node->metrics.snapshots_sent_count++;
         node->snapshots.outdated_count = 0;
         clear_attempts(node, group->id, peer);
-        keep_log_for_peer(group, sending);
+        TL_ASSERT(sending->info.chunks_count > 0); /* the snapshot has been cut */
+        node_send_keep_log(group, peer, sending->info.state.index);
+        node->metrics.snapshots_delegated_count += sending->is_delegated;
     } else {
         node->metrics.snapshots_failed_count++;
     }
-    if (outcome == SEND_FAILED) delay_retry(node, group->id, peer, sending->cut_ns);
+    /* The leader repeats a delegated request until it learns of the installation. */
+    if (outcome == SEND_FAILED || sending->is_delegated) {
+        delay_retry(node, group->id, peer, sending->cut_ns);
+    }
     raft_index index = sending->info.state.index;
     release(node, sending);
     struct raft *raft = node_group_input(group);
@@ -210,6 +219,42 @@ bool node_send_accept_repair(struct node_group *group, const struct repair_reque
     return true;
 }
 
+/* Returns the number of groups whose snapshot is being sent, or has been requested. */
+static uint32_t count_busy_groups(struct node *node)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        const struct node_group *group = node->groups[i];
+        count += find(node, group->id) != NULL || has_repair_request(group);
+    }
+    return count;
+}
+
+bool node_send_accept_delegation(struct node_group *group, struct repair_request *request)
+{
+    struct node *node = group->node;
+    const struct node_sending *sending = find(node, group->id);
+    if (!is_reached(node, request->replica) || request->replica == group->replica.id) return false;
+    if (sending != NULL) {
+        if (sending->peer != request->replica || !sending->is_delegated) return false;
+        request->index_min = sending->keep_from - 1;
+    } else if (!has_repair_request(group) && count_busy_groups(node) >= SNAPSHOT_SENDING_MAX) {
+        return false;
+    } else if (group->flush.durable_index < request->index_min) {
+        node_group_want_flush(group, TL_MIN(request->index_min, group->state.group.index));
+        return false;
+    } else {
+        request->index_min = group->flush.durable_index;
+    }
+    return node_send_accept_repair(group, request);
+}
+
+bool node_send_is_busy_for(const struct node_group *group, raft_id replica)
+{
+    const struct node_sending *sending = find(group->node, group->id);
+    return sending != NULL ? sending->peer != replica : find_idle(group->node) == NULL;
+}
+
 static void begin(struct node_sending *sending, struct node_group *group, raft_id peer)
 {
     struct node *node = group->node;
@@ -223,7 +268,8 @@ static void begin(struct node_sending *sending, struct node_group *group, raft_i
     sending->state = SENDING_CUTTING;
     sending->group = group->id;
     sending->peer = peer;
-    sending->is_repair = has_repair_request(group) && group->snapshot.repair.replica == peer;
+    sending->is_requested = has_repair_request(group) && group->snapshot.repair.replica == peer;
+    sending->is_delegated = sending->is_requested && group->snapshot.repair.is_delegated;
     sending->info = (struct snapshot_info){.group = group->id};
     /* The log must keep all entries that are not in the table yet, because the snapshot may lack
      * them. */
@@ -274,6 +320,7 @@ static struct choice choose(const struct node_sending *sending, const struct nod
         const struct raft_peer_status *peer = &status.peers[(first + k) % status.peers_count];
         if (peer->state != RAFT_NEEDS_SNAPSHOT || peer->id == group->replica.id) continue;
         choice.is_any = true;
+        if (peer->id == group->snapshot.delegation.peer) continue;
         if (!peer->is_recently_active || !may_begin(group, peer->id)) continue;
         choice.peer = peer->id;
         break;
@@ -527,9 +574,11 @@ static bool blocks_other_peer(struct node *node, const struct node_sending *send
 static const char *why_unneeded(const struct node_group *group, const struct node_sending *sending,
                                 const struct raft_status *status)
 {
-    if (sending->is_repair) {
-        bool is_needed = sending->acked > 0 || has_repair_request(group);
-        return is_needed ? NULL : "the peer no longer requests a repair";
+    if (sending->is_requested) {
+        /* A learner that has been removed refuses all offers, and the leader stops asking. */
+        bool is_refused = sending->is_delegated && sending->state == SENDING_OFFERING;
+        bool is_needed = (sending->acked > 0 && !is_refused) || has_repair_request(group);
+        return is_needed ? NULL : "the snapshot is no longer requested";
     }
     if (status->role != RAFT_LEADER) {
         return sending->acked > 0 ? NULL : "this node is no longer the leader";
@@ -554,6 +603,11 @@ static bool fills_disk(const struct node_group *group, const struct node_sending
            node_space_now(node)->free_bytes < node_last_reserve_bytes(node);
 }
 
+static bool is_silent(const struct node *node, const struct node_sending *sending)
+{
+    return sending->state == SENDING_CHUNKS && node->now_ns > sending->heard_ns + SNAPSHOT_REPLY_NS;
+}
+
 static bool end_if_over(struct node *node, struct node_sending *sending)
 {
     const struct node_group *group = node_find_group(node, sending->group);
@@ -572,13 +626,16 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
             node->is_draining ? "this node is stopping" : "this replica is damaged or has diverged";
     if (unneeded != NULL) {
         end(node, sending, is_all && !is_ending ? SEND_DONE : SEND_USELESS, unneeded);
-    } else if (is_cut && status.role == RAFT_LEADER && !sending->is_repair &&
+    } else if (is_cut && status.role == RAFT_LEADER && !sending->is_requested &&
                group->log.base_index > sending->info.state.index) {
-        node->snapshots.outdated_count =
-            TL_MIN(node->snapshots.outdated_count + 1, OUTDATED_COUNT_MAX);
+        node_send_record_outdated(node);
         end(node, sending, SEND_FAILED, "the log entries after the snapshot have been deleted");
     } else if (is_cut && node->now_ns > sending->progress_ns + SNAPSHOT_PROGRESS_NS) {
         end(node, sending, SEND_FAILED, "no progress");
+    } else if (sending->is_delegated && is_silent(node, sending)) {
+        /* The learner may be waiting for a snapshot from the leader itself, which it needs if the
+         * snapshot makes its log shorter (raft_snapshot.c). */
+        end(node, sending, SEND_FAILED, "the peer does not reply");
     } else if (fills_disk(group, sending)) {
         end(node, sending, SEND_FAILED, "the table grows, and the disk is nearly full");
     } else if (blocks_other_peer(node, sending)) {
@@ -608,15 +665,18 @@ static raft_index keep_from(const struct node_group *group)
 {
     const struct node_sending *sending = find(group->node, group->id);
     const struct snapshot_trail *trail = &group->snapshot.trail;
-    raft_index from = 0;
+    const struct snapshot_delegation *delegation = &group->snapshot.delegation;
+    raft_index from = UINT64_MAX;
     if (sending != NULL && sending->state != SENDING_RELEASING) from = sending->keep_from;
-    if (trail->peer == RAFT_ID_NONE) return from;
-    return from == 0 ? trail->from : TL_MIN(from, trail->from);
+    if (trail->peer != RAFT_ID_NONE) from = TL_MIN(from, trail->from);
+    if (delegation->peer != RAFT_ID_NONE) from = TL_MIN(from, delegation->index + 1);
+    return from == UINT64_MAX ? 0 : from;
 }
 
 bool node_send_is_using(const struct node_group *group)
 {
-    return find(group->node, group->id) != NULL || group->snapshot.trail.peer != RAFT_ID_NONE;
+    return find(group->node, group->id) != NULL || group->snapshot.trail.peer != RAFT_ID_NONE ||
+           group->snapshot.delegation.peer != RAFT_ID_NONE;
 }
 
 static bool has_chunk_to_send(const struct node_sending *sending)
@@ -647,7 +707,7 @@ static void step(struct node *node, struct node_sending *sending)
     if (is_reached(node, sending->peer)) sending->reached_ns = node->now_ns;
     if (sending->state == SENDING_RELEASING || end_if_over(node, sending)) return;
     if (sending->state == SENDING_CHUNKS) send_rate_adjust(&node->snapshots.rate, node->now_ns);
-    if (sending->state == SENDING_CHUNKS && node->now_ns > sending->heard_ns + SNAPSHOT_REPLY_NS) {
+    if (is_silent(node, sending)) {
         sending->heard_ns = node->now_ns;
         offer_again(sending, node->now_ns);
     }
@@ -660,9 +720,9 @@ static void step(struct node *node, struct node_sending *sending)
     }
 }
 
-/* Advances and starts outgoing snapshot transfers, and updates the first entry that each group's
- * log must keep for them. Between two calls a log may keep too many entries, but never too few,
- * because transfers begin only in this function, and then need fewer and fewer entries. */
+/* Only this function updates log.keep_from. Between two calls the log may keep too many entries,
+ * but never too few for this node's transfers, because they begin only in this function, and then
+ * need fewer and fewer entries. */
 void node_send_step(struct node *node)
 {
     for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {

@@ -9,6 +9,7 @@
  *   receive.c   the receiver: offers, chunks in order, the finished table
  *   install.c   the switch to the received table, and the deletion of the replaced one
  *   repair.c    a replica with a damaged table asks for a snapshot
+ *   delegate.c  a busy leader asks a follower to send a snapshot
  *   defrag.c    a replica replaces its table by a compact copy
  *   backup.c    snapshots that clients read
  *   scrub.c     the background check of tables and logs
@@ -79,8 +80,8 @@
  * flush on, an open read transaction makes the table's file grow with each flush. */
 #define SNAPSHOT_UNSPOOLED_FLUSHES_MAX 2u
 
-/* The time for which a damaged replica's request for a snapshot stays valid. */
-#define SNAPSHOT_REPAIR_NS 3000000000ull
+#define SNAPSHOT_ASK_NS 250000000ull     /* the interval between requests for a snapshot */
+#define SNAPSHOT_REPAIR_NS 3000000000ull /* the time for which a repair request stays valid */
 
 /* ---- backup.c ---- */
 void node_backups_step(struct node *node);
@@ -98,7 +99,14 @@ void node_defrag_step(struct node *node, struct node_receiving *receiving);
  * it has succeeded. */
 void node_defrag_end(struct node *node, const char *reason);
 
+/* ---- delegate.c ---- */
+void node_delegations_step(struct node *node);
+uint64_t node_delegations_deadline(const struct node *node);
+void node_delegation_confirm(struct node_group *group, raft_id source,
+                             const struct repair_request *confirmation);
+
 /* ---- repair.c ---- */
+void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request);
 void node_repairs_step(struct node *node);
 uint64_t node_repairs_deadline(const struct node *node);
 TL_MUST_CHECK enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload);
@@ -174,6 +182,16 @@ TL_MUST_CHECK enum tl_err node_send_on_reply(struct node *node, raft_id peer, st
 /* Accepts a damaged replica's request for a snapshot. Returns false if this replica cannot send the
  * snapshot now. */
 bool node_send_accept_repair(struct node_group *group, const struct repair_request *request);
+/* Accepts the leader's request to send a snapshot to a learner, and raises request->index_min to
+ * the lowest index that the snapshot will have. Returns false if this replica cannot begin at once,
+ * or continue. */
+bool node_send_accept_delegation(struct node_group *group, struct repair_request *request);
+/* Returns whether this node's own transfers keep it from sending a snapshot to the replica now. */
+bool node_send_is_busy_for(const struct node_group *group, raft_id replica);
+/* Keeps the log after `index` until the replica, which has installed a snapshot, has caught up. */
+void node_send_keep_log(struct node_group *group, raft_id replica, raft_index index);
+/* Records that the log after a snapshot was deleted before the transfer had ended. */
+void node_send_record_outdated(struct node *node);
 void node_send_link_lost(struct node *node, raft_id peer);
 /* Cancels the delays before snapshots are sent again to a peer that has just connected, and so may
  * have restarted. */
@@ -182,8 +200,8 @@ void node_send_record_commit(struct node *node, uint64_t spent_us);
 /* Counts a flush of the group's table. After several flushes, a snapshot that is being sent is
  * copied to a temporary file, so that its read transaction can end. */
 void node_send_record_flush(const struct node_group *group);
-/* Returns true if a snapshot of the group is being sent, or if the log is being kept for a peer
- * that has received a snapshot. */
+/* Returns true if a snapshot of the group is being sent by this node or for it, or if the log is
+ * being kept for a peer that has received a snapshot. */
 bool node_send_is_using(const struct node_group *group);
 void node_send_close(struct node *node);
 

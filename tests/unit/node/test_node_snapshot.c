@@ -679,3 +679,69 @@ Test(node_snapshot, the_replaced_directory_goes_and_the_new_one_is_the_only_one)
     data_dir_close(dir);
     cluster_destroy(scene.cluster);
 }
+
+/* ---- snapshots from followers ---- */
+
+static uint64_t count_delegated(const struct scene *scene)
+{
+    uint64_t count = 0;
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++)
+        count += metrics_of(scene, i)->snapshots_delegated_count;
+    return count;
+}
+
+/* Lets two learners join while the leader's snapshot thread is stalled, so that the leader's only
+ * transfer of the group is taken. The followers have these features. */
+static struct scene join_two_at_a_busy_leader(uint32_t features, bool holds_followers)
+{
+    struct scene scene = {.cluster = small_cluster(CLUSTER_NODES)};
+    struct site *sites = scene.cluster->sites;
+    for (uint32_t i = 0; i < CLUSTER_SITES; i++) sites[i].features = features;
+    scene.leader = cluster_form(scene.cluster);
+    go_on_without(&scene, 1);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
+        sites[i].holds_snapshots = holds_followers || i == scene.leader;
+    }
+    for (uint32_t i = CLUSTER_NODES; i < CLUSTER_SITES; i++) {
+        site_join(&sites[i], &sites[scene.leader]);
+        site_start(&sites[i]);
+    }
+    cluster_pass(scene.cluster, 5 * CLUSTER_S);
+    return scene;
+}
+
+static void release_leader_and_assert_level(struct scene *scene)
+{
+    scene->cluster->sites[scene->leader].holds_snapshots = false;
+    for (scene->away = CLUSTER_NODES; scene->away < CLUSTER_SITES; scene->away++)
+        assert_level(scene);
+    cluster_destroy(scene->cluster);
+}
+
+Test(node_snapshot, a_follower_sends_while_the_leader_is_busy)
+{
+    struct scene scene = join_two_at_a_busy_leader(HELLO_FEATURES, false);
+    cr_assert_eq(count_delegated(&scene), 1);
+    cr_assert_eq(metrics_of(&scene, scene.leader)->snapshot_bytes_sent_count, 0);
+    release_leader_and_assert_level(&scene);
+}
+
+Test(node_snapshot, a_follower_of_the_previous_version_is_not_asked)
+{
+    struct scene scene =
+        join_two_at_a_busy_leader(HELLO_FEATURES & ~(uint32_t)HELLO_FEATURE_SESSIONS, false);
+    cr_assert_eq(count_delegated(&scene), 0);
+    release_leader_and_assert_level(&scene);
+}
+
+Test(node_snapshot, the_leader_sends_if_the_follower_stops_confirming)
+{
+    struct scene scene = join_two_at_a_busy_leader(HELLO_FEATURES, true);
+    struct site *sites = scene.cluster->sites;
+    const struct node_group *group = node_find_group(sites[scene.leader].node, NODE_DATA_GROUP);
+    cr_assert_neq(group->snapshot.delegation.peer, RAFT_ID_NONE);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
+        if (sites[i].id == group->snapshot.delegation.source) cluster_isolate(scene.cluster, i);
+    }
+    release_leader_and_assert_level(&scene);
+}
