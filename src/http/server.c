@@ -42,7 +42,9 @@ static void on_turn(uv_prepare_t *watch)
     audit_maybe_end_interval(server);
     observer_on_turn(server);
     bool has_ticks = exchanges_resume(server);
-    bool has_frames = http2_on_turn(server); /* last, to send all output of the turn */
+    /* These two come last, to send all output of the turn. */
+    bool has_frames = http2_on_turn(server);
+    http_socket_send_responses(server);
     bool has_paused = !h2o_linklist_is_empty(&server->paused_small) ||
                       !h2o_linklist_is_empty(&server->paused_large);
     if (has_ticks || has_frames || has_paused || http1_has_work(server)) return;

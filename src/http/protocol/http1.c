@@ -191,6 +191,7 @@ void http1_create(struct http_server *server,
     h2o_linklist_init_anchor(&http1->connections);
     h2o_linklist_init_anchor(&http1->streaming);
     h2o_linklist_init_anchor(&http1->holding);
+    h2o_linklist_init_anchor(&http1->unsent);
     h2o_linklist_init_anchor(&http1->written);
     h2o_globalconf_t *config = &http1->config;
     h2o_config_init(config);
@@ -233,6 +234,7 @@ void http1_destroy(struct http_server *server)
 
 void http1_on_turn(struct http_server *server)
 {
+    http_socket_send_responses(server);
     http_socket_end_writes(server);
     http_socket_resume_handshakes(server);
     const uint64_t *errors = server->http1->context.emitted_error_status;

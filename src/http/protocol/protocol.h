@@ -25,6 +25,7 @@
 #define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES)
 #define HTTP_HANDSHAKE_TIMEOUT_MS 10000u
 #define HTTP_HANDSHAKES_MAX 1024u
+#define HTTP_PARTS_MAX 8u    /* the most buffers in one write: the headers and h2o's body parts */
 #define HTTP2_CHECK_MS 5000u /* the interval at which an HTTP/2 session checks for timeouts */
 
 /* The state of h2o, and the connections of both protocols. */
@@ -36,6 +37,7 @@ struct http1 {
     /* Connections with a running stream; these are not in `connections`. */
     h2o_linklist_t streaming;
     h2o_linklist_t holding;  /* connections that hold memory, longest wait first */
+    h2o_linklist_t unsent;   /* connections with a write that has not begun */
     h2o_linklist_t written;  /* connections with a completed write that h2o has not been told of */
     uint64_t unparsed_count; /* inputs that h2o has refused without counting them */
     size_t untrimmed_bytes;  /* growth of the held memory since the heap was last trimmed */
@@ -57,9 +59,11 @@ struct connection {
     uint64_t waiting_since_ms;  /* when the server began to wait for the client */
     struct exchange *exchange;  /* the current request, or NULL */
     h2o_socket_t *socket; /* h2o's socket; set from h2o_socket_read_start() to on_socket_closed() */
-    size_t responded_bytes;  /* bytes that were sent up to the end of the last response */
-    uv_write_t rest;         /* the write of the bytes that the kernel did not accept at once */
-    h2o_linklist_t written;  /* the link in http1->written */
+    size_t responded_bytes; /* bytes that were sent up to the end of the last response */
+    uv_write_t rest;        /* the write of the bytes that the kernel did not accept at once */
+    h2o_linklist_t written; /* the link in http1->unsent or http1->written */
+    h2o_iovec_t parts[HTTP_PARTS_MAX]; /* h2o's buffers for the current write; borrowed */
+    size_t parts_count;
     const char *write_error; /* the error of the last write, or NULL */
     bool has_received;       /* true once the first byte has arrived */
     struct tls *tls;         /* owned; NULL if the connection does not use TLS */
@@ -89,7 +93,7 @@ void http1_create(struct http_server *server,
                   void (*on_connection_closed)(struct http_server *server));
 /* Frees server->http1. All connections must be closed. */
 void http1_destroy(struct http_server *server);
-/* Completes the writes of the last turn, continues handshakes, and copies h2o's counters to the
+/* Sends the responses of the last turn, continues handshakes, and copies h2o's counters to the
  * server. */
 void http1_on_turn(struct http_server *server);
 /* Returns whether http1_on_turn() has work to do, even if no input arrives. */
@@ -191,6 +195,8 @@ enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fau
 void http_socket_watch_input(struct connection *connection);
 /* Calls h2o's write callback for each socket whose write has completed since the last call. */
 void http_socket_end_writes(struct http_server *server);
+/* Sends the responses that have been created since the last call. */
+void http_socket_send_responses(struct http_server *server);
 /* Continues postponed TLS handshakes, as far as the turn's time budget allows. */
 void http_socket_resume_handshakes(struct http_server *server);
 

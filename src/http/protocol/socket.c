@@ -17,7 +17,6 @@
 #include <errno.h>
 #include <sys/socket.h>
 
-#define PARTS_MAX 8u /* the most buffers in one write: the headers and h2o's body parts */
 #define JOINED_BYTES_MAX 2048u
 
 /* ---- reading ---- */
@@ -160,7 +159,7 @@ static void on_rest_written(uv_write_t *request, int status)
 /* Fills `out_rest` with the bytes of `parts` that follow the first `sent_bytes`. Returns the number
  * of buffers in `out_rest`. */
 static unsigned rest_of(const h2o_iovec_t *parts, size_t count, size_t sent_bytes,
-                        uv_buf_t out_rest[PARTS_MAX])
+                        uv_buf_t out_rest[HTTP_PARTS_MAX])
 {
     unsigned rest_count = 0;
     for (size_t i = 0; i < count; i++) {
@@ -206,7 +205,7 @@ static int write_parts(struct connection *connection, const h2o_iovec_t *parts, 
     int sent = try_parts(stream, parts, count, bytes);
     if (sent == (int)bytes) return 0;
     if (sent < 0 && sent != UV_EAGAIN) return sent;
-    uv_buf_t rest[PARTS_MAX];
+    uv_buf_t rest[HTTP_PARTS_MAX];
     unsigned rest_count = rest_of(parts, count, sent > 0 ? (size_t)sent : 0, rest);
     int err = uv_write(&connection->rest, stream, rest, rest_count, on_rest_written);
     return err == 0 ? 1 : err;
@@ -216,7 +215,7 @@ static int write_parts(struct connection *connection, const h2o_iovec_t *parts, 
  * most one piece of a body. */
 static int write_encrypted(struct connection *connection, const h2o_iovec_t *parts, size_t count)
 {
-    struct bytes plaintext[PARTS_MAX];
+    struct bytes plaintext[HTTP_PARTS_MAX];
     for (size_t i = 0; i < count; i++) plaintext[i] = bytes_make(parts[i].base, parts[i].len);
     if (!tls_write(connection->tls, plaintext, count)) return UV_EPROTO;
     struct buf *records = tls_take_output(connection->tls);
@@ -232,25 +231,47 @@ static int write_encrypted(struct connection *connection, const h2o_iovec_t *par
     return result;
 }
 
-/* Sends what the kernel accepts at once, which usually is everything. on_written is never called
- * from here, because it may free the request whose handler is still running. */
+/* Queues a write for http_socket_send_responses(). Sending the responses of a turn together is
+ * cheaper than sending each one between two requests, and the turn's frames to peers go first. */
 void h2o_socket_write(h2o_socket_t *socket, h2o_iovec_t *parts, size_t count,
                       h2o_socket_cb on_written)
 {
     struct connection *connection = TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
     TL_ASSERT(socket->ssl == NULL);
     TL_ASSERT(socket->_cb.write == NULL);
-    TL_ASSERT(count <= PARTS_MAX);
+    TL_ASSERT(count <= HTTP_PARTS_MAX);
     socket->_cb.write = on_written;
+    for (size_t i = 0; i < count; i++) {
+        connection->parts[i] = parts[i];
+        socket->bytes_written += parts[i].len;
+    }
+    connection->parts_count = count;
+    h2o_linklist_insert(&connection->server->http1->unsent, &connection->written);
+    http_server_stay_awake(connection->server);
+}
+
+/* Sends what the kernel accepts at once, which usually is everything. */
+static void begin_write(struct connection *connection)
+{
+    const h2o_iovec_t *parts = connection->parts;
+    size_t count = connection->parts_count;
     size_t bytes = 0;
     for (size_t i = 0; i < count; i++) bytes += parts[i].len;
-    socket->bytes_written += bytes;
     int result = connection->tls != NULL ? write_encrypted(connection, parts, count)
                                          : write_parts(connection, parts, count, bytes);
     if (result > 0) return;
     if (result < 0) connection->write_error = h2o_socket_error_io;
     h2o_linklist_insert(&connection->server->http1->written, &connection->written);
-    http_server_stay_awake(connection->server);
+}
+
+void http_socket_send_responses(struct http_server *server)
+{
+    h2o_linklist_t *unsent = &server->http1->unsent;
+    while (!h2o_linklist_is_empty(unsent)) {
+        struct connection *connection = TL_CONTAINER_OF(unsent->next, struct connection, written);
+        h2o_linklist_unlink(&connection->written);
+        begin_write(connection);
+    }
 }
 
 void http_socket_end_writes(struct http_server *server)

@@ -424,3 +424,22 @@ Test(http_connection, one_that_has_been_idle_makes_room_for_a_new_one)
     cr_assert(client_sees_end(fds[0]));
     close_all(fds, TL_COUNT_OF(fds));
 }
+
+Test(http_connection, responses_are_sent_after_the_turn_of_the_node)
+{
+    static const char put[] = "PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv";
+    const int fds[] = {client_connect(), client_connect()};
+    fake.is_held = true;
+    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) client_send(fds[i], put, strlen(put));
+    while (fake.writes_count < TL_COUNT_OF(fds)) server_turn();
+    fake.is_held = false;
+    fake_turn();
+    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
+        char byte;
+        cr_assert_eq(recv(fds[i], &byte, 1, MSG_DONTWAIT), -1);
+    }
+    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
+        cr_assert_eq(client_receive(fds[i], true)->status, 201);
+        close(fds[i]);
+    }
+}
