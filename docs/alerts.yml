@@ -195,6 +195,13 @@ groups:
           summary: "{{ $labels.instance }} has dropped tentative writes"
           description: "The events tentative_write_dropped in its log have the keys and the reasons."
 
+      - alert: TrilithIdempotencyLimit
+        expr: increase(trilith_idempotency_refusals_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes, because the limit of idempotency records is reached"
+          description: "Let busy clients use sessions (`Sessions` in docs/api.md), or raise --idempotency-records."
+
       - alert: TrilithAuthDisabled
         expr: trilith_auth_disabled > 0
         for: 15m

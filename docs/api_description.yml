@@ -94,6 +94,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         content:
@@ -124,6 +125,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
         - $ref: '#/components/parameters/CausalToken'
       responses:
         '200':
@@ -132,6 +134,7 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
           content:
             application/json:
               schema:
@@ -172,6 +175,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         description: The data to append; only for op=append
@@ -252,6 +256,7 @@ paths:
         - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
         - {name: all, in: query, description: Deletes all keys; required without a range, allowEmptyValue: true, schema: {type: boolean}}
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
       responses:
         '200':
           description: The keys were deleted
@@ -321,6 +326,7 @@ paths:
       parameters:
         - {name: ttl, in: query, required: true, schema: {$ref: '#/components/schemas/QueryTtl'}}
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
       responses:
         '201':
           description: The new lease
@@ -391,6 +397,7 @@ paths:
       summary: Begins the time to live of a lease anew
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
       responses:
         '200':
           description: The lease was renewed
@@ -421,6 +428,7 @@ paths:
       summary: Revokes a lease, and deletes its keys
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
       responses:
         '200':
           description: The lease was revoked
@@ -453,6 +461,7 @@ paths:
       summary: Executes a transaction; in a sharded cluster all keys must be in one tablet
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         required: true
@@ -485,6 +494,7 @@ paths:
             Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
             Trilith-Node: {$ref: '#/components/headers/Node'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
           content:
             application/json:
@@ -552,6 +562,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
         - $ref: '#/components/parameters/CausalToken'
       requestBody:
         required: true
@@ -578,6 +589,7 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         '400':
           description: The first of these messages that applies
           content:
@@ -647,6 +659,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
       requestBody:
         required: true
         description: The Content-Type header is ignored
@@ -680,6 +693,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
       responses:
         '200':
           description: Deleted
@@ -687,6 +701,7 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
             Trilith-Durability: {$ref: '#/components/headers/Durability'}
           content:
             application/json:
@@ -992,6 +1007,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
       requestBody:
         required: true
         content:
@@ -1024,6 +1040,7 @@ paths:
         - $ref: '#/components/parameters/IfMatch'
         - $ref: '#/components/parameters/IfNoneMatch'
         - $ref: '#/components/parameters/IdempotencyKey'
+        - $ref: '#/components/parameters/Sequence'
       responses:
         '200':
           description: Deleted
@@ -1031,6 +1048,7 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
             Trilith-Durability: {$ref: '#/components/headers/Durability'}
           content:
             application/json:
@@ -1957,6 +1975,7 @@ paths:
                 properties:
                   groups: {type: integer, description: The number of data groups}
                   sharded: {type: boolean}
+                  format_version: {type: integer}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2522,7 +2541,13 @@ components:
       name: Idempotency-Key
       in: header
       schema: {type: string, minLength: 1, maxLength: 64}
+    Sequence:
+      name: Trilith-Sequence
+      in: header
+      description: The number of this write in the session that Idempotency-Key names
+      schema: {type: integer, format: int64, minimum: 1}
   headers:
+    FormatVersion: {description: 'Format version of the cluster, if the request has an Idempotency-Key', schema: {type: integer}}
     Revision: {description: Revision of the data, schema: {type: integer, format: int64}}
     CausalToken: {description: A log time to send with a later causal read, schema: {type: string}}
     Node: {description: Address of the node that responded, schema: {type: string}}
@@ -2639,6 +2664,7 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         Trilith-Revision: {$ref: '#/components/headers/Revision'}
         Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
         Trilith-Node: {$ref: '#/components/headers/Node'}
@@ -2660,6 +2686,7 @@ components:
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
@@ -2690,6 +2717,7 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
@@ -2714,6 +2742,7 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         Trilith-Durability: {$ref: '#/components/headers/Durability'}
       content:
         application/json:
@@ -2731,6 +2760,7 @@ components:
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
       content:
         application/json:
           schema:
@@ -2781,6 +2811,7 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         Trilith-Durability: {$ref: '#/components/headers/Durability'}
       content:
         application/json:
@@ -2798,6 +2829,7 @@ components:
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
+        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         Trilith-Outcome: {$ref: '#/components/headers/Outcome'}
       content:
         application/json:
@@ -3036,6 +3068,7 @@ components:
         value: {type: string, description: Absent if the value is longer than 256 bytes}
         encoding: {type: string, enum: [base64]}
         idempotency_key_hash: {type: string}
+        sequence: {type: integer, format: int64}
         if: {type: array, items: {$ref: '#/components/schemas/LogTxnCondition'}}
         then: {type: array, items: {$ref: '#/components/schemas/LogTxnOperation'}}
         else: {type: array, items: {$ref: '#/components/schemas/LogTxnOperation'}}

@@ -153,11 +153,12 @@ static const struct {
                               {NULL, NULL},
                               "Memory for the pages that flushes of the tables write, from 16MiB "
                               "to 384MiB; large tables are faster with more (256MiB)"},
-    [SETTING_IDEMPOTENCY_RECORDS] = {"idempotency-records",
-                                     "N",
-                                     {NULL, NULL},
-                                     "Number of requests with an Idempotency-Key to remember; the "
-                                     "largest value among the members applies (262144)"},
+    [SETTING_IDEMPOTENCY_RECORDS] =
+        {"idempotency-records",
+         "N",
+         {NULL, NULL},
+         "Number of sessions and single Idempotency-Keys to remember; the "
+         "largest value among the members applies (262144)"},
     [SETTING_LOG_FORMAT] = {"log-format",
                             "text|json",
                             {NULL, NULL},

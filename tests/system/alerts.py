@@ -62,6 +62,7 @@ CAUSES = {
     "TrilithClientsRefused": {r"_http_connections_refused_total\{": RISES},
     "TrilithLoopLags": {r"_loop_lag_seconds_bucket\{.*le=\"\+Inf\"": RISES},
     "TrilithTentativeWritesWait": {r"^trilith_tentative_writes\{": f"3x{STEPS}"},
+    "TrilithIdempotencyLimit": {r"_idempotency_refusals_total\{": RISES},
     "TrilithTentativeWritesDropped": {r"_tentative_writes_dropped_total\{": RISES},
     "TrilithAuthDisabled": {r"^trilith_auth_disabled\{": ONE},
     "TrilithReloadFails": {r"^trilith_reload_failed\{": ONE},

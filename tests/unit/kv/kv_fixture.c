@@ -275,7 +275,7 @@ void assert_digests_are_right(const struct kv_fixture *fixture)
     cr_assert_eq(group->rows_count, kv_fake_count(fixture->table, ENV_KEY_ROW));
     cr_assert(hash_equal(group->rows_digest, rows));
     size_t records_count = kv_fake_count(fixture->table, ENV_KEY_RECORD);
-    cr_assert_eq(group->records_next - group->records_first, records_count);
+    cr_assert_eq(group_state_records_count(group), records_count);
     cr_assert_eq(kv_fake_count(fixture->table, ENV_KEY_QUEUE), records_count);
     cr_assert(hash_equal(group->records_digest, records));
     if (group->formats >= FORMATS_WATCH) assert_sums_are_right(fixture);

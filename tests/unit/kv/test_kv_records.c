@@ -3,6 +3,8 @@
 #include <criterion/criterion.h>
 
 #include "kv_fixture.h"
+#include "trilith/wire/formats.h"
+#include "trilith/wire/restore.h"
 
 #define SECOND_US 1000000u
 #define MINUTE_US (60u * SECOND_US)
@@ -280,6 +282,149 @@ Test(kv_records, the_queue_is_in_the_order_of_the_requests)
         cr_assert_eq(queue_item_decode(buf_bytes(stored), &item), TL_OK);
         cr_assert(hash_equal(item.key, key_hash(n)));
     }
+}
+
+/* ---- sessions ---- */
+
+#define RECORDS_MAX 8u
+
+static void enable_sessions(void)
+{
+    kv_fixture_do(&fixture, &(struct command){.type = COMMAND_MARK, .by = FORMATS_SESSIONS});
+}
+
+/* Increments the row of session `n` by `by`. */
+static struct kv_result do_in_session(uint64_t n, uint64_t sequence, int64_t by)
+{
+    struct command command = keyed(n, RECORDS_MAX);
+    command.type = COMMAND_INCR;
+    command.sequence = sequence;
+    command.by = by;
+    return kv_fixture_do(&fixture, &command);
+}
+
+Test(kv_records, a_session_executes_higher_sequences_and_repeats_only_the_latest)
+{
+    enable_sessions();
+    cr_assert_eq(do_in_session(1, 1, 1).number, 1);
+    cr_assert_eq(do_in_session(1, 5, 1).number, 2, "an equal request, and a gap");
+    struct kv_result again = do_in_session(1, 5, 1);
+    cr_assert(again.number == 2 && again.flags == KV_RESULT_REPLAYED);
+    cr_assert_eq(do_in_session(1, 5, 7).status, KV_KEY_REUSED);
+    cr_assert_eq(do_in_session(1, 1, 1).status, KV_STALE_SEQUENCE);
+    cr_assert_eq(do_in_session(1, 4, 1).status, KV_STALE_SEQUENCE, "it was never executed");
+    cr_assert_eq(do_in_session(1, SEQUENCE_MAX, 1).number, 3);
+    cr_assert(records_count() == 1 && fixture.state.group.sessions_count == 1);
+}
+
+Test(kv_records, a_key_is_either_plain_or_a_session)
+{
+    enable_sessions();
+    do_in_session(1, 0, 1);
+    cr_assert_eq(do_in_session(1, 1, 1).status, KV_KEY_REUSED);
+    do_in_session(2, 1, 1);
+    cr_assert_eq(do_in_session(2, 0, 1).status, KV_KEY_REUSED);
+}
+
+Test(kv_records, plain_keys_leave_an_eighth_and_existing_sessions_need_no_free_record)
+{
+    enable_sessions();
+    for (uint64_t n = 0; n < 7; n++) cr_assert_eq(do_keyed(n, RECORDS_MAX).status, KV_CREATED);
+    cr_assert_eq(do_keyed(7, RECORDS_MAX).status, KV_TOO_MANY_RECORDS);
+    cr_assert_eq(do_in_session(100, 1, 1).status, KV_CREATED);
+    cr_assert_eq(do_in_session(101, 1, 1).status, KV_TOO_MANY_RECORDS);
+    for (uint64_t sequence = 2; sequence < 50; sequence++) {
+        fixture.time_us += SECOND_US;
+        cr_assert_eq(do_in_session(100, sequence, 1).status, KV_REPLACED);
+    }
+}
+
+Test(kv_records, before_the_mark_plain_keys_fill_all_records)
+{
+    for (uint64_t n = 0; n < 8; n++) cr_assert_eq(do_keyed(n, RECORDS_MAX).status, KV_CREATED);
+}
+
+Test(kv_records, the_age_of_a_session_counts_from_its_last_write)
+{
+    enable_sessions();
+    for (uint64_t n = 0; n < RECORDS_MAX; n++) do_in_session(n, 1, 1);
+    fixture.time_us += 50 * SECOND_US;
+    for (uint64_t n = 0; n < RECORDS_MAX - 1; n++) do_in_session(n, 2, 1);
+    fixture.time_us += 50 * SECOND_US;
+    cr_assert_eq(do_in_session(100, 1, 1).status, KV_CREATED);
+    cr_assert_null(stored_record(RECORDS_MAX - 1), "the idle session, after seven holes");
+    struct kv_result refused = do_in_session(101, 1, 1);
+    cr_assert_eq(refused.status, KV_TOO_MANY_RECORDS);
+    cr_assert_geq(refused.number, 9 * (int64_t)SECOND_US);
+    fixture.time_us += (uint64_t)refused.number;
+    cr_assert_eq(do_in_session(101, 1, 1).status, KV_CREATED);
+}
+
+Test(kv_records, a_session_is_never_evicted_within_a_minute_of_a_write_that_moves_no_item)
+{
+    enable_sessions();
+    fixture.time_us = (fixture.time_us | (RECORD_QUEUE_STEP_US - 1)) + 1;
+    for (uint64_t n = 0; n < RECORDS_MAX; n++) do_in_session(n, 1, 1);
+    fixture.time_us += SECOND_US;
+    do_in_session(0, 2, 1);
+    cr_assert_eq(fixture.state.group.record_holes_count, 0);
+    fixture.time_us += MINUTE_US - 1;
+    cr_assert_eq(do_in_session(100, 1, 1).status, KV_TOO_MANY_RECORDS);
+}
+
+/* The outbox concludes from records_first that a record may have been evicted. */
+Test(kv_records, holes_alone_do_not_advance_the_queue)
+{
+    enable_sessions();
+    for (uint64_t sequence = 1; sequence < 10; sequence++) {
+        fixture.time_us += 2 * SECOND_US;
+        do_in_session(1, sequence, 1);
+    }
+    cr_assert_eq(fixture.state.group.record_holes_count, 8);
+    cr_assert_eq(fixture.state.group.records_first, 0);
+}
+
+Test(kv_records, writes_in_a_session_evict_old_records_but_not_their_own)
+{
+    enable_sessions();
+    do_in_session(100, 1, 1);
+    for (uint64_t n = 0; n < 3; n++) do_keyed(n, 0);
+    fixture.time_us += 2 * RECORD_KEEP_US;
+    do_in_session(100, 2, 1);
+    cr_assert_eq(records_count(), 1);
+    cr_assert_eq(do_in_session(100, 2, 1).flags, KV_RESULT_REPLAYED);
+}
+
+Test(kv_records, a_loaded_record_is_repeated_and_its_age_counts_from_the_seal)
+{
+    enable_sessions();
+    do_in_session(1, 9, 4);
+    uint8_t key[ENV_KEY_BYTES_MAX], item[256], sealed[SEAL_BYTES];
+    struct bytes value = buf_bytes(stored_record(1));
+    snapshot_item_write(item, record_env_key(1, key), value);
+    struct command load = {
+        .type = COMMAND_LOAD,
+        .has_records = true,
+        .condition_revision = 1,
+        .value = bytes_make(item, snapshot_item_bytes(record_env_key(1, key), value)),
+    };
+    teardown();
+    setup();
+    enable_sessions();
+    for (int i = 0; i < 2; i++) cr_assert_eq(kv_fixture_do(&fixture, &load).status, KV_CREATED);
+    cr_assert_eq(records_count(), 1);
+    fixture.time_us += 2 * RECORD_KEEP_US;
+    seal_encode(&(struct seal){.revision = 2}, sealed);
+    struct command seal = {
+        .type = COMMAND_SEAL, .condition_revision = 1, .value = bytes_make(sealed, sizeof sealed)};
+    cr_assert_eq(kv_fixture_do(&fixture, &seal).status, KV_CREATED);
+    fixture.time_us += RECORD_KEEP_US - SECOND_US;
+    do_keyed(2, 0);
+    struct kv_result again = do_in_session(1, 9, 4);
+    cr_assert(again.number == 4 && again.flags == KV_RESULT_REPLAYED);
+    fixture.time_us += 2 * SECOND_US;
+    do_keyed(3, 0);
+    cr_assert_null(stored_record(1));
 }
 
 /* ---- damage ---- */
