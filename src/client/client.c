@@ -33,36 +33,36 @@
 #include "client_internal.h"
 #include "trilith/client/client_credentials.h"
 
-/* The responses of other nodes after which an attempt at one particular node ends, and the same
- * limit for consecutive responses of one node, which suggest that there is no load balancer. */
+/* A request meant for one node gives up after this many responses from other nodes, or after
+ * SAME_MISSES_MAX in a row from the same wrong node, which suggests there is no load balancer. */
 #define MISSES_MAX 512u
 #define SAME_MISSES_MAX 32u
 #define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
 #define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX
 #define CONNECT_TIMEOUT_MS 500L
-#define CONNECT_TLS_TIMEOUT_MS 1500L /* a handshake adds up to two round trips */
+#define CONNECT_TLS_TIMEOUT_MS 1500L /* a TLS handshake adds up to two round trips */
 #define PAUSE_MS_MIN 20u
 #define PAUSE_MS_MAX 200u
-/* A 503 that arrives sooner means that the node has not waited for a leader or a quorum. */
+/* The minimum delay of a 503 response that shows that the node waited for a leader or quorum. */
 #define WAITED_MS_MIN 400u
 /* The minimum time for which nodes keep an idempotency key (docs/api.md). */
 #define KEY_REMEMBERED_MS 60000u
 /* Timeout for reading the cluster id of an endpoint that is not in use yet. */
 #define COMPARE_MS_MAX 500u
 #define RENEWAL_MS_MIN 500u /* minimum timeout of one attempt to renew a lease or a lock */
-/* The same minimum for a single endpoint, which may be one slow node. */
+/* Minimum timeout of a lease or lock renewal attempt if the only endpoint may be a slow node. */
 #define RENEWAL_SINGLE_MS_MIN 1000u
 #define CHECK_MS_MAX 1000u /* timeout for resolving a leader's name and reading its cluster id */
-/* Timeout of an attempt at a leader; attempts at endpoints may take longer. */
+/* Timeout of an attempt sent directly to a leader instead of to a configured endpoint. */
 #define ROUTED_MS_MAX 2000u
 #define CLUSTER_ID_BYTES 40u
 
 struct trilith_client {
     CURL *curl;
-    pid_t pid; /* the process that owns the connections and the session */
+    pid_t pid; /* the process that opened the connections; used to detect a fork() */
     struct client_session session;
     uint32_t timeout_ms;
-    uint32_t idle_s; /* the idle timeout; 0 for a share of the request's timeout */
+    uint32_t idle_s; /* how long a node may send nothing; 0 for a share of the request's timeout */
     uint32_t endpoints_count;
     uint32_t endpoint; /* index of the current endpoint, normally the last that responded */
     char endpoints[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX];
@@ -76,14 +76,14 @@ struct trilith_client {
     bool (*is_stopped)(void *context); /* may be NULL */
     void *stop_context;
     bool checks_cluster;
-    char cluster_id[CLUSTER_ID_BYTES]; /* "" if not known yet */
-    uint32_t trusted;    /* the endpoint whose cluster id needs no check; ENDPOINTS_MAX if none */
-    uint32_t silent;     /* bit n is set if the last request to endpoint n got no response */
-    uint32_t tls_failed; /* bit n is set if the last attempt at endpoint n had CLIENT_TLS_FAILED */
+    char cluster_id[CLUSTER_ID_BYTES]; /* the expected cluster id; "" if not known yet */
+    uint32_t trusted; /* index of the endpoint known to be in the cluster; ENDPOINTS_MAX if none */
+    uint32_t silent;  /* bit n is set if the last request to endpoint n got no response */
+    uint32_t tls_failed; /* bit n is set if TLS setup failed in the last attempt at endpoint n */
     char node[ENDPOINT_BYTES_MAX]; /* the only node whose responses are accepted; "" for any */
     bool is_routing;
     struct client_routes routes;
-    /* The remaining fields describe the present transfer. */
+    /* The remaining fields describe the HTTP transfer in progress. */
     bool is_routed;
     uint32_t sends_count; /* number of connections on which libcurl may have sent the request */
     char error[CURL_ERROR_SIZE];
@@ -91,7 +91,7 @@ struct trilith_client {
     struct trilith_response *response;
     uint64_t idle_ms;          /* the idle timeout of a request that is not a stream; 0 if none */
     uint64_t idle_deadline_ms; /* the time at which the transfer is aborted as idle; 0 if none */
-    curl_off_t moved_bytes;    /* the bytes of the bodies that have been sent and received */
+    curl_off_t moved_bytes;    /* number of body bytes sent and received so far */
 };
 
 /* The arguments and the deadline of one request. */
@@ -103,16 +103,16 @@ struct request {
     const struct trilith_header *own_headers; /* the caller's headers; may be NULL */
     enum client_key key;
     bool has_changed_key;
-    struct curl_slist *headers; /* the caller's headers and the client's */
+    struct curl_slist *headers; /* the caller's headers plus those that the library adds */
     bool is_write;
     bool is_renewal; /* true for a write without an Idempotency-Key that may be repeated */
     bool is_once;    /* true for a write without an Idempotency-Key, which must not arrive twice */
     uint32_t idle_s_min; /* the time that a healthy node may need before it responds */
     uint64_t begin_ms;
-    uint64_t deadline_ms;         /* for a stream, the deadline of its first data */
+    uint64_t deadline_ms; /* when the request times out; for a stream, when its first data is due */
     struct client_stream *stream; /* may be NULL */
-    uint32_t tablet; /* the tablet of the request's keys; 0 if the request is not routed */
-    /* True if this attempt goes to a leader, on the connection whose cluster id was checked. */
+    uint32_t tablet; /* the tablet (key partition) whose leader to try first; 0 for none */
+    /* True if this attempt goes directly to a leader, on an already verified connection. */
     bool is_routed;
 };
 
@@ -140,7 +140,7 @@ static bool add_endpoint(struct trilith_client *client, const char *text, size_t
     endpoint[count] = '\0';
     size_t scheme_bytes = strlen(client_scheme_of(endpoint));
     memcpy(address, endpoint + scheme_bytes, count - scheme_bytes + 1);
-    /* With one of these characters, the URL would have another host or path than it seems to. */
+    /* Reject characters that would change the host or the path of the request's URL. */
     return strchr(address, ':') != NULL && strpbrk(address, "/@?#") == NULL;
 }
 
@@ -198,7 +198,7 @@ bool trilith_client_set_credentials(struct trilith_client *client,
     if (credentials != NULL && (copy = client_credentials_copy(credentials)) == NULL) return false;
     trilith_credentials_destroy(client->credentials);
     client->credentials = copy;
-    /* The leaders' addresses may have been received without TLS. */
+    /* Forget the cached leader addresses, which may have been received without TLS. */
     client_routes_clear(&client->routes);
     client->tls_failed = 0;
     return true;
@@ -242,13 +242,13 @@ void trilith_client_set_cluster(struct trilith_client *client, const char *clust
 
 void trilith_client_set_node(struct trilith_client *client, const char *address)
 {
-    /* A line break would end the header. */
+    /* Cut the address at a line break, because it is sent in an HTTP header. */
     (void)snprintf(client->node, sizeof client->node, "%.*s", (int)strcspn(address, "\r\n"),
                    address);
 }
 
-/* Returns whether the client is bound to a node, and the response is not from that node. A denial
- * or a proxy's error names no node, and is accepted as the failure that it is. */
+/* Returns whether the client accepts responses from only one node, and this response is from
+ * another. An error without a node name (from authentication or a proxy) is accepted. */
 static bool is_from_other_node(const struct trilith_client *client,
                                const struct trilith_response *response, long http_status)
 {
@@ -275,8 +275,8 @@ static uint32_t shares_count(const struct trilith_client *client)
     return client->endpoints_count == 1 && !client->is_single_attempt ? 2 : client->endpoints_count;
 }
 
-/* A renewal must finish within a third of the TTL. An attempt gets half of that, which leaves time
- * to try another node. */
+/* Limits each attempt to a sixth of the TTL. A lease or lock must be renewed within a third of its
+ * TTL, so this leaves time to try a second node. */
 void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s)
 {
     uint64_t attempt_ms = (uint64_t)ttl_s * 1000u / 6;
@@ -293,13 +293,13 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     if (status != 200) return client_on_body(data, size, count, client->response);
     if (is_from_other_node(client, client->response, status)) return 0;
     if (!client->stream->take(client->stream, data, size * count)) return 0;
-    /* The clock is read after take(), so that a slow consumer is not mistaken for an idle node. */
+    /* Restart the idle timer only now, so that a slow consumer is not mistaken for an idle node. */
     client->idle_deadline_ms = clock_ms() + client->stream->idle_ms;
     return size * count;
 }
 
-/* libcurl calls this at least about once a second, and ends the transfer if it returns 1. Its own
- * limit for slow transfers is not used, because it counts the request's body for five seconds. */
+/* libcurl progress callback: returns 1 to abort if the transfer is idle or the client is stopped.
+ * (The low-speed limit of libcurl is unsuitable: it counts the request body for 5 s.) */
 static int on_progress(void *context, curl_off_t download_bytes, curl_off_t downloaded_bytes,
                        curl_off_t upload_bytes, curl_off_t uploaded_bytes)
 {
@@ -314,8 +314,9 @@ static int on_progress(void *context, curl_off_t download_bytes, curl_off_t down
     return is_idle || client_is_stopped(client);
 }
 
-/* A program that the caller starts must not inherit the connections. A routed request opens no
- * connection, because another process may have taken the leader's address since it was checked. */
+/* libcurl callback for a new socket: sets close-on-exec. Refuses the socket if the request goes
+ * directly to a leader, because only the existing connection is known to reach the right
+ * cluster. */
 static int on_socket(void *context, curl_socket_t fd, curlsocktype purpose)
 {
     const struct trilith_client *client = context;
@@ -358,7 +359,7 @@ static enum client_verdict classify_transport_error(const struct trilith_client 
 {
     bool is_tls_failure = describe_tls_failure(client, endpoint, code, response);
     if (!is_tls_failure) {
-        /* Aborted by on_progress(). */
+        /* The progress callback aborts idle transfers, so report an abort as a timeout. */
         if (code == CURLE_ABORTED_BY_CALLBACK) code = CURLE_OPERATION_TIMEDOUT;
         (void)snprintf(response->message, sizeof response->message, "%s: %s", endpoint,
                        curl_easy_strerror(code));
@@ -372,8 +373,8 @@ static bool has_token(const struct trilith_client *client)
     return client->credentials != NULL && client->credentials->token[0] != '\0';
 }
 
-/* Adds advice about credentials to an error, because the node's own message is written for users of
- * curl. */
+/* Adds advice on this client's TLS and token settings to an error message, because the node's own
+ * message is written for users of curl. */
 static void advise(const struct trilith_client *client, const char *endpoint,
                    struct trilith_response *response)
 {
@@ -427,13 +428,12 @@ static CURLcode set_tls(struct trilith_client *client)
     if (client->credentials == NULL || client->credentials->authorities[0] == '\0') return CURLE_OK;
     char *pem = client->credentials->authorities;
     struct curl_blob blob = {.data = pem, .len = strlen(pem), .flags = CURL_BLOB_COPY};
-    /* The blob replaces the system's file of CAs, but not its directory. */
+    /* Disable the system's CA directory, which libcurl would trust in addition to our CAs. */
     (void)curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);
     return curl_easy_setopt(curl, CURLOPT_CAINFO_BLOB, &blob);
 }
 
-/* Sets the options for a stream, which has no total timeout. on_progress() aborts it when it is
- * idle. */
+/* Sets the libcurl options for a streaming response, which has an idle timeout but no total one. */
 static void set_stream(struct trilith_client *client, const struct request *request,
                        struct trilith_response *response, uint64_t left_ms)
 {
@@ -452,7 +452,7 @@ static void set_request(struct trilith_client *client, const struct request *req
     uint64_t now = clock_ms();
     uint64_t left_ms = request->deadline_ms > now ? request->deadline_ms - now : 1;
 
-    curl_easy_reset(curl); /* keeps connections */
+    curl_easy_reset(curl); /* clears the options, but keeps open connections */
     (void)curl_easy_setopt(curl, CURLOPT_URL, url);
     (void)curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
     (void)curl_easy_setopt(curl, CURLOPT_NOSIGNAL, 1L);
@@ -480,7 +480,7 @@ static void set_request(struct trilith_client *client, const struct request *req
     (void)curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT_MS, CONNECT_TIMEOUT_MS);
     (void)curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)left_ms);
     if (request->is_once) {
-        /* libcurl repeats a request by itself if a reused connection breaks. */
+        /* Use a new connection, because libcurl resends a request if a reused one breaks. */
         (void)curl_easy_setopt(curl, CURLOPT_FRESH_CONNECT, 1L);
     } else if (request->stream == NULL && shares_count(client) > 1) {
         client->idle_ms = (uint64_t)idle_timeout_s(client, request, left_ms) * 1000u;
@@ -502,7 +502,7 @@ static void set_request(struct trilith_client *client, const struct request *req
     if (request->stream != NULL) set_stream(client, request, response, left_ms);
 }
 
-/* Sends the request once. `hint` is the result of client_names_await() for the endpoint. */
+/* Sends the request once. `hint` holds the endpoint's addresses in CURLOPT_RESOLVE format. */
 static enum client_verdict transfer(struct trilith_client *client, const char *endpoint,
                                     const char *hint, const struct request *request,
                                     struct trilith_response *response)
@@ -529,7 +529,7 @@ static enum client_verdict transfer(struct trilith_client *client, const char *e
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     enum client_verdict verdict = client_response_end(response, (int)status);
     advise(client, endpoint, response);
-    /* If libcurl has sent the request again by itself, the refusal concerns only the last copy. */
+    /* If libcurl resent the request by itself, an earlier copy may have been executed. */
     bool was_repeated = client->sends_count > 1;
     return verdict == CLIENT_NOT_EXECUTED && was_repeated ? CLIENT_MAYBE_EXECUTED : verdict;
 }
@@ -626,8 +626,8 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
     if (verdict != CLIENT_FINAL) {
         return verdict == CLIENT_TLS_FAILED ? verdict : CLIENT_NOT_EXECUTED;
     }
-    /* A node that refuses the token names no cluster, and refuses the request as well. */
-    if (id[0] == '\0') return CLIENT_FINAL; /* a node without a cluster serves no keys */
+    /* A node that names no cluster has none or refuses our token, so it serves no keys. */
+    if (id[0] == '\0') return CLIENT_FINAL;
     if (client->cluster_id[0] == '\0') {
         if (!are_others_in(client, id, deadline_ms, response)) return CLIENT_OTHER_CLUSTER;
         memcpy(client->cluster_id, id, sizeof id);
@@ -641,8 +641,8 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
     return CLIENT_FINAL;
 }
 
-/* Sends the request to the current endpoint until client->node responds. A balancer may choose a
- * node for each request, so the connection is replaced only if it leads to the same node twice. */
+/* Repeats the request until the node named in client->node responds. A load balancer may choose a
+ * node per request, so the connection is replaced only after the same wrong node responds twice. */
 static enum client_verdict send_to_node(struct trilith_client *client, const char *hint,
                                         struct request request, struct trilith_response *response)
 {
@@ -655,7 +655,7 @@ static enum client_verdict send_to_node(struct trilith_client *client, const cha
     for (uint32_t misses = 0, same = 0; misses < MISSES_MAX && same < SAME_MISSES_MAX; misses++) {
         enum client_verdict verdict = send_to(client, client->endpoint, hint, &request, response);
         if (!is_from_other_node(client, response, response->http_status)) return verdict;
-        /* An older node ignores the header. */
+        /* An older node ignores Trilith-Intended-Node, so it may have executed the request. */
         may_be_executed = strcmp(request.method, "GET") != 0 && verdict != CLIENT_NOT_EXECUTED &&
                           strcmp(response->code, "wrong_node") != 0;
         same = strcmp(other, response->node) == 0 ? same + 1 : 0;
@@ -696,7 +696,7 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     enum client_verdict verdict = client->node[0] != '\0'
                                       ? send_to_node(client, hint, limited, response)
                                       : send_to(client, client->endpoint, hint, request, response);
-    /* After a lost connection, another process may have this address. */
+    /* Check the cluster id again after a lost connection: another process may have the address. */
     if (response->http_status == 0) client->trusted = ENDPOINTS_MAX;
     return verdict;
 }
@@ -708,9 +708,8 @@ static bool uses_tls_now(const struct trilith_client *client)
     return client_uses_tls(client->endpoints[client->endpoint], client->credentials);
 }
 
-/* Returns whether the request may go directly to a leader. Without TLS a leader's address cannot be
- * trusted, so it must not get a token. A renewal with limited attempts has no time for an
- * additional attempt. */
+/* Returns whether the request may go directly to a leader. It may not if that would send the token
+ * to an address learned without TLS, or if a lease or lock leaves no time for another attempt. */
 static bool may_route(const struct trilith_client *client, const struct request *request)
 {
     if (request->tablet == 0 || !client->is_routing || client->node[0] != '\0') return false;
@@ -796,7 +795,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
         client_routes_record_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
         return verdict == CLIENT_MAYBE_EXECUTED ? verdict : CLIENT_NOT_EXECUTED;
     }
-    /* These refusals may be due to this node, for example if it does not know a new token yet. */
+    /* Retry a denial at the endpoints, because this leader may not know a new token yet. */
     if (status == 401 || status == 403 || status == 421) verdict = CLIENT_NOT_EXECUTED;
     if (verdict != CLIENT_FINAL) {
         client->routes.of_tablets[whole->tablet - 1] = NULL;
@@ -831,8 +830,8 @@ bool client_is_over(uint64_t elapsed_ms, uint64_t timeout_ms, bool is_unknown)
 
 /* The last 503 from a node that had already waited for a leader or a quorum. */
 struct refusal {
-    uint64_t waited_ms; /* how long the node took to refuse; 0 if there was no refusal */
-    struct trilith_response response; /* without its body */
+    uint64_t waited_ms; /* how long the node took to respond with 503; 0 if there was no 503 */
+    struct trilith_response response; /* a copy of the 503 response, without its body */
 };
 
 static void record_refusal(struct refusal *refusal, const struct trilith_response *response,
@@ -845,9 +844,9 @@ static void record_refusal(struct refusal *refusal, const struct trilith_respons
     refusal->response.body_bytes = 0;
 }
 
-/* Returns whether the refusal ends the request: a single-round client has tried all endpoints, or
- * there is no time to wait as long again. An attempt that timed out would turn the outcome "not
- * executed" into "unknown". */
+/* Returns whether to give up after a slow 503 response: the client may try each endpoint only once
+ * and has done so, or too little time is left to wait as long again. An attempt that timed out
+ * would turn the outcome "not executed" into "unknown". */
 static bool is_refusal_final(const struct trilith_client *client, const struct request *request,
                              const struct refusal *refusal, bool is_round_over)
 {
@@ -858,7 +857,7 @@ static bool is_refusal_final(const struct trilith_client *client, const struct r
            (client->is_single_round && is_round_over);
 }
 
-/* Records the verdict for the current endpoint. Returns whether TLS has failed at all endpoints. */
+/* Records whether TLS failed at the current endpoint. Returns true if it has failed everywhere. */
 static bool record_tls(struct trilith_client *client, enum client_verdict verdict)
 {
     client->tls_failed &= ~(1u << client->endpoint);
@@ -868,8 +867,8 @@ static bool record_tls(struct trilith_client *client, enum client_verdict verdic
     return true;
 }
 
-/* Returns whether the request ends with "not_enabled", which only an operator can fix. Every
- * endpoint is tried first, because a node may not have applied the end of the upgrade yet. */
+/* Returns whether to give up on the error "not_enabled" (the feature needs a cluster upgrade).
+ * Every endpoint is tried first, because one node may not have applied the upgrade yet. */
 static bool is_not_enabled(const struct trilith_client *client,
                            const struct trilith_response *response, uint32_t tried)
 {
@@ -883,8 +882,8 @@ static bool is_hopeless(const struct trilith_client *client,
     return is_not_enabled(client, response, tried) || strcmp(response->code, "stale_sequence") == 0;
 }
 
-/* Gives a write that was certainly not executed another kind of key, if the refusal calls for that.
- * Returns whether the key has changed. That happens once at most, so that nodes of different
+/* Switches a refused write between a one-time and a session Idempotency-Key if the error calls for
+ * that, and returns whether it did. A request switches at most once, so that nodes of different
  * versions cannot keep the client in a loop. */
 static bool maybe_change_key(struct trilith_client *client, struct request *request,
                              const struct trilith_response *response)
@@ -926,7 +925,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             memcpy(tls_failure, response->message, sizeof tls_failure);
         if (verdict == CLIENT_FINAL) {
             learn_leader(client, request, response);
-            /* A node checks the token before it looks for the result of an earlier attempt. */
+            /* An authentication error does not tell whether an earlier attempt was executed. */
             bool is_denied = response->http_status == 401 || response->http_status == 403;
             return is_unknown && is_denied ? TRILITH_UNKNOWN : status_of_response(response);
         }
@@ -967,9 +966,9 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
     }
 }
 
-/* Gives the child of a fork() a session and connections of its own. The inherited handle is not
- * destroyed, because that would end the parent's TLS connections. Returns false if memory is
- * exhausted. */
+/* After a fork(), gives the child its own connections and idempotency session. The inherited
+ * libcurl handle is not destroyed, because that would end the parent's TLS connections. Returns
+ * false if memory is exhausted. */
 static bool leave_parent(struct trilith_client *client)
 {
     if (client->pid == getpid()) return true;
@@ -987,12 +986,12 @@ static bool leave_parent(struct trilith_client *client)
 struct following {
     struct client_stream *stream;
     uint64_t deadline_ms; /* some endpoint has to serve the stream before this time */
-    uint32_t tried;       /* number of attempts since the position last advanced */
-    /* Bit n is set if endpoint n has discarded the changes after the current position. */
+    uint32_t tried;       /* number of attempts since the stream's resume position last advanced */
+    /* Bit n is set if endpoint n no longer has the changes from which the watch must resume. */
     uint32_t compacted;
 };
 
-/* Makes one attempt. Returns whether the stream has ended for good, and then sets *out_status. */
+/* Opens and reads the stream once. If no retry should follow, returns true and sets *out_status. */
 static bool follow_once(struct trilith_client *client, struct following *following,
                         struct trilith_response *response, enum trilith_status *out_status)
 {
@@ -1044,7 +1043,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
         following->compacted |= 1u << client->endpoint;
         return (uint32_t)__builtin_popcount(following->compacted) == client->endpoints_count;
     }
-    /* An error in the stream is not final. If it persists, the next request is refused with it. */
+    /* Reconnect after an error inside the stream; a lasting error recurs as an HTTP status. */
     return stream->is_broken || verdict == CLIENT_OTHER_CLUSTER ||
            is_not_enabled(client, response, following->tried) ||
            (verdict == CLIENT_FINAL && response->http_status != 200);

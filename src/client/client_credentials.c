@@ -1,4 +1,4 @@
-/* client_credentials.c - reads the token and the CAs of a client. */
+/* client_credentials.c - reads a client's access token and trusted CA certificates. */
 
 #include "trilith/client/client_credentials.h"
 
@@ -41,7 +41,7 @@ static const char *get_variable(const char *name)
 
 bool trilith_credentials_complete(struct trilith_credentials_options *options)
 {
-    /* The secret file provides both the token and the CAs. */
+    /* A secret file provides both the token and the CAs, so the environment is not read. */
     if (options->secret_file != NULL) return true;
     options->secret_file = get_variable("TRILITH_SECRET_FILE");
     if (options->ca_file == NULL) options->ca_file = get_variable("TRILITH_CA");
@@ -98,7 +98,7 @@ static bool read_token(const char *path, char out_token[TOKEN_TEXT_BYTES],
 /* Returns whether the text has at least one certificate, and no damaged one. */
 static bool has_certificates(const char *pem)
 {
-    static char no_passphrase[] = ""; /* otherwise OpenSSL would ask on the terminal */
+    static char no_passphrase[] = ""; /* keeps OpenSSL from prompting for a passphrase */
     BIO *text = BIO_new_mem_buf(pem, -1);
     if (text == NULL) return false;
     bool has_one = false;
@@ -114,10 +114,10 @@ static bool has_certificates(const char *pem)
 
 /* ---- creation and destruction ---- */
 
-/* The parts of the credentials while they are being read. */
+/* The access token and the CA certificates, while they are being read from their files. */
 struct parts {
     char token[TOKEN_TEXT_BYTES];
-    char *authorities; /* owned; NULL for the CAs of the system */
+    char *authorities; /* owned; CA certificates in PEM format, or NULL to use the system's */
 };
 
 static bool read_authorities(const char *path, struct parts *parts,

@@ -32,7 +32,7 @@ static bool append_header(struct curl_slist **list, const char *name, const char
     return true;
 }
 
-/* Generates a key of 128 random bits, so that no two clients have the same key. */
+/* Generates an idempotency key of 128 random bits, so that no two clients have the same key. */
 static bool make_key(char out_key[CLIENT_KEY_BYTES])
 {
     uint64_t words[2];
@@ -61,12 +61,12 @@ struct curl_slist *client_make_headers(const struct trilith_header *headers, enu
                                        struct client_session *session)
 {
     struct curl_slist *list = NULL;
-    /* Without this header curl waits for "100 Continue" before it sends a large body. */
+    /* Suppress the Expect header, or curl waits for "100 Continue" before sending a large body. */
     bool is_ok = append_header(&list, "Expect", "");
     for (const struct trilith_header *h = headers; is_ok && h != NULL && h->name != NULL; h++) {
         /* curl omits a header without a value, so an empty Idempotency-Key would not be sent. */
         is_ok = h->value[0] != '\0' && append_header(&list, h->name, h->value);
-        /* An older node would ignore the token under its current name. */
+        /* Send a causal token under its old header name too, the only name older nodes know. */
         if (is_ok && curl_strequal(h->name, CLIENT_CAUSAL_HEADER) != 0 &&
             !client_has_header(headers, CLIENT_OLD_CAUSAL_HEADER)) {
             is_ok = append_header(&list, CLIENT_OLD_CAUSAL_HEADER, h->value);

@@ -13,8 +13,8 @@ char *client_kv_path(const void *key, size_t key_bytes, const char *suffix);
 char *client_scan_path(const struct trilith_scan_options *options);
 
 #define CLIENT_IDLE_S_MIN 1u
-/* The minimum idle timeout of a count. A server responds at the latest after its --request-timeout
- * (5 s), with the rows counted so far. */
+/* The minimum idle timeout of a request that counts or deletes a range of keys. A server responds
+ * at the latest after its --request-timeout (5 s), with the progress made so far. */
 #define CLIENT_COUNT_IDLE_S_MIN 6u
 
 /* Sends a request like trilith_request(), with an idle timeout of at least `idle_s_min` seconds for
@@ -24,8 +24,8 @@ enum trilith_status client_request(struct trilith_client *client, const char *me
                                    const struct trilith_header *headers, bool is_write,
                                    uint32_t idle_s_min, struct trilith_response *out_response);
 
-/* Sends a request like trilith_request(), preferably to the leader of `tablet` (0 for no
- * routing). */
+/* Sends a request like trilith_request(), but first tries the leader of `tablet` (a partition of
+ * the keys) directly, if its address is known. A `tablet` of 0 uses only the endpoints. */
 enum trilith_status client_request_routed(struct trilith_client *client, uint32_t tablet,
                                           const char *method, const char *path, const void *body,
                                           size_t body_bytes, const struct trilith_header *headers,
@@ -36,7 +36,7 @@ enum trilith_status client_request_routed(struct trilith_client *client, uint32_
 char *client_watch_path(const struct trilith_watch_options *options, const char *since);
 
 /* Sends a POST that renews a lease or a lock with this TTL (0 if unknown). A renewal may be
- * executed any number of times, so it has no Idempotency-Key and needs no record in the cluster. */
+ * executed any number of times, so it is sent without an Idempotency-Key. */
 enum trilith_status client_renew(struct trilith_client *client, const char *path,
                                  const struct trilith_header *headers, uint32_t ttl_s,
                                  struct trilith_response *out_response);
@@ -53,21 +53,23 @@ void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s);
 
 /* ---- streams ---- */
 
-#define CLIENT_WATCH_IDLE_MS 40000u /* a node sends a line at least every 30 s */
+/* Idle timeout of a watch; a node sends a line at least every 30 s. */
+#define CLIENT_WATCH_IDLE_MS 40000u
 
-/* A GET whose response does not end. The owner sets the first four fields. */
+/* A GET request whose response does not end, such as a watch. The caller sets the first four
+ * fields. */
 struct client_stream {
     /* Returns the malloced path for the next attempt, or NULL when out of memory. */
     char *(*begin)(struct client_stream *stream);
     /* Consumes a piece of the body of a 200 response. Returns whether the attempt continues. */
     bool (*take)(struct client_stream *stream, const char *data, size_t bytes);
     void *context;
-    uint32_t idle_ms; /* the idle timeout after the first piece of the body */
+    uint32_t idle_ms; /* how long the node may send nothing, once the body has begun */
     /* The remaining fields are set by take(), and reset before each attempt. */
-    bool is_over;                    /* true if the owner wants no more data */
-    bool is_broken;                  /* true if another attempt would fail in the same way */
-    bool has_served;                 /* true if the node has sent a valid line */
-    bool has_moved;                  /* true if the next attempt will start at a later position */
+    bool is_over;    /* true if the consumer wants no more data */
+    bool is_broken;  /* true if another attempt would fail in the same way */
+    bool has_served; /* true if the node has sent a valid line */
+    bool has_moved;  /* true if the position at which a retry resumes has advanced */
     struct trilith_response failure; /* the code and the message of an error in the stream */
 };
 
@@ -84,21 +86,24 @@ enum trilith_status client_watch(struct trilith_client *client,
 
 #define CLIENT_KEY_BYTES 33u
 
-/* The Idempotency-Key that the client adds to a request. */
+/* The kind of Idempotency-Key added to a request: none, a random key for this write only (plain),
+ * or the session's key with a sequence number. */
 enum client_key { CLIENT_KEY_NONE, CLIENT_KEY_PLAIN, CLIENT_KEY_SESSION };
 
-/* The session of a client. All zeros is the initial state. */
+/* A session: a series of writes that share one Idempotency-Key and have increasing sequence
+ * numbers. All zeros is the initial state. */
 struct client_session {
-    bool is_enabled;   /* true if the last response to a write showed a cluster with sessions */
+    bool is_enabled;   /* true if the last response to a write showed support for sessions */
     uint64_t sequence; /* the last sequence number; 0 if the next write begins a new session */
     char key[CLIENT_KEY_BYTES];
 };
 
-/* Returns the kind of key with which a refused write should be sent again. The caller must keep the
- * key if any attempt may have been executed. */
+/* Returns the kind of Idempotency-Key with which a refused write should be sent again. The caller
+ * must keep the old key if any attempt may have been executed. */
 enum client_key client_key_after_refusal(enum client_key key,
                                          const struct trilith_response *response);
-/* Updates the session with the result of a request. */
+/* Decides from the result of a write whether the next write continues the idempotency session,
+ * begins a new one, or uses a one-time key. */
 void client_session_update(struct client_session *session, enum client_key key,
                            enum trilith_status status, const struct trilith_response *response);
 
@@ -127,42 +132,46 @@ bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t
 
 #define CLIENT_TABLETS_COUNT 24u
 #define CLIENT_LEADERS_MAX 16u /* the maximum number of members of a cluster */
-/* Forwarded requests before routing begins; for fewer, checking a leader costs more than it
- * saves. */
+/* The number of requests that nodes must have forwarded to leaders before the client contacts
+ * leaders directly. For fewer requests, checking a leader's cluster id costs more than it saves. */
 #define CLIENT_HOPS_MIN 8u
 #define CLIENT_ROUTE_PAUSE_MS_MIN 1000u
 #define CLIENT_ROUTE_PAUSE_MS_MAX 600000u
 
-/* A node that a response has named as a leader. */
+/* A node that a response has named as a leader in its Trilith-Leader header. */
 struct client_leader {
     char address[CLIENT_ENDPOINT_BYTES_MAX]; /* "" if the slot is free */
-    struct client_names *names;              /* owned; the DNS cache for `address` */
-    bool is_checked;   /* true if the open connection is known to lead to a node of the cluster */
-    uint64_t named_at; /* the value of hops_count when a response last named this leader */
+    struct client_names *names;              /* owned; the DNS cache for this leader's host name */
+    bool is_checked; /* true if the open connection is known to lead to a node of the cluster */
+    /* Logical time at which a response last named this leader, for LRU eviction. */
+    uint64_t named_at;
     uint64_t pause_ms; /* the backoff after the last failure; 0 after a success */
     uint64_t retry_ms; /* the time before which this leader is not used */
 };
 
-/* The known leaders of the tablets. All zeros is the initial state. */
+/* A cache of the leader of each tablet (partition of the keys). All zeros is the initial state. */
 struct client_routes {
     uint64_t hops_count; /* number of responses that have named a leader */
-    bool has_reached;    /* true once any leader has served a routed request */
-    uint64_t retry_ms;   /* the time before which no request is routed */
-    /* Pointers into `leaders`; NULL if unknown. */
+    bool has_reached;    /* true once a request sent directly to any leader has been served */
+    uint64_t retry_ms;   /* the time before which no request is sent directly to a leader */
+    /* The leader of each tablet, as a pointer into `leaders`; NULL if unknown. */
     struct client_leader *of_tablets[CLIENT_TABLETS_COUNT];
     struct client_leader leaders[CLIENT_LEADERS_MAX];
 };
 
-uint32_t client_tablet_of_key(const void *key, size_t key_bytes); /* returns 1 to 24 */
+/* Returns a tablet number, 1 to 24. */
+uint32_t client_tablet_of_key(const void *key, size_t key_bytes);
 void client_routes_clear(struct client_routes *routes);
 /* Records the Trilith-Leader header of a response as the tablet's leader. Ignores a malformed
  * address. */
 void client_routes_learn(struct client_routes *routes, uint32_t tablet, const char *address);
-/* Returns the tablet's leader, or NULL if the request should go to the endpoints. */
+/* Returns the tablet's cached leader, or NULL if the request should go to the configured
+ * endpoints. */
 struct client_leader *client_routes_find(struct client_routes *routes, uint32_t tablet,
                                          uint64_t now_ms);
 void client_routes_record_success(struct client_routes *routes, struct client_leader *leader);
-/* Stops routing to the leader for a while. `lost_ms` is the duration of the failed attempt. */
+/* Stops sending requests directly to the leader for a while. `lost_ms` is the duration of the
+ * failed attempt. */
 void client_routes_record_failure(struct client_routes *routes, struct client_leader *leader,
                                   uint64_t lost_ms, uint64_t now_ms);
 
@@ -170,13 +179,13 @@ void client_routes_record_failure(struct client_routes *routes, struct client_le
 enum client_verdict {
     CLIENT_FINAL,         /* the response is returned to the caller */
     CLIENT_OTHER_CLUSTER, /* nothing was sent, because the endpoints are in different clusters */
-    CLIENT_TLS_FAILED,    /* nothing was sent, and a repeat at this endpoint would fail as well */
+    CLIENT_TLS_FAILED,    /* nothing was sent, because TLS is misconfigured for this endpoint */
     CLIENT_NOT_EXECUTED,  /* certainly not executed: another endpoint may be tried */
-    /* May have been executed; the outcome is unknown unless a retry gets a final response. */
+    /* The request may have been executed; only a final response to a retry can tell. */
     CLIENT_MAYBE_EXECUTED
 };
 
-/* These callbacks of libcurl add to the struct trilith_response that is their context. */
+/* libcurl callbacks that store a header or body data in `context`, a struct trilith_response. */
 size_t client_on_header(char *data, size_t size, size_t count, void *context);
 size_t client_on_body(char *data, size_t size, size_t count, void *context);
 /* Sets the status and the error of a complete response, and classifies the response. */
@@ -191,16 +200,18 @@ enum client_verdict client_classify(int http_status, const char *outcome);
 bool client_is_over(uint64_t elapsed_ms, uint64_t timeout_ms, bool is_unknown);
 
 #define CLIENT_CAUSAL_HEADER "Trilith-Causal-Token"
-#define CLIENT_OLD_CAUSAL_HEADER "Trilith-Token" /* the only name that older nodes know */
+#define CLIENT_OLD_CAUSAL_HEADER "Trilith-Token" /* the causal token header of older nodes */
 
 struct curl_slist;
 bool client_has_header(const struct trilith_header *headers, const char *name);
-/* Returns the list of a request's headers, with a new plain key or the session's next sequence
- * number. Returns NULL if a header is not valid, or memory or random bytes are not available. */
+/* Returns a request's headers as a libcurl list, with the Idempotency-Key that `key` selects: a new
+ * random key, or the session's key and its next sequence number. Returns NULL if a header is not
+ * valid, or memory or random bytes are not available. */
 struct curl_slist *client_make_headers(const struct trilith_header *headers, enum client_key key,
                                        struct client_session *session);
 
-/* Returns the current name of an error code, which differs if an older node has sent the code. */
+/* Translates an error code from an older node to its current name. Returns other codes
+ * unchanged. */
 const char *client_current_code(const char *code);
 
 #endif

@@ -20,7 +20,7 @@
 
 #include "client_internal.h"
 
-#define LATE_RENEWALS_MAX 8u /* after this many late renewals, the TTL is considered too short */
+#define LATE_RENEWALS_MAX 8u /* renewals that may be too slow before an acquisition fails */
 
 uint64_t trilith_lock_clock_ms(void)
 {
@@ -29,8 +29,8 @@ uint64_t trilith_lock_clock_ms(void)
     return (uint64_t)now.tv_sec * 1000u + (uint64_t)now.tv_nsec / 1000000u;
 }
 
-/* Sends the touch that renews the lock. A repeated or delayed copy is harmless: it can only move
- * the deadline later, and its condition fails once the lock has ended. */
+/* Renews the lock by resetting the TTL of its key. A repeated or delayed request is harmless: it
+ * can only extend the TTL, and its If-Match condition fails once the lock has ended. */
 static enum trilith_status send_renewal(struct trilith_client *client,
                                         const struct trilith_lock *lock,
                                         struct trilith_response *out_response)
@@ -63,7 +63,8 @@ static enum trilith_status send_release(struct trilith_client *client,
 static enum trilith_status change(struct trilith_client *client, const struct trilith_lock *lock,
                                   bool is_release, struct trilith_response *out_response)
 {
-    /* Without a revision, the request would have no condition. */
+    /* Without a fencing token the request would be unconditional, and could affect another
+     * holder. */
     if (lock->fence == 0) return client_fail(out_response, TRILITH_USAGE, "the lock is not held");
     enum trilith_status status =
         (is_release ? send_release : send_renewal)(client, lock, out_response);
@@ -96,7 +97,7 @@ static bool make_value(struct trilith_lock *lock)
     uint64_t words[2];
     char host[65] = "";
     if (getrandom(words, sizeof words, 0) != (ssize_t)sizeof words) return false;
-    (void)gethostname(host, sizeof host - 1); /* the name is only a hint */
+    (void)gethostname(host, sizeof host - 1); /* on failure the host name stays empty */
     (void)snprintf(lock->value, sizeof lock->value, "%s %d %016llx%016llx", host, (int)getpid(),
                    (unsigned long long)words[0], (unsigned long long)words[1]);
     return true;
@@ -153,7 +154,7 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
 /* ---- waiting ---- */
 
 struct waiter {
-    /* A watch position from before the last attempt, or "". */
+    /* The position at which the watch on the lock's key resumes; "" before the first watch. */
     char position[TRILITH_POSITION_BYTES];
 };
 
@@ -161,7 +162,8 @@ static bool has_deletion(const struct trilith_watch_line *line)
 {
     json_t *root = json_loadb(line->json, line->json_bytes, JSON_ALLOW_NUL, NULL);
     const json_t *events = json_object_get(root, "events");
-    bool is_found = root == NULL; /* an unnecessary attempt to acquire the lock is harmless */
+    /* Treat unparsable JSON as a deletion; an extra try is harmless. */
+    bool is_found = root == NULL;
     for (size_t i = 0; i < json_array_size(events); i++) {
         const char *op = json_string_value(json_object_get(json_array_get(events, i), "op"));
         is_found |= op != NULL && strcmp(op, "delete") == 0;
@@ -170,8 +172,8 @@ static bool has_deletion(const struct trilith_watch_line *line)
     return is_found;
 }
 
-/* Ends the watch when the key is deleted. The first line of a new watch ends it too, because the
- * key may have been deleted before the watch began. */
+/* Watch callback: returns false, which ends the watch, when the lock's key is deleted. The first
+ * line of a new watch ends it too, because the key may have been deleted before the watch began. */
 static bool on_line(void *context, const struct trilith_watch_line *line)
 {
     struct waiter *waiter = context;
@@ -194,7 +196,7 @@ static enum trilith_status wait_for_deletion(struct trilith_client *client,
                                                   .context = waiter};
     enum trilith_status status = trilith_watch(client, &options, out_response);
     if (status == TRILITH_OK || !has_position) return status;
-    /* Retry without the position. An error with another cause will occur again. */
+    /* The watch's resume position may be too old, so retry without it. Other errors will recur. */
     waiter->position[0] = '\0';
     return TRILITH_OK;
 }

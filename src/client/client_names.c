@@ -30,7 +30,8 @@ struct name {
     uint64_t known_ms;
     char host[256];
     char port[8];
-    char hint[CLIENT_HINT_BYTES]; /* "HOST:PORT:ADDRESS,..."; "" if unknown */
+    /* The resolved addresses as "HOST:PORT:ADDRESS,..."; "" if unknown. */
+    char hint[CLIENT_HINT_BYTES];
 };
 
 struct client_names {
@@ -69,7 +70,7 @@ static void name_init(struct name *name, const char *endpoint)
     size_t host_bytes = (size_t)(colon - endpoint);
     if (host_bytes == 0 || host_bytes >= sizeof name->host ||
         strlen(colon + 1) >= sizeof name->port || memchr(endpoint, ':', host_bytes) != NULL) {
-        return; /* libcurl reports the error */
+        return; /* the endpoint is malformed; libcurl reports that when it connects */
     }
     memcpy(name->host, endpoint, host_bytes);
     (void)snprintf(name->port, sizeof name->port, "%s", colon + 1);
@@ -85,7 +86,8 @@ struct client_names *client_names_create(char endpoints[][CLIENT_ENDPOINT_BYTES_
     names->count = count;
     for (uint32_t i = 0; i < count; i++) name_init(&names->names[i], endpoints[i]);
     pthread_condattr_t monotonic;
-    (void)pthread_mutex_init(&names->lock, NULL); /* none of these fails on Linux */
+    /* These pthread initializers cannot fail on Linux. */
+    (void)pthread_mutex_init(&names->lock, NULL);
     (void)pthread_condattr_init(&monotonic);
     (void)pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
     (void)pthread_cond_init(&names->changed, &monotonic);
@@ -107,8 +109,8 @@ static void hint_append(char hint[CLIENT_HINT_BYTES], const char *prefix, const 
     (void)snprintf(hint + at, CLIENT_HINT_BYTES - at, "%s%s%s", prefix, text, suffix);
 }
 
-/* Resolves the host, and formats its addresses for CURLOPT_RESOLVE. The hint is "" after a
- * failure. */
+/* Resolves the host, and writes its addresses to `out_hint` in CURLOPT_RESOLVE format, or "" if the
+ * lookup fails. */
 static void look_up(const char *host, const char *port, char out_hint[CLIENT_HINT_BYTES])
 {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
@@ -143,7 +145,8 @@ static void *lookup_main(void *context)
 {
     struct lookup *lookup = context;
     struct client_names *names = lookup->names;
-    struct name *name = &names->names[lookup->place]; /* its host and port do not change */
+    /* Host and port are constant: no lock needed. */
+    struct name *name = &names->names[lookup->place];
     free(lookup);
     char hint[CLIENT_HINT_BYTES];
     look_up(name->host, name->port, hint);
@@ -159,7 +162,7 @@ static void *lookup_main(void *context)
     return NULL;
 }
 
-/* Starts a thread that resolves the name at `place`. The caller holds the lock. */
+/* Starts a thread that resolves the host name at index `place`. The caller holds the lock. */
 static void lookup_start(struct client_names *names, uint32_t place)
 {
     struct name *name = &names->names[place];
@@ -199,9 +202,9 @@ static bool wait_until(struct client_names *names, uint64_t time_ms)
     return pthread_cond_timedwait(&names->changed, &names->lock, &time) == 0;
 }
 
-/* Waits for the name at *place, and after HEAD_START_MS for any name. Sets *place to the first name
- * that is resolved. Returns false if the wanted name does not resolve, or at the deadline. The
- * caller holds the lock. */
+/* Waits until the host name at index *place is resolved. After HEAD_START_MS, accepts any other
+ * resolved name and stores its index in *place. Returns false if the wanted name does not resolve,
+ * or at the deadline. The caller holds the lock. */
 static bool names_choose(struct client_names *names, uint32_t *place, uint64_t deadline_ms)
 {
     uint32_t wanted = *place;

@@ -45,8 +45,8 @@ char *client_kv_path(const void *key, size_t key_bytes, const char *suffix)
     return path;
 }
 
-/* Returns whether the read is local. Such a read is for the endpoint's replica, and is not
- * routed. */
+/* Returns whether the headers ask for a local read, which must be served by the endpoint's own
+ * replica and so is not sent to the leader. */
 static bool is_local_read(const struct trilith_header *headers)
 {
     for (; headers->name != NULL; headers++) {
@@ -80,7 +80,7 @@ static enum trilith_status kv_request(struct trilith_client *client, const char 
     return status;
 }
 
-/* Writes the options as headers; `text` holds the formatted revision. */
+/* Converts the write options to HTTP headers. `text` is the buffer for the If-Match value. */
 static void option_headers(const struct trilith_write_options *options,
                            struct trilith_header out_headers[HEADERS_MAX], char text[32])
 {
@@ -109,7 +109,7 @@ enum trilith_status trilith_get(struct trilith_client *client, const void *key, 
     return kv_request(client, "GET", key, key_bytes, "", NULL, 0, headers, false, out_response);
 }
 
-/* Sends a write of one key. `op` is the beginning of the query, or "". */
+/* Sends a write of one key. `op` is the start of the URL's query, such as "?op=append", or "". */
 static enum trilith_status kv_write(struct trilith_client *client, const char *method,
                                     const void *key, size_t key_bytes, const char *op,
                                     const void *body, size_t body_bytes,
@@ -179,7 +179,7 @@ enum trilith_status trilith_touch(struct trilith_client *client, const void *key
 /* ---- scans ---- */
 
 #define SCAN_PREFIX "/v1/kv?"
-#define SCAN_FIXED_BYTES 160u /* the path, the parameter names, the flags and the limit */
+#define SCAN_FIXED_BYTES 160u /* space for everything in a scan's URL except the keys */
 
 static char *add_text(char *at, const char *text)
 {

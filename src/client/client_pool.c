@@ -58,8 +58,8 @@ static void *run_thread(void *argument)
     return NULL;
 }
 
-/* Starts a thread with all signals blocked, so that a signal interrupts the caller's system
- * calls. */
+/* Starts a thread with all signals blocked, so that signals go to the application's threads and
+ * interrupt their system calls. */
 static bool start_thread(struct pool_thread *thread)
 {
     sigset_t all, previous;

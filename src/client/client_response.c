@@ -107,7 +107,7 @@ static void parse_error(struct trilith_response *response, char *out_outcome, si
 
 enum client_verdict client_classify(int http_status, const char *outcome)
 {
-    /* A proxy responds with 502 also if it loses the node after it has sent the request. */
+    /* A proxy may return 502 or 504 after passing the request on, so the outcome is unknown. */
     if (http_status == 502 || http_status == 504 ||
         (http_status >= 400 && strcmp(outcome, "unknown") == 0)) {
         return CLIENT_MAYBE_EXECUTED;

@@ -7,8 +7,8 @@
 #include "client_internal.h"
 #include "trilith/base/base64.h"
 
-/* A decoded response is one block: this struct, an array, and then the keys and values. A string
- * and its NUL never need more bytes than the string has in JSON, with its quotes. */
+/* The header of a decoded response, which is one allocation: this struct, an array of results, and
+ * then the keys and values. The strings need no more space than they had in the JSON body. */
 struct trilith_decoded {
     bool is_page;
     struct trilith_page page;
@@ -18,7 +18,7 @@ struct trilith_decoded {
 struct decoder {
     json_t *root;
     struct trilith_decoded *block;
-    uint8_t *free_space; /* the position in the block for the next string */
+    uint8_t *free_space; /* where the next decoded string is stored */
     bool is_malformed;
 };
 
@@ -28,7 +28,8 @@ static json_t *parse_body(const struct trilith_response *response)
     return json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
 }
 
-/* Allocates the block, and returns its zeroed array, or NULL if memory is exhausted. */
+/* Allocates the memory for a decoded response. Returns the zeroed array of results within it, or
+ * NULL if memory is exhausted. */
 static void *decoder_allocate(struct decoder *decoder, const struct trilith_response *response,
                               size_t array_bytes)
 {
@@ -38,7 +39,8 @@ static void *decoder_allocate(struct decoder *decoder, const struct trilith_resp
     return decoder->block + 1;
 }
 
-/* Gives the block to the response. Returns false if there is no complete block. */
+/* Frees the parsed JSON and attaches the decoded result to the response. Returns false if decoding
+ * has failed. */
 static bool decoder_finish(struct decoder *decoder, struct trilith_response *response)
 {
     json_decref(decoder->root);
@@ -50,8 +52,8 @@ static bool decoder_finish(struct decoder *decoder, struct trilith_response *res
     return true;
 }
 
-/* Returns a copy of the member `name`, or NULL if that is not a string. The string is in base64 if
- * the member `marker` says so. */
+/* Returns a copy of the JSON member `name`, or NULL if it is not a string. The string is decoded
+ * from base64 if the member named by `marker` has the value "base64". */
 static const char *decoder_take(struct decoder *decoder, const json_t *object, const char *name,
                                 const char *marker, size_t *out_bytes)
 {

@@ -17,8 +17,8 @@
 #define PAUSE_FACTOR 1000u
 #define ADDRESS_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"
 
-/* This function duplicates the hash of src/wire/tablet.c, so that a program needs none of the
- * server's libraries. The hash can never change, and a test compares the two implementations. */
+/* Returns the number of the tablet (partition) that stores the key. The hash is a copy of the one
+ * in src/wire/tablet.c, so that clients need no server library; a test compares the two. */
 uint32_t client_tablet_of_key(const void *key, size_t key_bytes)
 {
     const char *text = key;
@@ -49,7 +49,8 @@ static void forget_tablets(struct client_routes *routes, const struct client_lea
     }
 }
 
-/* Returns the slot of the address. A new address replaces the least recently named leader. */
+/* Returns the leader cache entry for the address. A new address replaces the leader that responses
+ * have named least recently. */
 static struct client_leader *find_slot(struct client_routes *routes, const char *address)
 {
     struct client_leader *oldest = &routes->leaders[0];
@@ -67,7 +68,7 @@ static struct client_leader *find_slot(struct client_routes *routes, const char 
 
 void client_routes_learn(struct client_routes *routes, uint32_t tablet, const char *address)
 {
-    /* With another character, the URL could have another host or path than it seems to. */
+    /* Accept only characters that cannot change the host or the path of a request's URL. */
     size_t count = strspn(address, ADDRESS_CHARACTERS);
     if (address[count] != '\0' || count >= CLIENT_ENDPOINT_BYTES_MAX) return;
     if (strchr(address, ':') == NULL) return;

@@ -39,8 +39,8 @@ void client_session_update(struct client_session *session, enum client_key key,
 {
     if (key == CLIENT_KEY_NONE) return;
     if (response->http_status != 0) session->is_enabled = has_sessions(response);
-    /* These errors mean that another process has used the key, such as a copy of a virtual
-     * machine. */
+    /* These errors mean that another process, such as a clone of this virtual machine, has used the
+     * session's idempotency key. */
     bool is_shared = strcmp(response->code, "stale_sequence") == 0 ||
                      strcmp(response->code, "idempotency_key_reused") == 0;
     bool is_unconfirmed = status == TRILITH_UNKNOWN && !has_sessions(response);

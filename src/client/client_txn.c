@@ -11,7 +11,7 @@
 
 static bool has_failed_condition(const struct trilith_response *response)
 {
-    /* The values that the branch has read may contain NUL bytes. */
+    /* Allow NUL bytes, which may occur in the values that the transaction has read. */
     json_t *root =
         json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
     bool is_failed = json_is_false(json_object_get(root, "succeeded"));
@@ -45,8 +45,8 @@ static bool set_member(json_t *object, const char *name, json_t *value)
     return json_object_set_new(object, name, value) == 0;
 }
 
-/* Sets a member to a string of any bytes. Bytes that are not UTF-8 are sent in base64, and the
- * member `marker` says so. */
+/* Sets the JSON member `name` to a string of any bytes. Bytes that are not UTF-8 are encoded in
+ * base64, and the member named by `marker` is then set to "base64". */
 static bool set_bytes(json_t *object, const char *name, const char *marker, const void *data,
                       size_t count)
 {
@@ -61,7 +61,8 @@ static bool set_bytes(json_t *object, const char *name, const char *marker, cons
     return set_member(object, name, text) && set_member(object, marker, json_string("base64"));
 }
 
-/* Appends an object with a key to the array, and returns the object, or NULL. */
+/* Appends a JSON object with the member "key" to the array. Returns the object, or NULL on
+ * error. */
 static json_t *add_element(json_t *array, const void *key, size_t key_bytes)
 {
     json_t *element = json_object();
@@ -101,7 +102,7 @@ static bool add_op(json_t *array, const struct trilith_op *op)
         is_set &= set_bytes(element, "value", "encoding", op->value, op->value_bytes);
     }
     if (op->kind == TRILITH_OP_INCR) is_set &= set_member(element, "by", json_integer(op->by));
-    /* The server refuses the following members in operations that do not support them. */
+    /* Optional fields are not validated here; the server rejects them where unsupported. */
     if (op->content_type != NULL) {
         is_set &= set_member(element, "content_type", json_string(op->content_type));
     }
@@ -110,7 +111,7 @@ static bool add_op(json_t *array, const struct trilith_op *op)
     return is_set;
 }
 
-/* Returns the JSON text, which the caller frees, or NULL. */
+/* Returns the transaction as JSON text, which the caller frees, or NULL on error. */
 static char *encode_transaction(const struct trilith_transaction *txn)
 {
     json_t *root = json_pack("{s[]s[]s[]}", "if", "then", "else");

@@ -11,22 +11,22 @@
 
 #include "client_internal.h"
 
-/* A revision has up to 4 MiB of values and 8 MiB of previous ones, and JSON needs up to six bytes
- * for each byte. */
+/* The size limit of one line of a watch stream. A line has up to 4 MiB of new values and 8 MiB of
+ * previous ones, and JSON needs up to six bytes for each byte. */
 #define LINE_BYTES_MAX (256u * 1024u * 1024u)
 #define LINE_HEAD "{\"position\":\""
 #define NO_EVENTS "\",\"events\":[]"
 
 struct watch {
     const struct trilith_watch_options *options;
-    char position[TRILITH_POSITION_BYTES]; /* the position of the last complete line, or "" */
+    char position[TRILITH_POSITION_BYTES]; /* where the watch resumes after a reconnect, or "" */
     char *line;                            /* owned; the part of the next line that has arrived */
     size_t line_bytes;
     size_t capacity_bytes;
 };
 
-/* Returns the path for the next attempt. Drops an incomplete line, which the node will send
- * again. */
+/* Returns the URL path for opening or resuming the watch. Drops an incomplete line, which the node
+ * will send again. */
 static char *begin(struct client_stream *stream)
 {
     struct watch *watch = stream->context;
@@ -64,8 +64,8 @@ static void take_error(const struct watch *watch, struct trilith_response *failu
     json_decref(root);
 }
 
-/* Passes a complete line to the callback, or records its error. Returns whether the attempt
- * continues. */
+/* Passes a complete line of the watch stream to the user's callback, or records the error that the
+ * line reports. Returns whether to keep reading. */
 static bool take_line(struct client_stream *stream, struct watch *watch)
 {
     bool has_head = strncmp(watch->line, LINE_HEAD, strlen(LINE_HEAD)) == 0;
