@@ -1,7 +1,9 @@
-/* events.c - inputs from outside: completions, frames, connections.
+/* events.c - handles the node's inputs: finished disk operations, network frames from peers,
+ * and changes of peer connections.
  *
- * An input only changes state in memory; node_turn() executes the following steps. The only
- * exception is node_group_input(), which may execute the cores' outputs earlier.
+ * A handler only changes state in memory. The resulting log writes and messages are started by the
+ * next node_turn(). The one exception: if a Raft core cannot hold any more output, then
+ * node_group_input() starts the pending log writes and sends the pending messages at once.
  */
 
 #include "cluster/cluster.h"
@@ -94,9 +96,9 @@ static void peer_read_done(struct node_group *group, struct node_job *job, enum 
     if (raft != NULL) raft_log_read_done(raft, job->read.peer, job->read.entries, entries_count);
 }
 
-/* Compares a log entry that was read from the disk with its copy in memory, which is sent to peers,
- * and fails the node if they differ. The read returns no entry if the log has been compacted past
- * it. */
+/* Compares a log entry that was read back from the disk with its copy in memory, and stops the node
+ * if they differ. The copy in memory is the one that is sent to peers. If the entry has meanwhile
+ * been compacted out of the log, the read returns nothing and nothing is compared. */
 static void verify_read_done(struct node_group *group, struct node_job *job)
 {
     TL_ASSERT(group->log.is_verifying);

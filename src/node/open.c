@@ -25,9 +25,9 @@ void node_options_init(struct node_options *options)
         .history_bytes = (size_t)64 * 1024 * 1024,
         .scrub_interval_ns = 24ull * 3600 * 1000000000,
         .bootstrap_formats = FORMATS_NEWEST,
-        /* The default reserve of free space holds the data in memory that still has to be written:
-         * three memtables of 32 MiB, and LMDB's copies of the pages of one flush. A write that
-         * fails for lack of space stops the node. */
+        /* The free disk space to keep in reserve, because running out of space in a disk write
+         * stops the node. The default is enough to flush what is still in memory: three memtables
+         * of 32 MiB, plus the pages that LMDB copies on write during one flush. */
         .free_bytes_min = 128ull * 1024 * 1024,
     };
 }
@@ -119,10 +119,10 @@ static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
     return err == TL_OK ? delete_leftovers(node, out_fault) : err;
 }
 
-/* Reads the genesis (the cluster's initial configuration) from the first log entry of the metadata
- * group, or from the group's applied configuration if that is still the first one. Returns
- * TL_ERR_NOT_FOUND if neither exists any more; the stored cluster layout then contains the same
- * information. */
+/* Recovers the genesis (the cluster's initial configuration), which is the first log entry of the
+ * metadata group. Decodes the group's applied Raft configuration if it has one, and otherwise reads
+ * entry 1 from the log. Returns TL_ERR_NOT_FOUND if the genesis is no longer available this way;
+ * the cluster layout stored in the metadata group then has the same information. */
 static enum tl_err recover_genesis(struct node *node, struct tl_fault *out_fault)
 {
     const struct node_group *group = node->groups[0];
@@ -367,7 +367,8 @@ void node_close(struct node *node)
 
 void node_abandon(struct node *node)
 {
-    /* Nothing was written to the log, so no other node relies on this data directory. */
+    /* This process has written nothing to the Raft log, so no other node relies on anything that it
+     * has stored. */
     TL_ASSERT(node->commits.sequence == 0);
     node->is_abandoned = true;
     node_close(node);

@@ -203,11 +203,13 @@ static void name_all_stores(const struct node *node, struct raft_status *status)
     for (uint32_t i = 0; i < status->peers_count; i++) name_stores(node, &status->peers[i].id, 1);
 }
 
-/* Returns whether the replica has received all of the group's data. That is true for a voter. It is
- * true for another replica if its log has reached a configuration from after its own addition, and
- * it has applied all that it knows to be committed. In a tablet (a Raft group with 1/24 of the
- * keys), that configuration need not list the replica, because a replica is removed from the
- * configuration before it is destroyed. */
+/* Returns whether the replica has received all of the group's data. A voter always has. A
+ * non-voter has if it has applied all entries that it knows to be committed, and its log has
+ * reached the configuration change that added it.
+ *
+ * If the keys are split over several groups, the second condition compares configuration epochs
+ * (version numbers) instead of looking for the replica in the configuration, because a replica
+ * that is being removed still exists for a while after the configuration has dropped it. */
 static bool is_filled(const struct node_group *group, const struct raft_status *raft)
 {
     if (raft_conf_is_voter(&raft->conf, group->replica.id)) return true;

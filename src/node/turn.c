@@ -1,10 +1,14 @@
-/* turn.c - the steps of the node after its input, in order.
+/* turn.c - node_turn(), the work that the node does in each iteration of the event loop.
  *
- *   requests, messages, completions          in memory, any number of calls (events.c)
- *            |  node_turn
- *            v
- *   time -> begin reads, push writes -> node_execute -> apply -> ready reads -> flush
- *                                            one log batch, a frame or two for each peer (core.c)
+ * Client requests, peer messages and finished disk operations only change state in memory when
+ * they arrive (events.c). node_turn() then acts on all of them together. Its main steps are:
+ *
+ *   1. tell the Raft cores the current time;
+ *   2. start waiting reads, and propose or forward queued writes;
+ *   3. write one log batch for all groups, and send the Raft messages (host/core.c);
+ *   4. apply committed entries;
+ *   5. answer the writes and reads that are now complete;
+ *   6. flush memtables to disk if that is due.
  */
 
 #include "cluster/cluster.h"

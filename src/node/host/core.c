@@ -1,12 +1,13 @@
-/* core.c - executes the outputs of the Raft cores: log batches, log reads and frames.
+/* core.c - performs the log writes, log reads and message sends that the Raft cores request.
  *
- *   raft_output() of every group -> one log batch with the ops of all groups
- *                                -> a frame for each peer with the messages of all groups; appends
- *                                   are in a separate frame, which the first frame may overtake
+ * Each Raft group has a core, a state machine that does no I/O and returns its requests from
+ * raft_output(). The log writes of all groups are combined into one batch. The messages of all
+ * groups are combined into network frames for each peer. Appends (AppendEntries) go in separate
+ * frames, so that the other messages can overtake them on a slow link.
  *
- * The batch is issued before the frames are encoded, so that the disk works meanwhile. A leader's
- * entries may be sent before they are durable on its own disk (thesis 10.2.1). Messages that have
- * to wait for the disk are not in the output yet.
+ * The batch is given to the log writer thread before the frames are encoded, so that the disk
+ * works meanwhile. A leader may send entries before they are durable on its own disk (Raft thesis,
+ * section 10.2.1). A core outputs a message that depends on a log write only after that write.
  */
 
 #include "host.h"
@@ -44,8 +45,9 @@ static void add_op(struct node_group *group, struct node_batch *batch)
     metrics->entries_appended_count += op->entries_count;
     for (uint32_t k = 0; k < op->entries_count; k++) {
         metrics->bytes_appended_count += op->entries[k]->count;
-        /* Raise the data directory's format version for the entry. If that fails, the batch is
-         * never written. */
+        /* Before the entry is stored, raise the format version recorded in the data directory to
+         * the version that the entry needs. If that fails, the node stops and the batch is never
+         * written. */
         if (!node_require_formats(group->node, entry_formats(op->entries[k]))) return;
     }
 }
@@ -64,9 +66,9 @@ static void read_for_peer(struct node_group *group, const struct raft_log_read *
     TL_ASSERT(wanted->peer != group->replica.id);
     TL_ASSERT(wanted->first <= wanted->last_max);
     struct node_job *job = node_take_job(group->node);
-    /* Read the entry before the wanted range too, because the Raft core checks the hash chain from
-     * there. That is not needed at the start of the log, where the log store keeps the previous
-     * hash. */
+    /* Each entry has a hash that also covers the previous entry's hash. To verify the first wanted
+     * entry, the Raft core needs its predecessor, so read that too. At the start of the log that is
+     * not needed, because the log store keeps the preceding hash. */
     raft_index first =
         wanted->first - 1 > group->log.base_index ? wanted->first - 1 : wanted->first;
     job->read.group = group->id;
@@ -107,11 +109,13 @@ static void tell_backlogs(struct node_group *group)
     }
 }
 
-/* Removes the messages of leaders and candidates from the Raft core's output. A replica that is
- * damaged, or whose state differs from the other replicas', stores its log and votes, but must not
- * lead, because it would refuse all requests. The messages are kept during a leadership transfer,
- * and if no other voter could lead instead. A replica that is being destroyed loses all its
- * messages. */
+/* Drops outgoing Raft messages of a replica that must not lead or is being destroyed.
+ *
+ * A replica that is damaged, or whose state differs from the other replicas', would refuse all
+ * requests as a leader. So the messages that it would send as a leader or candidate are dropped;
+ * it still acknowledges entries and grants votes. Nothing is dropped while it transfers its
+ * leadership, or if it is the only voter. If the replica is being destroyed, all its messages are
+ * dropped. */
 static void mute(struct node_group *group)
 {
     TL_ASSERT(group->core.output != NULL);

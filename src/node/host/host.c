@@ -5,8 +5,8 @@
 
 #include <stdlib.h>
 
-/* The time for which a measurement of the free space is cached. Far fewer bytes than the required
- * reserve of free space are written in this time. */
+/* How long a measurement of the free disk space is reused. A stale value is harmless, because the
+ * node writes far less in this time than the space that it must keep free. */
 #define NODE_SPACE_AGE_NS 1000000000ull
 
 void node_group_check(const struct node_group *group)
@@ -22,7 +22,7 @@ void node_group_check(const struct node_group *group)
     TL_ASSERT(group->flush.durable_index <= group->state.group.index);
     /* (2) only flushed entries leave the log */
     TL_ASSERT(group->log.base_index <= group->flush.durable_index);
-    /* (2) apply stays within Raft's limit */
+    /* (2) the applied index does not exceed the last index that the Raft core allows to apply */
     TL_ASSERT(group->state.group.index <= group->core.applicable);
     /* (2) only committed entries are applied */
     TL_ASSERT(group->core.applicable <= group->core.commit);
@@ -128,8 +128,9 @@ void node_fail(struct node *node, const struct tl_fault *fault)
 
 void node_mark_damaged(struct node *node)
 {
-    /* If the stored cluster layout is undecodable on all replicas, replacing this data directory
-     * would not help. */
+    /* Do not mark the directory as damaged if the stored list of members and replicas is intact but
+     * cannot be decoded. Every node has the same bytes, so replacing this directory would not
+     * help. */
     if (node->membership.is_row_invalid) return;
     struct data_dir_members known = {.count = node->peers_count};
     for (uint32_t i = 0; i < node->peers_count; i++) known.members[i] = node->peers[i].member;
@@ -147,8 +148,8 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
 {
     struct node *node = group->node;
-    /* Treat an unknown format as damage too: the data directory's identity file has shown that no
-     * newer version has written there. */
+    /* Treat data in an unknown format as damage too. It cannot come from a newer program version,
+     * because the data directory's recorded format version was checked at startup. */
     bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
     if (!is_damage || group->id == 0) {
         node_store_fail(node, err, fault);
@@ -443,9 +444,10 @@ uint64_t node_last_reserve_bytes(const struct node *node)
     return node->options.free_bytes_min / LAST_RESERVE_SHARE;
 }
 
-/* Returns the set of groups that can accept new data although the file system is nearly full. LMDB
- * reuses the free pages of a table before it extends the file, but the log cannot use those
- * pages. */
+/* Returns the bit set of the groups that can accept new data although free disk space is below the
+ * configured minimum. A group qualifies if the free pages inside its LMDB file, which LMDB reuses,
+ * make up the shortfall. The Raft log cannot use those pages, so no group qualifies unless the file
+ * system itself still has space for the log to grow. */
 static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
 {
     const struct node_options *options = &node->options;

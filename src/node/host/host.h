@@ -9,10 +9,11 @@
 /* Takes the pending output of every Raft core, writes the log operations as one batch, and sends
  * the messages in one or two frames for each peer. */
 void node_execute(struct node *node);
-/* Prepares the group's Raft core for one input, or for any number of proposals and reads, and
- * returns the core. Executes pending output if the core needs capacity for new messages, and tells
- * the core the time and when the oldest unfinished log commit began. Returns NULL if the node has
- * failed. The new time may end a leadership, so the caller checks the role after this call. */
+/* Returns the group's Raft core, ready for one input or for any number of proposals and reads; or
+ * NULL if the node has failed. If the core cannot hold any more output, first calls node_execute().
+ * Then tells the core the current time, and when the oldest unfinished write of the log to disk
+ * began. Advancing the time can make a leader step down, so the caller must check the role after
+ * this call. */
 struct raft *node_group_input(struct node_group *group);
 
 /* ---- host.c ---- */
@@ -31,14 +32,15 @@ uint64_t node_monotonic_ns(const struct node *node);
 void node_fail(struct node *node, const struct tl_fault *fault);
 /* Records in the data directory that it is damaged, so that the next start may replace it. */
 void node_mark_damaged(struct node *node);
-/* Stops the node after an error of the log or of the metadata group's table. After TL_ERR_CORRUPT,
- * also records in the data directory that it is damaged. */
+/* Stops the node after a storage error in the Raft log or in the metadata group's LMDB table. After
+ * TL_ERR_CORRUPT, also records in the data directory that it is damaged. */
 void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *fault);
-/* Handles an error of the group's table. If a data group's table is damaged, records that on disk,
- * and the replica waits for a snapshot from a peer; any other error stops the node. */
+/* Handles a storage error in the group's LMDB table. If the table is damaged and the group is not
+ * the metadata group, records the damage on disk, and the replica waits for a snapshot from a peer.
+ * Any other error stops the node. */
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault);
-/* Returns whether the group's table was replaced by an older copy, and the replica has not yet
- * applied the log as far as before. */
+/* Returns whether the replica is applying log entries for a second time, because its LMDB table was
+ * replaced by a copy with a lower applied index. */
 bool node_group_is_rewound(const struct node_group *group);
 /* Raises the data directory's format version to `formats`, before data in that format is stored.
  * Returns false if the node has failed, for example because this program does not support the
@@ -48,29 +50,31 @@ __attribute__((format(printf, 4, 5))) void node_log(struct node *node, enum log_
                                                     const char *event, const char *format, ...);
 /* Returns the group if it has a replica on this node, or else NULL. */
 struct node_group *node_find_group(const struct node *node, raft_group id);
-/* Returns any group of the cluster, or NULL if there is no such group. A group without a replica on
- * this node holds the writes that wait to be forwarded. */
+/* Returns the group `id` whether or not it has a replica on this node, or NULL if the cluster has
+ * no such group. Without a local replica, the struct queues writes for forwarding to the leader. */
 struct node_group *node_find_route(const struct node *node, raft_group id);
 bool node_is_sharded(const struct node *node);
 struct node_peer *node_find_peer(struct node *node, raft_id id);
-/* Converts a replica id from a Raft core to the id of the member (store) that has the replica. The
- * two differ only in the data groups of a cluster whose keys are split over several Raft groups
- * (genesis.h). All code outside the Raft cores uses member ids. */
+/* Converts a replica id, as used by a Raft core, to the member id of the node that holds the
+ * replica (here called its store). The two ids are equal except in the data groups of a cluster
+ * whose keys are split over several Raft groups (genesis.h). All code outside the Raft cores uses
+ * member ids. */
 raft_id node_store_of(const struct node *node, raft_id replica);
 /* Returns the id by which the group's Raft core knows the replica on the member whose id is
  * `store`. */
 raft_id node_group_replica(const struct node_group *group, raft_id store);
 /* Returns whether this node's replica is a voter in its newest configuration. */
 bool node_group_votes(const struct node_group *group);
-/* Returns whether this node's replica is being removed from the group. The node may not have
- * applied its own addition yet. */
+/* Returns whether the cluster layout says that this node's replica is being removed from the group.
+ * Returns false if the layout, which may be outdated, does not list this node yet. */
 bool node_group_is_leaving(const struct node_group *group);
 /* Returns whether this is a one-node cluster, and another cluster that lists this node's address as
  * a member has recently contacted it. The node's disk was then probably emptied by mistake. */
 bool node_is_claimed(const struct node *node);
 /* Returns whether a majority of the voters is connected, counting this node. */
 bool node_reaches_quorum(const struct node *node);
-/* Returns whether the replica has applied all that a leader of `term` has committed. */
+/* Returns whether the replica has applied all entries that were committed when the leader of `term`
+ * had the commit index `commit`. */
 bool node_group_has_applied(const struct node_group *group, raft_index commit, raft_term term);
 /* Returns how stale a local read of the group may be: the time since the replica was last known to
  * be caught up with a leader, or UINT64_MAX if unknown. */
@@ -91,8 +95,8 @@ uint64_t node_last_reserve_bytes(const struct node *node);
 void node_space_check(const struct node *node, struct node_space *out_space);
 /* Returns a recent measurement of this node's free space; the result is borrowed. */
 const struct node_space *node_space_now(struct node *node);
-/* Returns whether free space is so low that memtables should be small, so that their flushes
- * replace few pages. */
+/* Returns whether free disk space is so low that memtables should be kept small. A flush needs
+ * space for a copy of each LMDB page that it changes, so a small flush needs less. */
 bool node_is_low_on_space(struct node *node);
 
 /* ---- log_batch.c ---- */

@@ -1,11 +1,12 @@
-/* log_batch.c - the batches of the log writer, and their durations.
+/* log_batch.c - passes batches of Raft log writes to the log writer thread, and times them.
  *
- * A batch contains the log operations of all groups from one pass, for one flushed transaction.
- * Batches complete in order. If the disk hangs, the node exits, because other nodes can lead.
+ * A batch holds the log writes that all groups requested in one node_execute(). It is written as
+ * one transaction and synced to disk; the code calls this a "log commit". Batches complete in
+ * order. If a batch hangs, the node exits, so that nodes with working disks lead instead.
  *
  * Invariants, checked by batches_check():
- *   1. the batches in flight are numbered in their order, and the newest has the last number.
- *   2. only numbers that were used are reported as slow or overdue.
+ *   1. unfinished batches have rising sequence numbers, and the newest has commits.sequence.
+ *   2. the numbers of the batches last found slow or timed out do not exceed commits.sequence.
  */
 
 #include "host.h"
@@ -93,8 +94,9 @@ void node_check_log_commit(struct node *node)
                  (unsigned long long)(age_ns / 1000000));
     }
     if (age_ns < NODE_LOG_COMMIT_MAX_NS) return;
-    /* Restart the grace period for the overdue log write if this process was suspended, because the
-     * write may have completed without this thread having seen that yet. */
+    /* A log write that has timed out gets a grace period before the node exits. A long gap since
+     * the last check suggests that the process was suspended. Restart the grace period then,
+     * because the write may have completed without this thread having noticed yet. */
     bool was_stopped = node->now_ns - node->commits.overdue_check_ns > 2 * NODE_LOG_COMMIT_CHECK_NS;
     if (oldest->sequence > node->commits.overdue_sequence || was_stopped) {
         node->commits.overdue_sequence = oldest->sequence;

@@ -1,18 +1,24 @@
-/* state.h - the state of a node and of its groups.
+/* state.h - the state of a node and of its Raft groups.
  *
- * Code in every folder of src/node may read all of this state, and changes the embedded structs
- * that belong to its folder (docs/architecture.md).
+ * Code anywhere in src/node may read all of this state. Each embedded struct is changed by the
+ * subdirectory of src/node that it belongs to (docs/architecture.md).
  *
- * Thread:     the loop thread.
+ * Thread:     the event loop's thread.
  *
  * Invariants, checked by node_check():
- *   1. the counts in `requests` include every write, read and fetch in a list of this
- *      node, and no others; a fetch and its own read count as one.
- *   2. per replica, checked by node_group_check(): log.base_index <= flush.durable_index <=
- *      state.group.index <= core.applicable <= core.commit.
- *   3. a node that has failed sends nothing, starts no job and ends no request until it is closed.
- *   4. the groups are in the order that `groups` describes, and only groups with a replica on this
- *      node have proposed writes or waiting reads.
+ *   1. the counts in node.requests cover exactly the writes, reads and fetches that wait in this
+ *      node's lists. A fetch is a read that either a local replica or a peer may serve; it counts
+ *      once, even while it runs a local read.
+ *   2. for each replica, checked by node_group_check(), these log indexes are in order:
+ *        log.base_index          the last entry deleted from the log
+ *        <= flush.durable_index  the last entry flushed to the group's LMDB table
+ *        <= state.group.index    the last entry applied
+ *        <= core.applicable      the last entry that is both committed and on the local disk
+ *        <= core.commit          the Raft commit index
+ *   3. a node that has failed sends nothing, starts no background job and completes no request
+ *      until it is closed.
+ *   4. node.groups lists the groups with a replica on this node first, ordered by id. Only those
+ *      groups have proposed writes or waiting reads.
  *   5. every count of requests and peers is within its limit.
  */
 
@@ -32,8 +38,8 @@
 /* rings of state hashes per group: one for this node, one for each other member */
 #define NODE_DIGEST_RINGS (RAFT_MEMBERS_MAX + 1u)
 #define NODE_NEVER UINT64_MAX
-/* The number of a peer's successive processes for which this node separately records the terms and
- * log entries that they have acknowledged. */
+/* How many runs of a peer (one for each restart) this node remembers. For each run, it records the
+ * terms and log entries that the peer acknowledged. */
 #define NODE_INCARNATIONS_MAX 4u
 #define NODE_SLOTS_MAX (NODE_REQUESTS_MAX + NODE_ADMIN_REQUESTS_MAX + NODE_RENEWALS_MAX)
 
@@ -58,11 +64,15 @@ struct write_list {
  * (outbox/outbox.c). */
 enum outbox_stage {
     OUTBOX_IDLE = 0,
-    OUTBOX_ASKING,   /* reading the write's idempotency record, to learn whether it was executed */
-    OUTBOX_DOUBTFUL, /* whether an earlier attempt was executed can no longer be determined */
-    OUTBOX_MARKING,  /* recording on disk that the queued write is about to be sent */
-    OUTBOX_SENT,     /* the queued write has been submitted, and its result is awaited */
-    OUTBOX_DECIDED,  /* the write's result is known, but not yet applied on this node */
+    /* reading the record kept under the write's idempotency key, to learn whether an earlier
+     * attempt was executed */
+    OUTBOX_ASKING,
+    /* it is unknown whether an earlier attempt was executed, because the record of its result may
+     * have been evicted */
+    OUTBOX_DOUBTFUL,
+    OUTBOX_MARKING, /* recording on disk that the queued write is about to be sent */
+    OUTBOX_SENT,    /* the queued write has been submitted, and its result is awaited */
+    OUTBOX_DECIDED, /* the write's result is known, but not yet applied on this node */
 };
 
 struct read_list {
@@ -140,16 +150,17 @@ struct fetch_list {
     struct node_fetch *last;
 };
 
-/* The state of all clients' watches on one group (fetch/watch.c). A watch has one "part", a struct
- * watch_part, for each group that it covers. The parts remain if this node's replica of the group
- * is destroyed. */
+/* The state of all clients' watches (subscriptions to changes of keys) on one group
+ * (fetch/watch.c). A watch has one struct watch_part for each group that it covers. These structs
+ * outlive this node's replica of the group, because events can also come from a peer. */
 struct group_watches {
     uint32_t parts_count;
     bool is_local; /* true if watch events come from the local replica, false if from the leader */
     /* when the group's source of watch events was last known to be up to date */
     uint64_t current_ns;
     struct interval *idle;
-    /* the revision up to which watch events were matched against idle watches */
+    /* the revision up to which changes have been checked against the key ranges of the watches that
+     * wait for new changes */
     uint64_t dispatched;
     /* true if waking the idle watches that have new events is unfinished, and continues in the next
      * turn of the event loop */
@@ -196,9 +207,9 @@ struct node_fetches {
     } inbound[RAFT_MEMBERS_MAX];
 };
 
-/* What one process of a peer has promised to keep on its disk, as seen by this process. For each
- * group, that is its replica id, its highest term, and the last entry that it acknowledged in that
- * term. */
+/* What a peer has acknowledged to this node during one run of the peer's process, and must
+ * therefore still have on its disk after a restart. For each group: the peer's replica id, its
+ * highest term, and the last log entry that it acknowledged in that term. */
 struct node_promises {
     uint64_t incarnation; /* the random id that the peer's process chose at startup */
     raft_id replica[NODE_GROUPS_MAX];
@@ -226,8 +237,8 @@ enum snapshot_job_kind {
     SNAPSHOT_JOB_ABORT,   /* deletes a partly or completely built table */
     SNAPSHOT_JOB_OPEN,    /* creates and opens an empty table */
     SNAPSHOT_JOB_COPY,    /* copies a table to defragment it, and opens the copy */
-    /* checks the next slice of a table for damage; frees `reader` and `check` after the last
-     * slice */
+    /* checks the next slice_bytes of an LMDB table for damage; frees the job's `reader` and `check`
+     * at the end of the table */
     SNAPSHOT_JOB_CHECK,
 };
 
@@ -290,21 +301,29 @@ struct snapshot_trail {
     uint64_t until_ns;
 };
 
-/* A snapshot that a follower sends in place of this leader (snapshot/delegate.c). */
+/* A snapshot for a learner that this leader has asked a follower to send in its place
+ * (snapshot/delegate.c). */
 struct snapshot_delegation {
-    raft_id peer;      /* the learner; RAFT_ID_NONE unless a follower has confirmed a request */
-    raft_id source;    /* the store of the follower that was asked last */
-    raft_index index;  /* the lowest index that the snapshot will have */
-    uint64_t ask_ns;   /* the time of the next request */
-    uint64_t until_ns; /* when the delegation ends without a further confirmation */
+    /* the learner that gets the snapshot; RAFT_ID_NONE until a follower has agreed to send it */
+    raft_id peer;
+    /* the member id of the follower that was last asked to send the snapshot */
+    raft_id source;
+    /* a lower bound on the log index of the follower's snapshot */
+    raft_index index;
+    /* when to next ask a follower to send the snapshot */
+    uint64_t ask_ns;
+    /* when the leader stops relying on the follower, unless it confirms again that it is sending */
+    uint64_t until_ns;
 };
 
 struct node_sending {
     enum sending_state state;
     raft_group group;
     raft_id peer;
-    bool is_requested; /* true if the snapshot was requested with a FRAME_REPAIR */
-    bool is_delegated; /* true if that request came from the leader */
+    /* true if another node asked for this snapshot to be sent, with a FRAME_REPAIR message */
+    bool is_requested;
+    /* true if the leader asked this follower to send the snapshot in its place */
+    bool is_delegated;
     struct node_snapshot_job job;
     struct snapshot *snapshot; /* the snapshot being sent; NULL while the snapshot thread owns it */
     struct snapshot_info info; /* the snapshot's description; valid from SENDING_OFFERING on */
@@ -386,7 +405,9 @@ struct node_scrub {
     enum scrub_stage stage;
     /* the job that checks the current group's table; keeps its read transaction between slices */
     struct node_snapshot_job job;
-    uint64_t table_number; /* the number of the table being checked, when its check began */
+    /* the group's storage.table_number when the check for damage began; used to detect that the
+     * LMDB table has been replaced since */
+    uint64_t table_number;
     uint64_t table_file_bytes;
     /* true if another check of all tables and logs is to begin as soon as possible */
     bool is_requested;
@@ -411,8 +432,8 @@ struct node_replica_job {
     enum replica_job_state state;
     struct node_group *group;
     uint64_t joined;
-    /* the job that creates or deletes the replica's table; owns the table while the log is
-     * written */
+    /* the job that creates or deletes the replica's LMDB table; it owns the table while the
+     * replica's creation or destruction is being recorded in the log store */
     struct node_snapshot_job job;
     uint64_t check_ns; /* time of the next check for replicas to create or destroy */
 };
@@ -427,7 +448,8 @@ struct node_peer {
     bool has_clock;
     uint64_t clock_us;      /* the peer's wall clock in its last message */
     uint64_t clock_read_ns; /* this node's monotonic time when clock_us arrived */
-    /* age of the peer's oldest unfinished log commit, as last reported */
+    /* how long the peer's oldest unfinished log write had been waiting for its disk, as last
+     * reported */
     uint32_t log_commit_age_ms;
     /* the peer's last reported free space; unused in this node's own entry */
     struct node_space space;
@@ -502,10 +524,11 @@ struct group_replica {
     bool is_muted;
 };
 
-/* The on-disk table and the read views that hold the rows of this node's replica
- * (replica/lifecycle.c). */
+/* Where this node's replica keeps its rows: an LMDB table on disk, and `views`, which combine that
+ * table with the memtables for reads (replica/lifecycle.c). */
 struct group_storage {
-    uint64_t table_number; /* the last <number> used for a table kv.<group>.<number> */
+    /* the last <number> used in the name kv.<group>.<number> of an LMDB table's directory */
+    uint64_t table_number;
     char table_dir[512];
     struct table *table;
     struct views *views;
@@ -514,7 +537,7 @@ struct group_storage {
 
 /* Values from the last output of the group's Raft core (host/core.c). */
 struct group_core {
-    /* the Raft output whose log writes and messages are being issued, or NULL */
+    /* the Raft output whose log writes and messages node_execute() is processing, or NULL */
     const struct raft_output *output;
     raft_index commit;
     raft_index applicable;
@@ -544,7 +567,8 @@ struct group_leader {
 /* The progress of applying committed entries (replica/apply.c). */
 struct group_apply {
     struct buf *conf; /* the encoded Raft configuration at the applied index; NULL before entry 1 */
-    /* the cost of the entries applied in this turn of the event loop (kv_state.h) */
+    /* the work of applying entries in this turn of the event loop: the bytes read and written, plus
+     * KV_ROW_COST_BYTES for each row */
     uint64_t turn_bytes;
     /* true if committed entries remain, but the limit for one turn of the event loop is reached */
     bool has_more;
@@ -557,7 +581,8 @@ struct group_apply {
 /* The state of freezing and flushing the replica's memtables (replica/flush.c). */
 struct group_flush {
     raft_index durable_index; /* the index up to which entries are durable in the table */
-    /* the fraction, in thousandths, of the size and age limits at which the memtable is frozen */
+    /* a random scale factor, in thousandths, for the size and age at which the active memtable is
+     * frozen for flushing; it keeps replicas from all flushing at the same time */
     uint32_t memtable_permille;
     uint64_t memtable_revision; /* the group's revision when the active memtable was begun */
     uint64_t memtable_began_ns; /* when the active memtable got its first entry; 0 if it is empty */
@@ -587,8 +612,10 @@ struct group_snapshot {
     uint64_t check_ns; /* the time of the next search for a peer that needs a snapshot */
     struct snapshot_trail trail;
     struct snapshot_delegation delegation;
-    struct repair_request repair; /* the last accepted request of a damaged peer or the leader */
-    uint64_t repair_until_ns;     /* the time at which `repair` expires */
+    /* the last accepted request to send a snapshot: from a peer whose LMDB table is damaged, or
+     * from the leader on behalf of a learner */
+    struct repair_request repair;
+    uint64_t repair_until_ns; /* the time at which `repair` expires */
 };
 
 /* When a leader may next try to transfer its leadership (leadership/leader.c). */
@@ -606,7 +633,8 @@ struct group_log {
     raft_index base_index;
     /* the first log entry that must be kept for a peer that is sent a snapshot, or 0 */
     raft_index keep_from;
-    /* true if no log entry may be deleted, because the table will be replaced by an older copy */
+    /* true if the log must not be compacted, because the group's LMDB table will be replaced (for
+     * repair or defragmentation) by a copy from which entries may have to be applied again */
     bool is_held;
     bool is_verifying;
     struct log_install *install; /* the log operation that switches to a snapshot, or NULL */
@@ -633,17 +661,18 @@ struct group_writes {
     uint32_t marked_formats;
 };
 
-/* The lease clock, and the state of a leader's ticks, which are the log entries that expire keys
- * and leases (requests/expiry.c). */
+/* The group's state for expiring keys and leases (requests/expiry.c). Their deadlines refer to the
+ * lease clock, a logical clock that never runs faster than real time. The leader proposes ticks:
+ * log entries that record this clock and delete whatever has expired. */
 struct group_expiry {
     struct lease_clock clock;
     raft_term term; /* the term for which the leader's expiry state in this struct is valid */
     /* the log index of the last proposed entry that expires keys and leases */
     raft_index tick_index;
-    /* the lease clock's time by which the leader must propose the next entry that expires keys and
-     * leases */
+    /* the time, on `clock`, at which the leader proposes the next log entry that records this
+     * clock, even if no key or lease has expired */
     uint64_t record_us;
-    /* true if the last due entry that expires keys and leases could not be proposed */
+    /* true if a log entry to expire keys and leases was due, but the leader could not propose it */
     bool is_blocked;
 };
 
@@ -733,7 +762,7 @@ struct node_commits {
     struct node_batch *free;
     uint64_t sequence;
     uint64_t slow_sequence; /* the number of the newest log batch that was reported as slow */
-    /* the number of the newest log batch that exceeded the commit timeout */
+    /* the sequence number of the newest log batch whose write to disk has timed out */
     uint64_t overdue_sequence;
     /* The start of the grace period after which the node exits because a log write has not
      * completed. */
@@ -747,9 +776,9 @@ struct node_commits {
  * cluster layout. */
 struct node_bootstrap {
     struct hash128 view_hash;
-    /* The number of addresses to ask for a cluster. `view` lists those of --view, then the node to
-     * join through, if any, then the members known to this node's earlier, damaged data
-     * directory. */
+    /* The number of addresses in `view`, which this node contacts to find its cluster. They are, in
+     * order: the addresses given with --view; the node to join through, if any; and, if this node
+     * has replaced a damaged data directory, the members that the old directory listed. */
     uint32_t view_count;
     struct bootstrap_address view[2 * RAFT_MEMBERS_MAX + 1];
     bool is_joining;  /* true if the node joins a running cluster, and so never forms one */
@@ -806,7 +835,8 @@ struct node_flush {
     uint64_t freezes_count;
     uint64_t measured_bytes; /* the bytes that had been appended to the log at measured_ns */
     uint64_t measured_ns;
-    /* the time until which memtables may be kept longer than usual before a flush */
+    /* the time until which the node counts as busy with writes, and so lets memtables exceed their
+     * usual maximum age before it flushes them */
     uint64_t busy_until_ns;
     /* The number of groups with many recent writes, at least 1. Their memtables share the memory
      * limit of one memtable. */
@@ -840,7 +870,7 @@ struct node_forwards {
     uint64_t sequence; /* the sequence number of the last write or read forwarded to a peer */
 };
 
-/* The store: this node's data directory, and the space that it has left (host/host.c). */
+/* This node's data directory, its Raft log store, and its free disk space (host/host.c). */
 struct node_store {
     struct store_id id;
     struct data_dir *data_dir;
@@ -880,13 +910,16 @@ struct node_membership {
 /* The progress of the node's startup, and whether another cluster lists this node's address as a
  * member (cluster/readiness.c). Each time is 0 until its event has happened. */
 struct node_readiness_state {
-    bool has_started;  /* true once this process has been ready to serve clients */
-    bool is_replacing; /* true once this process has seen an older member with its own address */
-    /* since when the node's readiness has waited only for leaders of groups that it can start
-     * without */
+    bool has_started; /* true once this process has been ready to serve clients */
+    /* true once this process has seen an older member with this node's address, which this node is
+     * therefore replacing */
+    bool is_replacing;
+    /* since when the starting node has lacked only leaders for groups outside its own shard (set of
+     * nodes); it waits for those for a limited time before it reports itself ready */
     uint64_t waits_since_ns;
     uint64_t alone_since_ns; /* when this process formed a one-node cluster */
-    /* until when this node assumes that another cluster lists its address */
+    /* until when this node assumes that it belongs to another cluster, which has contacted it and
+     * lists its address as a member */
     uint64_t claimed_until_ns;
     char claimed_by[ADDRESS_BYTES_MAX];
 };
@@ -925,7 +958,8 @@ struct node_snapshots {
     struct node_sending sendings[SNAPSHOT_SENDING_MAX];
     struct send_rate rate; /* the rate limit that all outgoing snapshots share */
     uint64_t send_ns;      /* the earliest time to send the next snapshot chunk */
-    /* The number of consecutive snapshots that took longer to send than the log is retained. */
+    /* The number of consecutive snapshots that were sent in vain, because the log entries after
+     * them were deleted meanwhile. Each one doubles the minimum rate for sending snapshots. */
     uint32_t outdated_count;
     struct node_receiving receivings[SNAPSHOT_RECEIVING_MAX];
     struct node_backup backups[NODE_BACKUPS_MAX];
@@ -951,7 +985,8 @@ struct node_digest_state {
 struct node_requests {
     struct node_load clients;
     struct node_load admin; /* the requests of the metadata group 0, which have separate limits */
-    /* the number of requests that keep leases alive and use the slots reserved for them */
+    /* the number of waiting lease renewals that count against their own limit, NODE_RENEWALS_MAX,
+     * instead of the limit for other requests */
     uint32_t renewals_count;
     uint64_t check_ns; /* when to next check the requests for timeouts */
     /* true if a request can progress, so the event loop must visit the groups again */

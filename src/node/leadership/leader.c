@@ -1,24 +1,28 @@
 /* leader.c - decides when a leader transfers leadership, and to which voter.
  *
- * A node transfers the leadership of its groups if it is being stopped, or has diverged (its state
- * differs from the other replicas'). So does a damaged replica, which behaves like a diverged node
- * here. The node repeats this with a pause after each attempt. A node that is being stopped waits
- * at most NODE_HAND_OVER_MAX_NS. A diverged node sends nothing as a leader during the pauses, so
- * that the others elect a leader if the attempt has failed. A leader that is being removed
- * transfers leadership before its configuration changes.
+ * A leader gives up its leadership in these cases:
  *
- * If the keys are split over tablets (Raft groups with 1/24 of the keys each), each tablet has a
- * preferred leader, which is the same for all tablets of a shard (a set of nodes).
- * Another leader transfers leadership to it when it has been connected for a while. Only one tablet
- * at a time does so, because a group accepts no proposals during a transfer. Two versions may
- * prefer different leaders, and would pass a tablet back and forth for as long as both run. So a
- * node never makes such a transfer to an older version: leadership moves only towards the newest
- * version, whose nodes agree.
+ * 1. The node is being stopped. It tries repeatedly, with a pause after each attempt, for at most
+ *    NODE_HAND_OVER_MAX_NS.
  *
- * A leader without free space for new data transfers leadership to a voter whose free space exceeds
- * the limit by a margin, if a quorum has free space. Otherwise it stays the leader, serves reads
- * and accepts deletions. The margin, and a pause after each attempt, prevent repeated transfers
- * between two nodes that are near the limit.
+ * 2. The replica is damaged, or the node's state differs from the other replicas'. It also tries
+ *    repeatedly, and sends no heartbeats during the pauses, so that the followers elect a new
+ *    leader themselves if the attempt has failed.
+ *
+ * 3. The leader is being removed from the group. It transfers leadership before the Raft
+ *    configuration changes.
+ *
+ * 4. Another replica is preferred. If the keys are split over 24 Raft groups (tablets), all
+ *    tablets on the same set of nodes have the same preferred leader. That node gets the
+ *    leadership once it has been connected for a while. A node hands over one tablet at a time,
+ *    because a group accepts no proposals during a transfer. Different versions of this program
+ *    may prefer different leaders, and could pass a tablet back and forth forever. So this kind
+ *    of transfer never goes to a node that runs an older version.
+ *
+ * 5. The leader has too little disk space for new data, but a quorum has enough. The new leader
+ *    must have the minimum free space plus a margin. The margin, and a pause after each attempt,
+ *    keep two nearly full nodes from passing the leadership back and forth. If no transfer is
+ *    possible, the node stays leader, serves reads and accepts deletions.
  */
 
 #include "leadership.h"
@@ -129,11 +133,11 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
     return false;
 }
 
-/* Returns the time from the start of one leadership transfer attempt to the next. An attempt takes
- * an election timeout and blocks proposals, so a pause follows. A replica that is damaged, or whose
- * state differs from the others', pauses longer and sends no heartbeats meanwhile (mute() in
- * host/core.c). The followers then elect a leader themselves, even if this node keeps choosing a
- * target that cannot lead either. */
+/* Returns the time from the start of one leadership transfer attempt to the start of the next. An
+ * attempt blocks proposals for up to an election timeout, so the interval adds a pause. The pause
+ * is several election timeouts long if the replica is damaged or its state differs from the other
+ * replicas'. Such a replica sends no heartbeats during the pause (mute() in host/core.c), so the
+ * followers elect a new leader themselves even if every attempt fails. */
 static uint64_t handover_interval_ns(const struct node_group *group)
 {
     const struct node *node = group->node;
@@ -212,13 +216,15 @@ static raft_id draw_successor(struct node *node, const struct raft_status *statu
     return drawn;
 }
 
-/* Transfers leadership away from a leader that is being removed, before the removal, for two
- * reasons. If the leader proposed its own removal, it might be the only node that knows that the
- * entry is committed. And once it has left a data group, it no longer knows that group's
- * configuration, which the leader of the metadata group needs. If no remaining member can lead the
- * metadata group, another member that is being removed may do so. (If the keys are split over
- * several groups, all members know their configurations from status reports.) The leadership
- * transfer is repeated, because the node may be elected again. */
+/* A leader that is being removed transfers its leadership first, for two reasons:
+ * - If it proposed its own removal, it might be the only node to learn that the entry is
+ *   committed.
+ * - The leader of the metadata group needs the Raft configurations of all data groups, and a node
+ *   that has left a data group no longer learns that group's configuration. So if this node has
+ *   left one and no staying member can take over, it picks any voter that has caught up, even one
+ *   that is also being removed. (This reason does not apply if the keys are split over several
+ *   groups, because their leaders then report the configurations to all members.)
+ * The transfer is repeated if the node is elected again. */
 bool node_group_leave(struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER);

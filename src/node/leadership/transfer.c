@@ -1,22 +1,25 @@
-/* transfer.c - leadership transfers by request of an operator.
+/* transfer.c - leadership transfers that an operator requests.
  *
- *   SEEKING   this node knows no leader, or the node that got the request is not the leader
- *     |  \
- *     |   ASKED   the request was forwarded; the leader's reply or a new leader ends this state
- *     v
- *   MOVING    this node was the leader, and its core transfers leadership. This ends when another
- *             node is the leader, or when the core's timeout has passed and it accepts proposals
- *             again. Then nothing has happened, unless the target was sent a TIMEOUT_NOW: it may
- *             still campaign when it receives that.
+ * A request starts in the state SEEKING, and goes on to ASKED or MOVING:
  *
- * There is one target at a time, because the core would replace the first target by a second, and
- * the first may already have been sent a TIMEOUT_NOW. Impossible transfers are refused before the
- * core starts them, because it accepts no proposals during a transfer. Waiting writes go to the
- * next leader as usual (requests/write.c).
+ *   SEEKING  The request waits until a leader is known and can act on it.
+ *   ASKED    Another node leads, and the request was forwarded to it. This state ends when that
+ *            node replies, or when this node sees the requested new leader.
+ *            If that node replies that it does not lead or is stopping, SEEKING begins again.
+ *   MOVING   This node was the leader and has told its Raft core to transfer leadership. This
+ *            state ends when another node leads, or when the core gives up after a timeout. After
+ *            a timeout the outcome is unknown if the target was already sent TIMEOUT_NOW (the
+ *            order to start an election), which may still arrive; otherwise nothing has changed.
+ *
+ * While a transfer runs, a request for a different target is refused: the Raft core would switch
+ * to the new target, although the first may already have been sent TIMEOUT_NOW. A transfer that
+ * cannot succeed is refused before it starts, because a group accepts no proposals during a
+ * transfer. Writes that wait meanwhile go to the next leader as usual (requests/write.c).
  *
  * Invariants, checked by transfer_check():
- *   1. only the request of a client is forwarded, and never to this node itself.
- *   2. a dry run is never MOVING.
+ *   1. a request that came from a peer is not forwarded again, and no request is forwarded to this
+ *      node itself.
+ *   2. a dry run, which only checks whether the transfer is possible, never enters MOVING.
  */
 
 #include "../requests/list.h"
@@ -242,7 +245,8 @@ static bool has_timeout_now(const struct node *node, const struct raft_status *s
         if (node_store_of(node, status->peers[i].id) == target)
             return status->peers[i].has_timeout_now;
     }
-    return true; /* the intended leader has left the cluster; assume it was told to campaign */
+    /* The transfer's target has left the cluster, so assume that it was sent TIMEOUT_NOW. */
+    return true;
 }
 
 static void watch_moving(struct node_group *group, struct node_leader_transfer *transfer)
@@ -355,8 +359,8 @@ static void start(struct node *node, struct node_leader_transfer *transfer)
     transfer_check(node, transfer);
 }
 
-/* Sets the target of a leadership transfer to the member with the requested address. Prefers a
- * voter, because a new member that is about to replace that voter has the same address. */
+/* Sets the target of a leadership transfer to the member with the requested address. Two members
+ * share an address while a new member is replacing an old one; the voter is then chosen. */
 static void find_target(struct node *node, struct node_leader_transfer *transfer)
 {
     transfer->target = RAFT_ID_NONE;
