@@ -1,7 +1,8 @@
-/* address_list.c - the addresses of a host, in the order in which they are used.
+/* address_list.c - the IP addresses of a host, in the order in which they are tried.
  *
- * IPv4 and IPv6 addresses alternate (RFC 8305, 4): if one of them does not work, the second attempt
- * already uses the other one, whatever the number of addresses of the first.
+ * IPv4 and IPv6 addresses alternate (RFC 8305, section 4). So if one address family does not work,
+ * the second attempt to connect already uses the other family, however many addresses the first
+ * family has.
  */
 
 #include "net_internal.h"

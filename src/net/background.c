@@ -1,9 +1,11 @@
-/* background.c - the thread that reads old log entries: for lagging peers, for the replay after a
- * start, for clients, and for checks. The thread's read transaction ends with each job
- * (log_reader_read), so a slow peer never keeps LMDB from reusing pages.
+/* background.c - the worker thread that reads old Raft log entries from disk: to send them to
+ * lagging peers, to apply them again after a restart, to return them to clients, or to verify them.
+ * Its LMDB read transaction ends with each job (see log_reader_read()), so a slow peer never keeps
+ * LMDB from reusing pages.
  *
- * It also reads the chunks of the snapshot that is sent. On the snapshot thread they would wait
- * while a received table is flushed. */
+ * The thread also reads the chunks of a snapshot that is being sent to a peer. On the snapshot
+ * thread (snapshots.c) those reads would have to wait while a received snapshot is synced to disk.
+ */
 
 #include "net_internal.h"
 

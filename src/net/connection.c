@@ -1,12 +1,13 @@
-/* connection.c - the life cycle of a TCP connection, and the bytes that it receives.
+/* connection.c - the life cycle of a TCP connection between two nodes, and receiving on it.
  *
- * Every wait has a deadline, because an unreachable peer must not block anything
- * (cockroachdb/cockroach #80713: requests stayed blocked on such a peer although there was a new
- * leader). Before the connection is up a timer limits the DNS lookup, each address and the hello.
- * Afterwards the kernel detects a dead connection, by keepalive when it is idle and by
- * TCP_USER_TIMEOUT when bytes were sent; Raft has its own timeouts, too.
+ * Every wait has a deadline, because an unreachable peer must not block anything (in CockroachDB
+ * issue #80713, requests stayed blocked on such a peer although there was a new leader). While a
+ * connection is being set up, a timer limits the DNS lookup, the attempt to connect to each IP
+ * address, and the handshake. Afterwards the kernel detects a dead connection: by keepalive when it
+ * is idle, and by TCP_USER_TIMEOUT when sent bytes stay unacknowledged. Raft also has its own
+ * timeouts.
  *
- * The addresses of a name are tried in turn, beginning with the one that worked last.
+ * The IP addresses of a host are tried in turn, beginning with the one that worked last.
  */
 
 #include "net_internal.h"
@@ -280,7 +281,8 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
     struct transport *transport = connection->transport;
     if (connection->state != CONNECTION_UP &&
         connection_line(connection) == CREDENTIALS_LINE_NONE) {
-        /* The file of shared TLS keys has changed during the handshake. */
+        /* The file of shared TLS keys has changed during the handshake, and no longer permits this
+         * connection. */
         connection_reject_secret(connection);
         return;
     }
@@ -378,9 +380,10 @@ static void frames_handle(struct connection *connection)
     }
 }
 
-/* Tells the node that the peer is alive while a frame from the peer is still arriving, because on a
- * slow link heartbeats are delayed by that frame. Does so only while the bytes arrive at least at
- * the minimum rate, CONNECTION_PARTIAL_BYTES_PER_S. */
+/* Tells the node that the peer is alive if part of a frame has arrived on the peer's Raft
+ * connection, because on a slow network the peer's heartbeats are stuck behind that frame. Does so
+ * only while the bytes arrive at about CONNECTION_PARTIAL_BYTES_PER_S or faster. `count` is the
+ * number of bytes just read. */
 static void record_partial(struct connection *connection, size_t count)
 {
     bool is_partial = connection->received_count > 0 || connection->reassembly.count > 0;
@@ -486,8 +489,9 @@ static void tcp_set_options(struct connection *connection)
 }
 
 /* Returns the timeout for the connection's handshake. A connection that replaces a working one gets
- * a long timeout: the peer may already have switched to it, so closing it would disconnect the
- * peer, whereas waiting costs nothing while the old connection works. */
+ * a long timeout. The peer may already have switched to the new connection, and closing it would
+ * then disconnect the peer. If the peer has not switched, the old connection still works, so
+ * waiting costs nothing. */
 static uint64_t greeting_timeout_ms(const struct connection *connection)
 {
     if (connection->is_successor) return PUMP_SUCCESSION_TIMEOUT_MS;

@@ -1,8 +1,10 @@
 /* connection_tls.c - TLS for the connections between peers.
  *
- * The connecting side uses the first line of the secret file: TLS with that secret, or plaintext if
- * the line is `open`. The accepting side detects TLS by the first byte. A failure never causes a
- * fallback to plaintext. Frames wait in the send queues until the TLS handshake is complete. */
+ * The secret file lists the cluster's shared keys, one per line. The connecting side uses TLS with
+ * the key on the first line, or plaintext if that line is the word `open`. The accepting side
+ * detects TLS by the first byte that it receives. A TLS failure never causes a fallback to
+ * plaintext. Frames wait in the send queues until the TLS handshake is complete.
+ */
 
 #include "net_internal.h"
 

@@ -1,21 +1,23 @@
-/* connection_write.c - the bytes that a connection sends.
+/* connection_write.c - sends frames (messages with a header and a checksum) on a connection.
  *
- * Frames wait in two lanes and are sent together. First the socket gets as many bytes as it accepts
- * at once, without a request of libuv. The rest of a frame that was begun is sent by one uv_write;
- * meanwhile newer frames wait in their lanes. So a healthy connection costs one system call in a
- * turn, and a slow one a bounded queue.
+ * A connection has two send queues, called lanes: one for urgent frames such as heartbeats, and one
+ * for all others. Urgent frames are sent first; they are small, and do not depend on the frames
+ * that they overtake. Queued frames are sent together by one non-blocking write. If the socket
+ * accepts only part of a frame, an asynchronous uv_write() sends the rest, and newer frames stay
+ * queued meanwhile. So a healthy connection normally needs one system call for all queued frames,
+ * and a slow one uses no more memory than its bounded queues.
  *
- * Later frames have to wait for the frame that was begun. On a slow link a heartbeat must not wait
- * for 8 MiB of entries. So such a frame is sent in parts (frame_parts.h) if the peer supports that.
- * An urgent frame then waits for at most one part, and for the bytes that the kernel has accepted
- * and not sent. TCP_NOTSENT_LOWAT bounds those bytes (connection.c): above the bound the kernel
- * returns EAGAIN (tcp_stream_memory_free()), and the socket becomes writable again when half of the
- * bytes are sent; libuv polls for that, as for a full buffer. Urgent frames are small, and do not
- * depend on the frames that they overtake.
+ * A partly sent frame cannot be interrupted, but on a slow network a heartbeat must not wait behind
+ * 8 MiB of log entries. So large frames are split into fragments (frame_parts.h), except on the
+ * connection for snapshots. An urgent frame then waits for at most one fragment, plus the unsent
+ * bytes in the kernel's buffer. TCP_NOTSENT_LOWAT (set in connection.c) limits those bytes: above
+ * the limit, writes fail with EAGAIN (see tcp_stream_memory_free() in Linux), and the socket
+ * becomes writable again below half of the limit. libuv treats that like a full buffer.
  *
- * With TLS, frames leave their lanes when they are encrypted. At most RECORDS_BYTES_MAX are
- * encrypted at a time, and the next ones only when the socket has accepted those. So an urgent
- * frame does not wait longer than without TLS.
+ * With TLS, a frame leaves its queue when it is encrypted, and can no longer be overtaken. So at
+ * most RECORDS_BYTES_MAX bytes, the size of one fragment, are encrypted at a time, and the next
+ * ones only after the socket has accepted those. An urgent frame thus waits no longer than without
+ * TLS.
  */
 
 #include "net_internal.h"

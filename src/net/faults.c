@@ -1,12 +1,14 @@
-/* faults.c - injected faults, such as broken links (simulated partitions from another node).
+/* faults.c - fault injection, such as "broken links": simulated partitions from another node.
  *
- * A broken link behaves like a network that loses every packet, not like a closed connection: a
- * peer would detect a closed connection earlier than it can detect a real partition. So the
- * connections with that node are silenced. A silenced connection drops all frames in both
- * directions, and ends when the kernel would have closed it. It is never used again, because its
- * stream lacks frames. Once the link is fixed, new connections replace it. Inquiries (an
- * operator's requests that one node sends to another) are not affected, so that an operator can see
- * both sides of a partition, and can end it.
+ * A broken link behaves like a network that loses every packet. Closing the connections would be
+ * unrealistic, because the peer would detect that earlier than it can detect a real partition. So
+ * the connections with that node are "silenced": they drop all frames in both directions, and are
+ * closed after the timeout that the kernel applies to a dead connection. A silenced connection is
+ * never used again, because frames are missing from its stream; once the partition ends, new
+ * connections replace it.
+ *
+ * Inquiries (an operator's requests that one node sends to another) are not affected, so that an
+ * operator can inspect both sides of a partition, and can end it.
  */
 
 #include <signal.h>

@@ -1,5 +1,6 @@
-/* flusher.c - the thread that writes frozen (immutable) memtables to the tables on disk. It owns
- * the tables' write transactions, and accesses no other state of the node. */
+/* flusher.c - the worker thread that writes frozen (immutable) memtables to the Raft groups' LMDB
+ * tables. It runs the write transactions of those tables, and accesses no other state of the node.
+ */
 
 #include "net_internal.h"
 

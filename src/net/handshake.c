@@ -1,10 +1,15 @@
 /* handshake.c - identifies the node at the other end of a connection.
  *
- * The first frame of both sides is a hello with the cluster's id, both store ids and the class.
- * Nodes are identified by store ids, not by addresses: an address can be given to another machine,
- * and a node whose disk was emptied has a new id, so that it is not mistaken for the voter that has
- * acknowledged entries. A node without a cluster sends a bootstrap message instead, and the
- * connection is closed after the reply. The same holds for an inquiry (inquiries.c).
+ * Each side first sends a "hello" frame. It contains the cluster's id, the store ids of sender and
+ * receiver, and the kind of traffic that the connection carries (enum peer_class). A store id is
+ * the id of a node's data directory. Nodes are identified by store id, not by address, for two
+ * reasons. An address can be given to another machine. And a node whose disk was erased keeps its
+ * address but gets a new store id, so it is not mistaken for the voter that had acknowledged log
+ * entries.
+ *
+ * Instead of a hello, a connection may begin with a single request, and is then closed after the
+ * reply. That request is either a bootstrap message, which a node sends to form or join a cluster,
+ * or an inquiry, which is an operator's request to another member (inquiries.c).
  */
 
 #include "net_internal.h"

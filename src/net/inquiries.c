@@ -55,9 +55,9 @@ static bool is_from_member(struct transport *transport, const struct inquiry *in
            store_id_equal(&inquiry->to, &transport->self);
 }
 
-/* Validates a request from another member, and sends the reply. The connection still counts towards
- * the limit for connections without a completed handshake, which bounds the memory for unsent
- * replies. */
+/* Validates a request from another member, and sends the reply. Until it is closed, the connection
+ * counts towards the limit on connections that have not completed a handshake. That limit therefore
+ * also bounds the memory used by unsent replies. */
 void inquiry_on_frame(struct connection *connection, struct bytes payload)
 {
     struct transport *transport = connection->transport;

@@ -1,8 +1,9 @@
-/* log_writer.c - the thread that commits batches of writes to the Raft log on disk.
+/* log_writer.c - the thread that writes batches of changes to the Raft log on disk. In this file,
+ * "commit" means a transaction that is synced to the local disk, not a Raft commit.
  *
- * Group commit: batches that arrive during the flush of a transaction are queued, and the next
- * transaction contains all of them. The writer never waits for further batches: on an idle system
- * that would only add latency, and on a busy one they arrive during the flush.
+ * Group commit: batches that arrive while a transaction is being synced are queued, and the next
+ * transaction contains all of them. The thread never waits for further batches: on an idle system
+ * that would only add latency, and on a busy one they accumulate during the sync anyway.
  */
 
 #include "net_internal.h"
@@ -11,8 +12,9 @@
 
 #include "trilith/store/log_store.h"
 
-/* Moves as many jobs from `jobs` to `part` as fit in one commit, and returns their log operations
- * as one array. A single job's operations are used in place; those of several are copied. */
+/* Moves as many jobs from `jobs` to `part` as fit in one disk transaction, and returns their
+ * changes to the Raft log as one array. That is the job's own array if there is only one job, and
+ * otherwise a combined copy. */
 static struct log_op *gather(struct log_writer *writer, struct job_list *jobs,
                              struct job_list *part, uint32_t *out_ops_count)
 {
@@ -32,8 +34,8 @@ static struct log_op *gather(struct log_writer *writer, struct job_list *jobs,
     return part->first == part->last ? part->first->batch->ops : writer->ops;
 }
 
-/* Copies the results of a commit from the combined array of log operations back to the jobs that
- * the operations came from. */
+/* Copies the output fields that log_store_commit() has set in the combined array of log operations
+ * back to the jobs that the operations came from. */
 static void scatter(const struct log_writer *writer, const struct job_list *part)
 {
     const struct log_op *from = writer->ops;
@@ -81,8 +83,9 @@ void log_writer_execute(struct worker *worker, struct job_list *jobs)
                 job->fault = fault;
             }
         }
-        /* Return the jobs to the event loop, even after an error. The log store then refuses all
-         * further commits, and the node ends the process when it receives the first failure. */
+        /* Return the jobs to the event loop, even after an error. After an error the log store
+         * refuses all further writes, and the node ends the process when it receives the first
+         * failed job. */
         completions_post(worker->completions, &part);
     }
 }

@@ -1,23 +1,24 @@
-/* net_internal.h - shared by the files of src/net: jobs, threads, connections, peers, the pump.
+/* net_internal.h - declarations shared by the files of src/net.
  *
- * Files:      pump.c      starts and stops the pump, which runs the node on an event loop
- *             turn.c      scheduling of the node's turns; the timer; completed jobs
+ * Files:      pump.c      starts and stops the "pump": the event loop handles, sockets and threads
+ *                         that run the node
+ *             turn.c      decides when to call node_turn(), which handles the node's pending events
  *             pump_io.c   the callbacks through which the node does I/O
- *             thread.c    a thread that receives no signals
- *             worker.c    a thread with its queue, and the completions for the loop
- *             log_writer.c, flusher.c, background.c, snapshots.c   the work of each thread
- *             transport.c the list of peers, the listening sockets, sending
- *             peer.c      three connections to a peer
+ *             thread.c    starts a thread that receives no signals
+ *             worker.c    a worker thread with its job queue, and the list of completed jobs
+ *             log_writer.c, flusher.c, background.c, snapshots.c   the four worker threads
+ *             transport.c the list of peers, the listening sockets, and the sending of frames
+ *             peer.c      maintains the three connections to a peer, one per kind of traffic
  *             connection.c, connection_write.c, connection_tls.c, handshake.c   one TCP connection
- *             admission.c limits for connections before their handshake (admission.h)
- *             resolver.c, address_list.c   the addresses of the peers' names
- *             listener.c  sockets at every address of a host
- *             inquiries.c connections for one inquiry (inquiries.h)
- *             faults.c    injected faults (faults.h)
- * Thread:     the loop thread, except where worker.c, resolver.c and the four thread files differ.
+ *             admission.c limits for connections that have not completed their handshake
+ *             resolver.c, address_list.c   DNS lookups of the peers' host names
+ *             listener.c  sockets that listen at every address of a host
+ *             inquiries.c connections that carry one operator's request to another member
+ *             faults.c    fault injection
+ * Thread:     the event loop's thread, except for the code of the worker threads and DNS lookups.
  *
- * The node is called only from callbacks of the loop, and never reentrantly: the functions of its
- * I/O table only queue work, as node.h requires.
+ * The node is called only from callbacks of the event loop, and never reentrantly: the node's I/O
+ * callbacks (struct node_io) only queue work, as node.h requires.
  */
 
 #ifndef TL_NET_INTERNAL_H
@@ -43,9 +44,9 @@
 
 /* ---- threads ---- */
 
-/* Starts a thread that blocks all signals but SIGSEGV and SIGBUS, so that the others interrupt the
- * system calls of the loop thread. `name` has at most 15 bytes. Returns TL_ERR_FULL if the system
- * cannot create another thread. */
+/* Starts a thread that blocks all signals but SIGSEGV and SIGBUS, so that the blocked signals are
+ * delivered to the event loop's thread and interrupt its system calls. `name` has at most 15 bytes.
+ * Returns TL_ERR_FULL if the system cannot create another thread. */
 TL_MUST_CHECK enum tl_err thread_start(pthread_t *out_thread, const char *name,
                                        void *(*run)(void *context), void *context);
 
@@ -67,7 +68,7 @@ struct job {
         struct node_snapshot_job *snapshot;
     };
     enum tl_err err;
-    /* For JOB_LOG_COMMIT, the duration of the commit that contained the batch. */
+    /* For JOB_LOG_COMMIT, the duration of the disk transaction that wrote the job's log changes. */
     uint64_t duration_ns;
     struct tl_fault fault; /* details of the error if the job has failed */
 };
@@ -125,8 +126,8 @@ void worker_submit(struct worker *worker, struct job *job);
 void worker_stop(struct worker *worker);
 void worker_join(struct worker *worker);
 
-/* The maximum number of log operations in one commit. It bounds the size of the transaction when
- * writes accumulate because of a slow disk. */
+/* The maximum number of log operations (each a change to one Raft group's log) in one disk
+ * transaction. It bounds the transaction's size when writes accumulate because of a slow disk. */
 #define LOG_WRITER_OPS_MAX 1024u
 _Static_assert(LOG_WRITER_OPS_MAX >= NODE_GROUPS_MAX, "a single batch always fits");
 
@@ -134,7 +135,8 @@ struct log_writer {
     struct worker worker;
     /* The Raft log on disk; borrowed from the node, and set before the thread starts. */
     struct log_store *store;
-    _Atomic uint32_t delay_ms; /* artificial delay of each commit, for fault injection; 0 if none */
+    /* The artificial delay of each write to the log on disk, for fault injection; 0 if none. */
+    _Atomic uint32_t delay_ms;
     struct log_op ops[LOG_WRITER_OPS_MAX];
 };
 void log_writer_execute(struct worker *worker, struct job_list *jobs);
@@ -226,10 +228,18 @@ enum connection_purpose {
     CONNECTION_INQUIRY, /* opened by this node for one operator's request to another member */
 };
 
-/*
- *   RESOLVING --> CONNECTING --> GREETING --> UP
- *                                   ^  \        \          any --> CLOSING --> freed
- *                        accept ----'   `--> DRAINING: sending a bootstrap or inquiry reply
+/* The states of a connection:
+ *
+ *   RESOLVING --> CONNECTING --> GREETING --> UP              any state --> CLOSING --> freed
+ *                                 ^    |
+ *     accepted connection --------'    `--> DRAINING
+ *
+ *   RESOLVING   waiting for the DNS lookup
+ *   CONNECTING  waiting for the TCP connection to be established
+ *   GREETING    in the handshake, or waiting for the reply to the connection's only request
+ *   UP          carrying regular traffic with an identified peer
+ *   DRAINING    sending the reply to the connection's only request, before closing
+ *   CLOSING     waiting for the libuv handles to close
  */
 enum connection_state {
     CONNECTION_RESOLVING,
@@ -257,8 +267,9 @@ enum connection_end {
  * unidentified node can use. */
 #define CONNECTION_STRANGER_BYTES_MAX (64u * 1024u)
 
-/* The time for which a partly received frame counts as evidence that its sender is alive. The time
- * that the received bytes would take at 1 Mbit/s is added to it. */
+/* A partly received frame counts as evidence that its sender is alive, but only for a limited time:
+ * CONNECTION_PARTIAL_NS, plus the time that the bytes received so far would take at the rate
+ * CONNECTION_PARTIAL_BYTES_PER_S (1 Mbit/s). */
 #define CONNECTION_PARTIAL_NS 1000000000ull
 #define CONNECTION_PARTIAL_BYTES_PER_S (128u * 1024u)
 
@@ -296,7 +307,8 @@ struct connection {
     enum connection_purpose purpose;
     enum connection_state state;
     struct transport *transport; /* borrowed; outlives the connection */
-    /* The slot for one of a peer's three connections that this connection fills, or NULL. */
+    /* The channel to a peer (one of three, by kind of traffic) that this connection serves, or
+     * NULL. */
     struct link *link;
     /* The peer whose port this connection tests for a listening process, or NULL. */
     struct peer *probed;
@@ -354,10 +366,11 @@ struct connection {
     struct reassembly reassembly;
     uint64_t partial_since_ns; /* when the incomplete frame began to arrive; 0 if there is none */
     uint64_t partial_bytes;    /* bytes received since the incomplete frame began to arrive */
-    /* The value of the transport's counter of I/O rounds when the socket was last read. It is used
-     * to limit the bytes read per round. */
+    /* The value of transport->turn, which counts the calls of transport_work(), when the socket was
+     * last read. */
     uint64_t read_turn;
-    /* Bytes read from the socket in the current I/O round, counted to limit them. */
+    /* Bytes read from the socket since the last transport_work() call; reading pauses when they
+     * reach READ_BYTES_MAX. */
     size_t read_bytes;
     bool is_read_held; /* true while reading from the socket is paused */
 
@@ -568,7 +581,7 @@ struct transport {
 };
 
 /* Starts to accept peer connections; the node must be open. Takes ownership of the listening
- * sockets, but only of some of them on failure. */
+ * sockets, and replaces each with -1 in `sockets`. On failure, the caller must close the rest. */
 TL_MUST_CHECK enum tl_err transport_start(struct transport *transport,
                                           struct listen_sockets *sockets);
 void transport_close(struct transport *transport);

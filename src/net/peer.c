@@ -1,20 +1,27 @@
-/* peer.c - keeps three connections to a peer.
+/* peer.c - maintains the three connections to a peer: one for Raft messages, one for bulk data such
+ * as snapshots, and one for forwarded client requests. Each is managed by a `struct link`.
  *
- * The node with the smaller store id connects, so that two nodes never open connections to each
- * other at the same time. It tries the raft class alone until that is up, so that an unreachable
- * peer costs one attempt for each back-off, not three.
+ * Of two nodes, the one with the smaller store id (the id of its data directory) connects, so that
+ * they never open connections to each other at the same time. It opens the other two connections
+ * only once the Raft connection is up, so that each retry for an unreachable peer costs one
+ * attempt, not three.
  *
- * When the first line of the secret file changes, the connecting side opens a replacement (a
- * successor) for each connection. Closing a connection instead would leave the writes that were
- * forwarded on it with an unknown outcome. After the successor's hello each side queues its frames
- * there, and ends the frames of the predecessor with another hello. It reads from the successor
- * only after the peer's last frame, so no frame is lost or overtaken, and the node is not notified.
- * If either connection fails meanwhile, the link is lost as usual.
+ * When the cluster's preferred TLS key (the first line of the secret file) changes, the connections
+ * must be replaced. Simply closing one would leave the outcome of the writes that were forwarded on
+ * it unknown. Instead:
+ * 1. The connecting side opens a new connection (the "successor") while the old one (the
+ *    "predecessor") is still in use.
+ * 2. After the successor's handshake, each side queues new frames on the successor, and sends a
+ *    second hello (handshake message) on the predecessor to mark the end of its frames there.
+ * 3. Each side reads from the successor only after it has received that end mark.
+ * So no frame is lost or reordered, and the node need not be notified. If either connection fails
+ * meanwhile, that is handled like any other lost connection.
  *
- * A lost connection has many possible causes: a cable, a pause, a crash. But when a new connection
- * is refused, the peer's machine is up and its process has ended. The node learns that hundreds of
- * milliseconds before an election timeout would expire. The connecting side learns it from its next
- * attempt; the accepting side makes no attempts, so it sends one probe after a loss.
+ * A lost connection has many possible causes, such as a network fault, a paused process or a crash.
+ * But if a new connection is then refused, the peer's machine is up and its process has ended. The
+ * node thus learns of a crash hundreds of milliseconds before an election timeout would expire. The
+ * connecting side sees the refusal when it reconnects. The accepting side never reconnects, so
+ * after a loss it opens one test connection (a "probe") for this purpose.
  */
 
 #include "net_internal.h"
@@ -116,8 +123,8 @@ struct peer *peer_create(struct transport *transport, const struct member *membe
         link->class = (enum peer_class)i;
         link->peer = peer;
         link->backoff_ms = PUMP_BACKOFF_MIN_MS;
-        /* Mark the refusal as already reported, so that a peer that was never connected is not
-         * reported as down. */
+        /* A refused attempt to connect is reported to the node as the end of the peer's process.
+         * Suppress that report until this connection has been up once. */
         link->is_refusal_reported = true;
         int rc = uv_timer_init(transport->loop, &link->backoff);
         TL_ASSERT(rc == 0);
@@ -255,8 +262,8 @@ static void peer_probe(struct peer *peer)
     }
 }
 
-/* Tells the node that no process listens at the peer's address, once for each of the peer's three
- * connections. */
+/* Handles a refused attempt to connect: tells the node that the peer's process has ended. This is
+ * reported separately for each of the peer's three connections, at most once per loss. */
 static void peer_on_refused(struct peer *peer)
 {
     for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {

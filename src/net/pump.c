@@ -1,13 +1,17 @@
-/* pump.c - starts and stops the pump, which runs the node on an event loop with worker threads.
+/* pump.c - starts and stops the pump: the event loop handles, sockets and threads that run a node.
  *
- *   RUNNING --pump_stop--> DRAINING --drained or timeout--> ENDING_WORKERS --all ended--> CLOSING
- *                                                             --all handles closed--> CLOSED
+ * The pump passes through these stages in order:
+ *   RUNNING         normal operation, until pump_stop() is called
+ *   DRAINING        the node refuses new requests and finishes its pending work, up to a timeout
+ *   ENDING_WORKERS  the worker threads finish their queued jobs and exit
+ *   CLOSING         the libuv handles are being closed
+ *   CLOSED          shutdown is complete
  *
- * pump_hand_over() is called before pump_stop() and does not change the stage: the node serves
- * until pump_stop().
+ * pump_hand_over(), which transfers the node's Raft leaderships to other nodes, is called before
+ * pump_stop(). It does not change the stage, so the node keeps serving requests.
  *
- * No job is lost: threads finish their queues before they end, and the node receives all
- * completions before the handles are closed.
+ * The worker threads finish their queues before they exit, and the node receives the results of all
+ * those jobs before the handles are closed.
  */
 
 #include "net_internal.h"
@@ -94,8 +98,8 @@ static struct pump *pump_create(struct uv_loop_s *loop)
     return pump;
 }
 
-/* Starts the timers, the listening for peers, and the worker threads. The threads come last, so
- * that no later step can fail. */
+/* Starts the timers, starts to accept peer connections, and starts the worker threads. The threads
+ * come last, so that no other step can fail while they are running. */
 static enum tl_err start(struct pump *pump, struct listen_sockets *sockets,
                          struct tl_fault *out_fault)
 {
@@ -167,9 +171,9 @@ static void ignore_stopped(void *context)
     (void)context;
 }
 
-/* Stops the worker threads, closes all handles, and frees the node, without an orderly shutdown.
- * Runs the event loop until the handles are closed, but without blocking, because the caller's own
- * handles may never become idle. */
+/* Stops the worker threads, closes all handles, and frees the node, without an orderly shutdown. To
+ * let the handles close, it runs single non-blocking iterations of the event loop. Running the loop
+ * to completion might never return, because the caller may have active handles on it. */
 void pump_abandon(struct pump *pump)
 {
     TL_ASSERT(pump->stage == PUMP_RUNNING);

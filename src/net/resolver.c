@@ -1,15 +1,17 @@
-/* resolver.c - resolves the names of peers, and keeps their addresses.
+/* resolver.c - resolves the host names of peers, and caches their IP addresses.
  *
- * Each HOST:PORT to connect to is an endpoint, which keeps the addresses of its last successful
- * lookup, so that a connection waits only for the first lookup. Each attempt to connect also starts
- * a new lookup, so that the next attempt finds a host whose address has changed. Late results are
- * kept, too: by the default of resolv.conf(5) the second name server is asked after five seconds,
- * and its result has to serve all following attempts.
+ * Each HOST:PORT has a cache entry (struct endpoint) with the addresses from its last successful
+ * DNS lookup, so a connection has to wait only if no lookup has succeeded yet. An attempt to
+ * connect also starts a new lookup, unless the cached result is recent, so that the next attempt
+ * finds a host whose address has changed. A result is cached however late it arrives, so that later
+ * attempts need not wait for a slow lookup: if the first name server is dead, the second is by
+ * default asked only after five seconds (resolv.conf(5)).
  *
- * A lookup cannot be cancelled, and lasts until the name servers respond or time out. So each has a
- * thread of its own, at most one for each endpoint. Then dead name servers delay neither other
- * names, as they would in libuv's pool, which resolves two names at a time, nor the end of the
- * process. A thread shares only the mailbox with the loop; the last user frees the mailbox.
+ * A lookup cannot be cancelled, and blocks until the name servers respond or time out. So each
+ * lookup runs on a thread of its own, at most one per cache entry. A blocked lookup then delays
+ * neither the exit of the process nor other lookups, as it would in libuv's thread pool, which runs
+ * only two at a time. The only state that these threads share with the event loop is a
+ * reference-counted queue of results (struct mailbox).
  */
 
 #include "net_internal.h"

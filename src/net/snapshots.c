@@ -1,8 +1,9 @@
-/* snapshots.c - the thread that creates snapshots and stores received ones. It is separate from the
- * background thread, because creating a snapshot reads a whole table, and lagging peers wait for
- * the background thread.
+/* snapshots.c - the worker thread that creates snapshots and stores received ones.
  *
- * It has a lower priority than the other threads, because no request waits for a snapshot. */
+ * Creating a snapshot reads a Raft group's whole LMDB table. That work has its own thread so that
+ * it does not delay the reading of log entries for lagging peers (background.c). The thread has a
+ * lower priority than the others, because no request waits for a snapshot.
+ */
 
 #include "net_internal.h"
 

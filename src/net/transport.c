@@ -1,8 +1,9 @@
 /* transport.c - the list of peers, the listening sockets, and the sending of frames.
  *
- * Calls of the node (set_peers, ask, send) are only recorded here. transport_work() executes them
- * after the turn, when calling back into the node is allowed again. So all frames of a turn for a
- * peer are sent by one system call.
+ * When the node asks to change the list of peers or to send a message, the request is only
+ * recorded, because executing it could call back into the node. transport_work() executes the
+ * requests after node_turn() has returned. As a result, the frames that one node_turn() call queues
+ * on a connection are normally sent by one system call.
  */
 
 #include "net_internal.h"

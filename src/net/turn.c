@@ -1,20 +1,24 @@
-/* turn.c - schedules turns: the calls of node_turn(), in which the node handles pending events.
+/* turn.c - schedules "turns": the calls of node_turn(), in which the node handles pending events.
  *
- *   timers   idle   prepare: send, arm the timer   POLL   check: turn if due, send
- *                                                   ^ frames, requests, completions
+ * One iteration of the libuv event loop has these phases:
+ *   prepare  sends queued frames, and sets the timer to the node's next deadline
+ *   poll     waits for events: frames from peers, client requests, completed jobs, the timer
+ *   check    runs a turn if one is due, then sends the frames that the turn has queued
  *
- * An event only marks a turn as due. The turn runs once after the poll, for all events of the poll,
- * so that they share one append op and one or two frames for each peer. If a turn is due before the
- * poll, the poll returns at once; the turn does not run before it, because two turns between two
- * polls would double the time for which heartbeats wait. A loop without events sleeps in the kernel
- * until the node's deadline. Bytes that are left to send, or are part of a frame, make no turn due,
- * because a turn visits every group, and a chunk of a snapshot takes several polls.
+ * An event only marks a turn as due. One turn then handles all events of the poll, so that they
+ * share one append to the Raft log and one or two frames to each peer. If a turn becomes due before
+ * the poll, it still runs after the poll, which then does not block. Running it earlier could put
+ * two turns between two polls, and double the time for which incoming heartbeats stay unread.
+ * Without events, the loop sleeps in the kernel until the node's deadline.
  *
- * The deadline is a timerfd, not a uv_timer. A uv_timer counts whole milliseconds of a clock that
- * stops while the machine is suspended. So a deadline in 2 ms would be up to 1 ms late or, rounded
- * down, keep the loop busy for the last millisecond. A timerfd has nanoseconds, and the clock of
- * node_io.now_ns. Setting it is a system call, so it is not set again when the deadline is
- * postponed: when it fires too early, it is set to the new deadline and no turn runs.
+ * Sending queued bytes or receiving part of a frame does not make a turn due. A turn is expensive
+ * because it visits every Raft group, and a single chunk of a snapshot takes several polls.
+ *
+ * The timer is a timerfd, not a uv_timer, for two reasons. A uv_timer counts whole milliseconds, so
+ * it would fire up to 1 ms late or, if rounded down, make the loop spin until the deadline. And its
+ * clock stops while the machine is suspended. A timerfd counts nanoseconds, on the same clock as
+ * node_io.now_ns. Setting it is a system call, so it is left unchanged when the deadline moves
+ * later: it then fires early, no turn runs, and it is set to the new deadline.
  */
 
 #include "net_internal.h"

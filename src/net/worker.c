@@ -1,8 +1,8 @@
 /* worker.c - a worker thread with its job queue, and the list of completed jobs.
  *
- * A job has exactly one owner at a time: the loop creates it, the queue passes it to the thread,
- * and the completions pass it back. Both threads access only the heads of the lists, under a lock
- * that is held for a few instructions and never during I/O.
+ * A job has exactly one owner at a time: the event loop creates it, the job queue passes it to the
+ * worker thread, and the list of completed jobs passes it back. Each of these two lists has a lock,
+ * which is held only to link or unlink jobs, and never during I/O.
  */
 
 #include "net_internal.h"
