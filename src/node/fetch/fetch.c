@@ -1,28 +1,30 @@
 /* fetch.c - fetches: reads of any Raft group, executed by this node or by a peer.
  *
- *   node_fetch, a peer's FRAME_FETCH
- *        v
- *     SEEKING --a caught-up replica here--> READING --read index applied--> READY --> result
- *      ^  |                                    |                     +--> SCANNING --> result
- *      |  +--else, local request--> ASKED      |                            ^   |
- *      |                              |  |     |                            +---+ next slice
- *      +--refused, lost, silent-------+  |     |
- *      +--no read index in time----------|-----+
- *                                        +--reply--> result
+ * A fetch reads one row, a key range, an idempotency record (the stored result of an earlier write)
+ * or watch events (recent changes of keys). It comes from node_fetch() or from a peer. Its states:
  *
- * A read can be repeated any number of times, so after any error the next replica is tried after a
- * short delay. A fetch from a peer is executed by this node or refused at once; the peer then tries
- * other nodes. Each fetch counts as one waiting request (requests/wait.c); while it is READING, its
- * read is counted instead. The memory for its keys is not counted, because it belongs to the
- * caller, or to one of at most NODE_REQUESTS_MAX frames of FETCH_BYTES_MAX.
+ *   SEEKING   Chooses a node. Next is READING if the local replica is up to date, otherwise ASKED.
+ *   READING   Waits until the local replica has applied a Raft read index. Next is SCANNING for a
+ *             key range, otherwise READY. Returns to SEEKING if no read index arrives in time.
+ *   READY     Is read from the local replica in one step.
+ *   SCANNING  Is read from the local replica in several short steps.
+ *   ASKED     Waits for a peer's reply. Returns to SEEKING if the peer refuses, disconnects or
+ *             stops responding.
  *
- * A fetch of events needs no read index. It goes from SEEKING to READY if this node's history has
- * the events, and ends with TL_ERR_COMPACTED when all replicas that can be asked lack them.
+ * Reads are safe to repeat, so if one replica fails, the next is tried after a short delay. A fetch
+ * from a peer is not retried here: this node replies with an error, and the peer tries other nodes.
+ *
+ * Each fetch counts once against the node's limit on waiting requests (requests/wait.c). The bytes
+ * of its keys are not counted: they belong to the local caller, or to a peer's message, and there
+ * are at most NODE_REQUESTS_MAX such messages of at most FETCH_BYTES_MAX each.
+ *
+ * A fetch of watch events needs no read index, and skips READING. It fails with TL_ERR_COMPACTED if
+ * all reachable replicas have already discarded the events.
  *
  * Invariants, checked by fetch_check() when a fetch enters a state and when it ends:
- *   1. a fetch that was sent to a peer has a slot, through which the reply finds the fetch.
+ *   1. a fetch that was sent to a peer is in fetches.slots, where the reply finds it by request id.
  *   2. a fetch from a peer is never forwarded to a third node.
- *   3. a row or a record is read at once, a range in slices.
+ *   3. only key ranges are read in several steps.
  */
 
 #include "../requests/list.h"
@@ -46,8 +48,8 @@ _Static_assert(FETCH_ENDING + 1 == NODE_FETCH_STATES_COUNT, "each state has its 
 
 /* The limit on concurrent read requests from one peer. */
 #define PEER_FETCHES_MAX (NODE_REQUESTS_MAX / 4)
-/* The time that one iteration of the event loop may spend on single-row reads, and again on range
- * reads. */
+/* The time that one iteration of the event loop may spend on range reads. All other reads together
+ * get the same amount of time. */
 #define TURN_NS 1000000ull
 /* A replica serves reads only if it was up to date with its leader this recently. */
 #define FRESH_NS 1000000000ull
@@ -74,7 +76,8 @@ static void schedule_check(struct node *node, uint64_t time_ns)
 static void take_place(struct node *node, const struct node_fetch *fetch)
 {
     bool has_place = node_begin_request(node, fetch->fetch.group, 0);
-    /* Cannot exceed the limit on waiting requests, because one of them has just ended. */
+    /* The limit on waiting requests cannot be exceeded: the wait for a read index was counted as a
+     * request in place of this fetch, and has just ended. */
     TL_ASSERT(has_place);
 }
 
@@ -389,8 +392,8 @@ static bool should_abort(struct node *node, const struct node_fetch *fetch)
            !hears_quorum(node, fetch->fetch.group);
 }
 
-/* Returns true if the local replica has applied revisions after the one from which watch events are
- * requested, and so can either supply the events or report that they have been discarded. */
+/* Returns true if the local replica can answer a request for the key changes after a given
+ * revision: it has applied a later revision, and is not yet known to have discarded the changes. */
 static bool has_events_here(const struct node *node, const struct node_fetch *fetch)
 {
     const struct fetch *asked = &fetch->fetch;
@@ -449,9 +452,9 @@ void node_fetches_seek(struct node *node)
 
 /* ---- outcomes ---- */
 
-/* Completes the read request, or repeats it if the result may be stale. The result is stale if it
- * predates the commit of a write that this node had accepted without a quorum; the client would
- * then miss its own write. */
+/* Completes the read request, or repeats it if the row may be stale. This node may have
+ * acknowledged a write without a quorum, and had the group commit it later. A row from a replica
+ * that has not applied that write yet would hide the client's own write. */
 static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err err,
                         const struct fetch_result *result)
 {

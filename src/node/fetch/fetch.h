@@ -21,8 +21,8 @@ void node_fetches_close(struct node *node);
 /* ---- view.c ---- */
 /* Reads the rows for a read request until node_monotonic_ns() reaches limit_ns. If *out_is_done is
  * false, the next call continues after the last key read. The result is valid until the next call.
- * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if the table has too many readers,
- * and TL_ERR_DAMAGED if the table cannot be read, in which case the node may have failed. */
+ * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if the group's LMDB table has too
+ * many readers, and TL_ERR_DAMAGED if it cannot be read; that error may also stop the node. */
 TL_MUST_CHECK enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
                                            uint64_t limit_ns, struct fetch_result *out_result,
                                            bool *out_is_done);

@@ -1,9 +1,9 @@
-/* view.c - reads the rows for a fetch from the group's views on this node.
+/* view.c - reads the rows for a fetch (a read request) from this node's replica.
  *
- * A view is a consistent snapshot of a table and its memtables. A long range is read in slices,
- * each from a new view, so that no turn of the event loop takes long and no view stays open for
- * long. The read index was applied before the first slice, and every later view of the same replica
- * is at least as new.
+ * A view is a consistent snapshot of the group's LMDB table and its memtables. A long key range is
+ * read in several steps, each from a new view, so that the event loop is not blocked and no view
+ * stays open for long. No step returns stale rows: the replica applied the request's Raft read
+ * index before the first step, and each later view is at least as new.
  */
 
 #include "fetch.h"

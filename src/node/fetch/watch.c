@@ -1,24 +1,26 @@
-/* watch.c - watches, which deliver each revision of a key range once, in order and unsplit.
+/* watch.c - watches, which deliver the changes (events) in a key range to a client.
  *
- * A watch has no queue. It has one part for each of its groups, and a part has only a position: the
- * last revision that the part has processed.
+ * Each event is delivered once, in the order of its Raft group's revisions, and the events of one
+ * revision are delivered together. Events are not queued per watch. Instead a watch has one "part"
+ * for each Raft group that it covers, and the part stores its position: the last revision that it
+ * has processed. A part is in one of three states:
  *
- *              an event in its range, or a gap in the history
- *      IDLE ---------------------------------------------------> BEHIND --> on_events
- *           <--- it has read all of this node's history -------   |  ^
- *                                                                 v  | a report that is ahead
- *      this node has no current replica, and no report is ahead: WAITING
- *
- * A part in the state BEHIND reads this node's history of events. If the history lacks the next
- * revision, or this node has no current replica, the part fetches the events from a peer. Only
- * committed entries are applied, so all replicas have the same events for a revision. A report is
- * the status message of a group's leader (peers/reports.c); it is "ahead" if its revision is above
- * the part's position.
+ *   BEHIND   There may be events after its position. It reads them from the local replica's
+ *            history of recent events, and passes them to the on_events callback. If that history
+ *            is unusable or lacks the next revision, it fetches them from a peer. All replicas have
+ *            the same events for a revision, because they apply only committed entries.
+ *   IDLE     It has read the whole local history. It becomes BEHIND when an event in its key range
+ *            is applied, or when the local history can no longer rule out such an event.
+ *   WAITING  This node has no up-to-date replica, and knows of no revision after the position. The
+ *            part becomes BEHIND when the leader's status message (peers/reports.c) announces a
+ *            newer revision, or when the local history becomes usable.
  *
  * Invariants:
- *   1. the range of an IDLE part has no event in (position, dispatched] of its group.
+ *   1. an IDLE part has no undelivered event up to its group's `dispatched`, the last revision
+ *      whose events have been compared with the key ranges of the IDLE parts.
  *   2. a position never decreases.
- *   3. a watch is in the list `ready` if and only if it has ended, or can be served.
+ *   3. a watch is in the list `ready` if and only if it has an error to report, or it has a BEHIND
+ *      part, its client wants more events, and it is not waiting for a peer's reply.
  */
 
 #include "../requests/list.h"
@@ -26,7 +28,8 @@
 
 #include <stdlib.h>
 
-/* A replica feeds watches if it was up to date with its leader this recently. */
+/* The local replica counts as an up-to-date source of watch events if it had caught up with its
+ * leader at most this long ago. */
 #define CURRENT_AGE_MS 1000u
 #define LEADERLESS_NS 3000000000ull
 #define CHECK_NS 50000000ull
@@ -34,7 +37,8 @@
 /* The work that watches may do in one iteration of the event loop, about a millisecond. One unit is
  * the cost of inspecting one watch event. */
 #define TURN_WORK 16384
-#define PART_WORK 16 /* work budget used by changing a watch's state in one Raft group */
+/* The share of TURN_WORK that is used by updating one watch's state for one Raft group. */
+#define PART_WORK 16
 /* The share of an event loop iteration's work budget (TURN_WORK) that is used by sending one
  * message to a watching client. */
 #define MESSAGE_WORK 128
@@ -47,7 +51,8 @@ struct watch_part {
     raft_group group;
     enum part_state state;
     uint64_t position;
-    /* The watched key range, in the group's interval tree while the watch awaits changes. */
+    /* The watched key range. While the watch has no undelivered events in this Raft group, the
+     * range is in the group's interval tree, which finds the watches of a changed key. */
     struct interval interval;
     /* The links in the group's list of watches that wait for the leader to report a newer
      * revision. */
@@ -99,7 +104,8 @@ static void make_behind(struct node *node, struct watch_part *part)
     struct group_watches *watches = watches_of(node, part);
     if (part->state == PART_IDLE) {
         interval_remove(&watches->idle, &part->interval);
-        /* An idle watch had no matching events up to the last revision checked for its group. */
+        /* Skip ahead: no key in the watched range changed up to revision `dispatched`, or the watch
+         * would have been woken earlier. */
         part->position = TL_MAX(part->position, watches->dispatched);
     } else if (part->state == PART_WAITING) {
         unlink_waiting(watches, part);
@@ -114,7 +120,8 @@ static void make_idle(struct node *node, struct watch_part *part)
 {
     struct group_watches *watches = watches_of(node, part);
     TL_ASSERT(part->state == PART_BEHIND);
-    /* (1) An idle watch has processed all revisions checked for its group. */
+    /* (1) Only changes after revision `dispatched` wake an idle watch, so the watch must already
+     * have processed the earlier ones. */
     TL_ASSERT(part->position >= watches->dispatched);
     part->state = PART_IDLE;
     part->watch->behind &= ~bit_of(part);
@@ -272,10 +279,10 @@ static bool wake_idle(struct node *node, raft_group id)
     return true;
 }
 
-/* Wakes the watches that were waiting for a source of the group's events, if the leader has
- * reported a newer revision or the local history of changes is usable. The history is tested on
- * every call, because a damaged replica may lose and regain it between two calls of
- * check_source(). */
+/* Wakes the watches that had nowhere to get the group's events from, if the leader has reported a
+ * newer revision or the local replica's history of changes is usable. The history is tested on
+ * every call, because it can become unusable and usable again (through damage and repair) between
+ * two periodic runs of check_source(). */
 static void wake_waiting(struct node *node, raft_group id)
 {
     struct group_watches *watches = &node->watches.groups[id];
@@ -373,8 +380,8 @@ static bool serve_part(struct node *node, struct watch_part *part)
         node->watches.work_left -= checked_count;
         if (err != TL_OK) return fetch_events(node, part);
     }
-    /* No watch may become idle while the group's idle watches are still being woken; otherwise the
-     * waking might never finish. */
+    /* Waking a group's idle watches can take several iterations of the event loop (is_waking). No
+     * watch may become idle meanwhile, or there might always be another one to wake. */
     bool may_be_idle = position >= TL_MAX(last, watches->dispatched) && !watches->is_waking;
     bool has_moved = position > part->position;
     part->position = position;
@@ -489,8 +496,8 @@ enum tl_err node_watch_open(struct node *node, struct node_watch *watch, const u
         };
         if (watches_of(node, part)->parts_count++ > 0) continue;
         watches_of(node, part)->current_ns = node->now_ns;
-        /* check_source() cannot report that the group's events are out of date, because its timer
-         * was just reset. */
+        /* Choose where the group's events come from. The result only tells whether the time since
+         * current_ns has become too long, and current_ns was just set. */
         (void)check_source(node, part->group);
     }
     list_push(&node->watches.others, watch);
@@ -512,7 +519,8 @@ uint64_t node_watch_position(const struct node *node, const struct node_watch *w
     TL_ASSERT(watch->parts != NULL && place < watch->groups_count);
     const struct watch_part *part = &watch->parts[place];
     if (part->state != PART_IDLE) return part->position;
-    /* (1) An idle watch had no events up to the last revision checked for its group. */
+    /* (1) No key in an idle watch's range has changed up to revision `dispatched`, so the watch has
+     * in effect reached that revision. */
     return TL_MAX(part->position, node->watches.groups[part->group].dispatched);
 }
 

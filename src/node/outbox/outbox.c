@@ -1,23 +1,28 @@
 /* outbox.c - sends the writes that were accepted without a quorum, once a quorum is back.
  *
- *   IDLE --the first entry of a group with a leader--> ASKING   its idempotency record is read
- *    ^                                                  | | |
- *    |   +--------------- it has a record --------------+ | +--> DOUBTFUL: the entry is dropped
- *    |   |                                                v
- *    |   v                                             MARKING   its mark is written to the disk
- *    +-- DECIDED <------------ result ------- SENT <------+
- *    |    applied here: the entry is removed   |
- *    +------------- no result: the group pauses +
+ * The outbox is an on-disk queue of such writes. They are sent one at a time, and in queue order
+ * within each Raft group. Each has an Idempotency-Key, under which the group stores the write's
+ * result (its idempotency record). An attempt to send a write has these stages:
  *
- * An entry is one queued write. Its mark, a flag on disk, records that the entry may have been
- * sent; include/trilith/store/outbox.h explains why an entry cannot take effect twice. The entries
- * of a group keep their order. Each entry is sent as a conditional write. If an entry follows an
- * earlier entry for the same key, its condition is set from the earlier entry's result. If an entry
- * is dropped, the later entries for its key are dropped, too.
+ *   ASKING    The write's idempotency record is read. If it exists, an earlier attempt was
+ *             executed, and the next stage is DECIDED. Otherwise it is MARKING or DOUBTFUL.
+ *   MARKING   A flag that says "may have been sent" is written to disk. The next stage is SENT.
+ *   SENT      The write waits for its result. The next stage is DECIDED.
+ *   DECIDED   The result is known, and the write is about to be removed from the queue.
+ *   DOUBTFUL  An earlier attempt may have created the key, but the group may have deleted the
+ *             idempotency record since. A repeat would be unsafe, so the write is dropped.
  *
- * Reads on this node always see either an entry or its result. If the local replica serves reads,
- * an entry is removed only after that replica has applied the result. Otherwise rows are fetched,
- * and a fetch checks that its result is recent enough (fetch/fetch.c).
+ * If an attempt fails, the write is retried after a delay. include/trilith/store/outbox.h explains
+ * why a write cannot take effect twice.
+ *
+ * A write takes effect only if its key is still as it was when the write was accepted, or as the
+ * preceding queued write of that key left it. Otherwise the write is dropped, and so are the queued
+ * writes of the key that build on it.
+ *
+ * A client that reads from this node does not lose sight of its write when the write leaves the
+ * queue. If the local replica serves reads, the write is removed only after that replica has
+ * applied it. Otherwise rows are read from peers, and fetch/fetch.c rejects replies that predate
+ * the write.
  */
 
 #include "outbox.h"
@@ -100,8 +105,8 @@ static void drop(struct node *node, const struct outbox_entry *entry, const char
 static void move_successor(struct node_outbox *outbox, uint64_t number, uint64_t revision)
 {
     struct outbox_entry *next = outbox_successor(&outbox->entries, number);
-    /* Each update of the on-disk write queue removes at most one write, so it changes the condition
-     * of at most one later write. */
+    /* A disk update of the queue can store a new expected revision for only one write. That is
+     * enough, because this is done only when a write is removed, at most once per update. */
     TL_ASSERT(outbox->change.moved == 0);
     if (next == NULL) return;
     next->previous = 0;
@@ -124,7 +129,8 @@ static void conclude(struct node *node)
         move_successor(outbox, entry->number, outbox->status == KV_DELETED ? 0 : outbox->revision);
         remove_entry(node, entry->number);
         break;
-    /* The write's condition on the key's revision did not hold; it cannot fail otherwise. */
+    /* The write was rejected because the key no longer has the revision that the write expected. No
+     * other failure is possible here. */
     default:
         drop(node, entry, "a quorum has written the key since");
         break;
@@ -246,8 +252,9 @@ static void on_asked(struct node_fetch *fetch, enum tl_err err, const struct fet
     }
 }
 
-/* Starts reading the queued write's idempotency record, to learn whether an earlier attempt was
- * executed. The read also shows that the group has a quorum before the write is flagged as sent. */
+/* Starts reading the queued write's idempotency record (the result that the group stores when it
+ * executes the write), to learn whether an earlier attempt was executed. The read needs a quorum,
+ * so it also avoids flagging the write as "may have been sent" while the group cannot commit it. */
 static void ask(struct node *node, const struct outbox_entry *entry)
 {
     struct node_outbox *outbox = &node->outbox;

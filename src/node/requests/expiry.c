@@ -1,8 +1,9 @@
-/* expiry.c - runs a replica's lease clock (rules/lease_clock.h), and proposes ticks.
+/* expiry.c - expires keys and leases.
  *
- * A tick is a command that deletes expired keys and leases. It also records the lease clock in the
- * log, so that the next leader or process continues from that time. A leader therefore proposes
- * ticks even when nothing has expired.
+ * Expiry times are measured by the replica's lease clock (rules/lease_clock.h), which this file
+ * advances. The leader proposes "ticks": commands that delete the expired keys and leases. A tick
+ * also records the clock's time in the Raft log, so that the clock continues from there after a
+ * leader change or a restart. The leader therefore proposes ticks even when nothing has expired.
  */
 
 #include "requests.h"
@@ -16,8 +17,8 @@
 
 /* ---- the clock that expires keys and leases ---- */
 
-/* Returns true while a backup is being restored. From the first command of a restore until the
- * last, a group has rows but still has its initial revision. */
+/* Returns true while a backup is being restored. A group that has rows but still has the revision
+ * of an empty group is in the middle of a restore, which changes the revision only at its end. */
 static bool is_restoring(const struct node_group *group)
 {
     const struct group_state *state = &group->state.group;
@@ -48,8 +49,8 @@ void node_group_set_lease_clock(struct node_group *group)
 }
 
 /* Sets the lease clock (the clock that expires keys) to the time in the command just applied. A
- * leader's clock is normally ahead of its own entries and is left alone; it can lag only if a
- * repair has made the leader apply an entry again. */
+ * leader that wrote this time itself keeps its clock, which has advanced since. The exception is a
+ * leader whose clock is behind, which happens only when it reapplies entries to repair its data. */
 void node_group_stamp_applied(struct node_group *group)
 {
     const struct group_state *state = &group->state.group;

@@ -1,20 +1,20 @@
-/* log_query.c - reads Raft log entries for clients, and verifies the hash chain of a whole log.
+/* log_query.c - reads Raft log entries for clients, and verifies a whole log.
  *
- *   node_log_query -> queued -> entries in memory --------------------> on_done
- *                       ^  \-> a read on the background thread -> done -^
- *                       '------- a check: back to the end of the queue after each slice
+ * Queries wait in a queue. A query for entries is answered from memory if possible, and otherwise
+ * by a disk read on the background thread. A verification checks the hash of every entry, which
+ * also covers the previous entry's hash. It reads a limited number of entries at a time, and
+ * returns to the end of the queue after each read.
  *
- * Only one read of all queries is in progress at a time, so other work of the background thread
- * waits for one slice at most. A check does not slow down the log writer, except for memory
- * bandwidth: each slice has its own read transaction, so that freed pages can be used again.
+ * Only one disk read runs at a time, so other work of the background thread waits for at most one
+ * such read. Each read has its own short LMDB transaction, because a long transaction would keep
+ * the log writer from reusing freed pages.
  *
- * After each start the log of every group is checked once, after the replay. Corruption is thus
- * found while the other replicas still have the entries, rather than when a peer needs the corrupt
- * entry.
+ * After the node has started and replayed its logs, it verifies each group's log once. Corruption
+ * is thus found while other replicas still have the entries, and not only when a peer needs them.
  *
  * Invariants, checked by query_check() when a query enters the queue and when it leaves it:
- *   1. a query owns a read from the start of the read until its entries have been handled.
- *   2. at most one read is in progress.
+ *   1. query->read is set from the start of a read until the entries read have been processed.
+ *   2. at most one disk read is in progress.
  */
 
 #include "list.h"
@@ -61,7 +61,7 @@ static void query_check(const struct node *node, const struct node_log_query *qu
 {
     TL_ASSERT(query->on_done != NULL);
     TL_ASSERT(query->state != LOG_QUERY_IDLE);
-    /* (1) A query has a read job if and only if it is past the queued state. */
+    /* (1) A query refers to a read of log entries if and only if that read is running or done. */
     TL_ASSERT((query->read != NULL) == (query->state != LOG_QUERY_QUEUED));
     /* (2) The node records its one running log read, so that no second read starts. */
     if (query->state == LOG_QUERY_READING) TL_ASSERT(node->log_queries.is_reading);
@@ -283,8 +283,9 @@ static void begin_entries(struct node_group *group, struct node_log_query *query
     }
 }
 
-/* Handles the completed read of a query for entries. The log store deletes entries before the Raft
- * core learns of it, so after TL_ERR_COMPACTED the query restarts with the new bounds. */
+/* Handles the completed disk read of a query for log entries. Compaction deletes entries from disk
+ * before the Raft core learns of it, so the read may have asked for deleted entries
+ * (TL_ERR_COMPACTED). The query then restarts with the log's current first and last index. */
 static void on_entries_read(struct node *node, struct node_log_query *query)
 {
     TL_ASSERT(query->state == LOG_QUERY_READ_DONE);

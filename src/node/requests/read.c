@@ -1,14 +1,19 @@
 /* read.c - decides when this replica may serve a read.
  *
- *   linearizable   GATHERING -> ASKED (a Raft read round, shared by all reads of the pass)
- *                  -> CONFIRMED (the round has a read index) -> ready when that index is applied
- *   causal         the same, but ready as soon as the applied log time reaches the causal token
- *   local          ready at once
- *   tentative      served without a quorum, where that is allowed (tentative.c)
+ * That depends on the consistency that the client asks for:
  *
- * A round begins after the reads that share it have arrived (Raft thesis 6.4). A read never joins a
- * round in progress, because the round's replies may be older than the read (compare
- * etcd-io/etcd#20418).
+ *   linearizable  The read waits for a Raft read index to be requested (state GATHERING), to be
+ *                 confirmed by a quorum (ASKED), and to be applied here (CONFIRMED).
+ *   causal        The same, but the read is served earlier if the timestamp of the last applied
+ *                 entry reaches the newest timestamp that the client has seen.
+ *   local         The read is served at once, and may be stale.
+ *
+ * If the quorum is unreachable, some reads may be served without it (tentative.c).
+ *
+ * A "round" is one request for a read index. It is shared by the reads that arrived in the same
+ * iteration of the event loop, and begins after they have arrived (Raft thesis 6.4). A read never
+ * joins a round in progress, because the peers may have confirmed the leader before the read
+ * arrived, and the read could then miss a newer leader's writes (compare etcd-io/etcd#20418).
  *
  * Invariants, checked by read_check():
  *   1. a local read never waits.
@@ -132,15 +137,17 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     read->state = READ_IDLE;
     read->is_tentative = false;
     enum tl_err err = node_admit_request(node);
-    /* A one-node cluster that another cluster lists as a member still serves local reads, so that
-     * the operator can export the keys before emptying the data directory. */
+    /* TL_ERR_OTHER_CLUSTER means that this node runs as a one-node cluster although another cluster
+     * lists it as a member, probably because its disk was wiped. Reads with local consistency still
+     * work, so that the operator can save its keys before resetting it. */
     if (err == TL_ERR_OTHER_CLUSTER && read->consistency == NODE_LOCAL) err = TL_OK;
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL || read->consistency == NODE_LOCAL);
     if (group != NULL && group->repair.is_damaged) return TL_ERR_DAMAGED;
     if (group != NULL && read->consistency == NODE_LOCAL && node_group_is_rewound(group)) {
-        /* The table was replaced by an older copy, so a local read could go back in time. */
+        /* The group's LMDB table was replaced by an older copy and has not caught up yet, so the
+         * read could return older data than an earlier read did. */
         return TL_ERR_STARTING;
     }
     if (is_covered(group, read)) {
@@ -208,8 +215,9 @@ static void ready_list(struct node_group *group, struct read_list *list)
         }
         bool is_ready = read->state == READ_CONFIRMED && applied >= read->read_index;
         if (is_ready || is_covered(group, read)) {
-            /* All entries that were committed when the read arrived have been applied, so a
-             * client's timestamp (its causal token) that is still ahead of the log is invalid. */
+            /* Reject the read if the timestamp that the client claims to have seen is far ahead of
+             * the log. This replica has caught up far enough for the read, so replication lag
+             * cannot be the cause. */
             bool is_ahead = node_group_token_is_ahead(group, read->causal_token_us);
             bind_to_replica(read, group);
             finish_later(node, read, is_ahead ? TL_ERR_AHEAD : TL_OK);

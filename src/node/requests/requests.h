@@ -43,8 +43,8 @@ void node_log_query_read_done(struct node *node, struct node_job *job, enum tl_e
                               const struct tl_fault *fault);
 /* Ends all pending queries of the Raft log with TL_ERR_STOPPING. */
 void node_log_queries_close(struct node *node);
-/* Fails the node if a log query has found corruption and the grace period for reporting it to
- * clients has passed. */
+/* Stops the node with an error if a query has found corruption in a Raft log. Waits until
+ * NODE_DAMAGE_GRACE_NS after the discovery, so that the query's client gets its reply first. */
 void node_check_damage(struct node *node);
 
 /* ---- read.c ---- */
@@ -62,9 +62,9 @@ uint64_t node_group_alone_ns(const struct node_group *group);
 /* Returns true if this node has data at least as new as seen_us, the newest log entry timestamp
  * that a client has seen. */
 bool node_is_newest_here(const struct node *node, uint64_t seen_us);
-/* Accepts a queued write without a quorum: sets its result and adds it to the on-disk queue of
- * writes to be replicated later. Returns false if that queue or the disk is full, or if the key's
- * row cannot be read. */
+/* Accepts a waiting write without a quorum: sets its result and adds it to the outbox, the on-disk
+ * queue of writes to be replicated later. Returns false if the outbox or the disk is full, or if
+ * the key's row cannot be read. */
 TL_MUST_CHECK bool node_group_keep_write(struct node_group *group, struct node_write *write);
 /* Returns true if the write must wait because earlier writes of its key, accepted without a quorum,
  * have not been replicated yet. */

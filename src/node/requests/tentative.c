@@ -1,19 +1,21 @@
 /* tentative.c - requests that are served without a quorum (--tentative-writes).
  *
- * This applies only to the causal APIs (/key-value-store, /kvs), never to /v1. The replica on this
- * node must be a voter, belong to its tablet's shard (the set of nodes to which its Raft group is
- * assigned), have been up to date, and have had no contact with a quorum for
- * NODE_TENTATIVE_AFTER_NS. Then
+ * This applies only to the causally consistent HTTP APIs (/key-value-store, /kvs), never to /v1.
+ * The local replica must be a voter on one of the nodes to which its Raft group is assigned. It
+ * must have had no contact with a quorum for NODE_TENTATIVE_AFTER_NS, and have been up to date
+ * shortly before it lost contact. Then
  *
- *   a read   returns the applied row, or a newer entry of the outbox (an on-disk write queue)
- *   a write  is added to the outbox, and acknowledged when its entry is on disk
+ *   a write  is added to the outbox, an on-disk queue of writes to be replicated later, and is
+ *            acknowledged once it is on disk
+ *   a read   returns the local replica's row, or a newer write of the key from the outbox
  *
- * Only queued writes that were never proposed or forwarded are accepted, because any other write
- * may still take effect through the log. If a client has seen a later time than this node has, this
- * node lacks an entry, and the client's request waits for that entry.
+ * A write that has already been proposed or forwarded to the leader is not accepted this way,
+ * because it may still take effect through the Raft log. A request also has to wait if its client
+ * has seen a newer log timestamp than this node has, because this node then lacks data that the
+ * client has seen.
  *
- * While the outbox contains entries for a key, later writes of the key wait until those entries
- * have been sent (outbox/outbox.c). Otherwise the writes would be executed in the wrong order.
+ * While the outbox contains writes of a key, later writes of that key are not sent to the leader
+ * until those have been sent (outbox/outbox.c). Otherwise they would execute in the wrong order.
  */
 
 #include "requests.h"
@@ -68,8 +70,8 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
     if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
     if (group->repair.is_damaged || node_group_is_rewound(group)) return NODE_NEVER;
-    /* The replica is stale: it has not applied a write that this node accepted without a quorum and
-     * has since had committed through another node. */
+    /* The replica is stale: this node once accepted a write without a quorum, the group has since
+     * committed that write, and this replica has not applied it yet. */
     if (group->state.group.index < node->outbox.executed[group->id]) return NODE_NEVER;
     const struct raft_conf *conf = raft_newest_conf(group->raft);
     uint64_t quorum_ns = majority_heard_ns(node, conf->voters, conf->voters_count);
@@ -183,8 +185,9 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     struct outbox_entry *entry = outbox_add(&outbox->entries, group->id, TL_TAKE(&write->entry));
     entry->previous = previous;
     entry->revision = previous == 0 && is_there ? row.revision : 0;
-    /* The write's timestamp is only just above all timestamps that this node has given to clients,
-     * so that later timestamps from other nodes are still recognized as newer. */
+    /* Give the write the smallest timestamp above all that this node has given to clients. With a
+     * larger one, this node could wrongly appear to have data that a client has seen on other nodes
+     * (see node_is_newest_here()). */
     entry->time_us = outbox->time_us = newest_time_us(node) + 1;
     if (outbox->unwritten == NULL) outbox->unwritten = entry;
     write->kept_number = entry->number;

@@ -1,35 +1,32 @@
 /* write.c - a write from its arrival to its outcome.
  *
- *              node_write, a peer's forward
- *                        v
- *        +----------> QUEUED ----no leader in time, full, deadline----> not executed
- *        |  propose_one |  | forward_one
- *        |              |  +-------> FORWARDED --reply--> result, or the leader's error
- *        |              v                |  |  |
- *        |          PROPOSED             |  |  +--deadline, link lost and not keyed--> unknown
- *        |           |  |  |             |  |
- *        |           |  |  +-- applied: same term -> result, other term -> replaced (not executed)
- *        |           |  +----- deadline -> unknown
- *        |           (losing leadership ends no write)
- *        +---- the leader refused, nothing was sent, or keyed and the link was lost ----+
+ * A write comes from node_write() or from a peer. Its states:
  *
- *          QUEUED --no quorum, and it may be tentative--> KEPT --on the disk--> result
+ *   QUEUED     Waits to be proposed or forwarded. Fails if no leader is found in time, if a size
+ *              limit is reached, or at its deadline.
+ *   PROPOSED   Was appended to the Raft log while this node was the leader, and keeps waiting if
+ *              leadership is lost. Succeeds when its entry is applied, and fails if an entry of
+ *              another term replaces it. At its deadline the outcome is unknown.
+ *   FORWARDED  Was sent to the leader, and waits for the reply. Returns to QUEUED if sending failed
+ *              or the receiver refused it. If the connection breaks, a write with an
+ *              Idempotency-Key returns to QUEUED; any other has an unknown outcome. At its deadline
+ *              the outcome is unknown.
+ *   KEPT       Was accepted without a quorum (tentative.c). Succeeds once it is on the local disk.
  *
- * If only the link to a group's leader is down, the write is forwarded to a relay: a member that
- * reports that it reaches the leader (peers/reports.c).
+ * If this node cannot reach the leader but another node reports that it can (peers/reports.c), the
+ * write is forwarded to that node, the "relay", which passes it on.
  *
- * The outcome is "not executed" only if no copy of the write can be in a log and still be
- * committed. After a write with an Idempotency-Key ("keyed") has been sent again, its first copy
- * may have been executed (may_be_executed): from then on every outcome except the result is
- * "unknown". Several copies of such a write may be in the log, but only one is executed, because
- * the state machine recognizes the Idempotency-Key.
+ * A write fails with an error that means "not executed" only if no copy of it can still be
+ * committed. Once a write with an Idempotency-Key has to be sent again, its first copy may have
+ * been executed (may_be_executed), so any later error is reported as "outcome unknown". Several
+ * copies may reach the log, but the state machine recognizes the key and executes only one.
  *
  * Invariants, checked by write_check() when a write enters a state and when it ends:
- *   1. a write has its entry while it may still be sent, and none while the Raft core owns it.
- *   2. a write has a request id, and the id's slot, exactly while it is FORWARDED.
- *   3. a write of a peer is forwarded only if the peer has asked for a relay, and then only to the
- *      leader. A write that may be in a log is never accepted without a quorum.
- *   4. the proposed writes of a group are in the order of the log.
+ *   1. a write owns its log entry while it may still be sent; proposing hands the entry to Raft.
+ *   2. a write has a request id, and is found by it in forwards.slots, exactly while FORWARDED.
+ *   3. a peer's write is forwarded only if the peer has asked this node to be a relay, and then
+ *      only to the leader. A write that may be in a log is never accepted without a quorum.
+ *   4. the proposed writes of a group are listed in log order.
  */
 
 #include "list.h"
@@ -294,10 +291,11 @@ void node_write_cancel(struct node *node, struct node_write *write)
 
 /* ---- proposals ---- */
 
-/* Chooses the timestamp of the write's log entry. The timestamp is not below the client's causal
- * token (the newest timestamp that the client has seen), which orders dependent writes across
- * groups. A token cannot push timestamps beyond the bounds in log_time.h. Returns false if the
- * write must wait, or has failed because the token is invalid. */
+/* Chooses the timestamp of the write's log entry. It must not be below the client's causal token
+ * (the newest timestamp that the client has seen), so that dependent writes are ordered even across
+ * Raft groups. Timestamps may only advance at a limited rate (log_time.h), so the write may have to
+ * wait. Returns false then, or if the write has failed because the token is too far in the
+ * future. */
 static bool take_time(struct node_group *group, struct node_write *write, uint64_t causal_token_us,
                       uint64_t *time_us)
 {
@@ -315,8 +313,8 @@ static bool take_time(struct node_group *group, struct node_write *write, uint64
 }
 
 /* Returns true if the write must keep waiting for the leader's log timestamps to reach the newest
- * timestamp that its client has seen. Uses an earlier estimate of the wait, valid within one term,
- * to avoid decoding the command again. */
+ * timestamp that its client has seen. To avoid decoding the command again, this uses the end of the
+ * wait that take_time() estimated, unless the Raft term has changed since. */
 static bool is_waiting_for_time(const struct node_group *group, const struct node_write *write)
 {
     TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
@@ -332,8 +330,10 @@ struct proposing {
     enum tl_err space[2];
 };
 
-/* Returns true if the write must wait until the leader has applied another entry: either the entry
- * that raises the group's data format version (peers/formats.c), or the first entry of the term. */
+/* Returns true if the leader must apply another entry before it can propose the write. A command in
+ * a newer data format waits for the entry that enables that format (peers/formats.c). A command
+ * that needs the clock for key expiry waits for the first entry of the leader's term, because only
+ * then is that clock up to date. */
 static bool awaits_entry(const struct node_group *group, const struct node_write *write,
                          const struct command *command)
 {
@@ -394,10 +394,10 @@ static void propose_one(struct node_group *group, struct node_write *write,
     enter_state(node, write, WRITE_PROPOSED);
 }
 
-/* Returns true if the write's causal token (the newest log timestamp that its client has seen) may
- * come from an existing entry. If the token is ahead of this replica, requests a Raft read index
- * and returns false. The write fails if the token is still ahead after that index has been
- * applied. */
+/* Returns true if the write's causal token (the newest log timestamp that its client has seen) is
+ * plausible. A token far in the future is either invalid or from an entry that this replica lacks.
+ * To find out, this function requests a Raft read index and returns false. It fails the write if
+ * the token is still too far ahead once that index has been applied. */
 static bool is_token_known(struct node_group *group, struct node_write *write)
 {
     /* Without a usable local replica, only the leader can validate the client's timestamp. */
@@ -538,10 +538,10 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
     TL_ASSERT(index == group->state.group.index);
     TL_ASSERT(term == group->state.group.term);
     if (group->writes.awaits_entry) node->requests.has_new = true;
-    /* The applied entries are committed, and terms never decrease along the log. So the log does
-     * not contain writes that were proposed at this index or later in an older term. A write that
-     * was proposed at this index in another term was replaced, even if the entry's term is older:
-     * the leader of the newer term had not replicated the write. */
+    /* Fail the proposed writes that can no longer commit, now that (index, term) is committed:
+     *   - a write proposed at this index in any other term, because a different entry is there;
+     *   - a write proposed at a later index in an older term, because terms never decrease along
+     *     the log. */
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.proposed.first; write != NULL; write = next) {
         next = write->next;
@@ -650,8 +650,8 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
          * executed". */
         if (write->may_be_executed) abort_ns = NODE_NEVER;
         if (write->waits_for_time || write->is_patient) abort_ns = NODE_NEVER;
-        /* With a backlog, the write waits for earlier writes, so it must not fail with "no
-         * leader". */
+        /* While the queue has a backlog, the delay comes from earlier writes and not from a missing
+         * leader, so the write must not fail with "no leader". */
         if (group->writes.has_more) abort_ns = NODE_NEVER;
         if (node_write_is_held(node, write)) abort_ns = NODE_NEVER;
         if (node->now_ns >= write->deadline_ns) {
