@@ -1,34 +1,38 @@
 /* raft.c - the Raft state machine of one replica: life cycle, inputs, output, invariants.
  *
- * Invariants, asserted in every build; the asserts name them:
+ * The invariants below are asserted in every build, and the asserts cite their labels. `commit`,
+ * `applied` and `last` are the commit index, the applied index and the log's last index. `durable`
+ * is the index up to which the log is safely on the local disk.
  *
  *   T1  the term does not fall; a node votes once in a term and does not change that vote
  *   T2  a leader or candidate has voted for itself in its term; a candidate counts its own vote
  *       only when that vote is durable
- *   T3  no other node leads in a term in which this node leads (two leaders: raft_hear_leader)
+ *   T3  no other node leads in a term in which this node leads (asserted in raft_hear_leader)
  *   T4  a node that campaigns knows no leader; only a leader transfers leadership
  *   C1  the commit index does not fall, and is <= the last index
- *   C2  applied <= min(commit, durable), and does not fall: what was served cannot be lost on this
- *       node
+ *   C2  applied <= min(commit, durable), and does not fall, so a crash cannot take from this node
+ *       an entry that it has applied
  *   L1  a leader appends only: its last index does not fall while it leads a term
  *   L2  no entry at or below the commit index is truncated
- *   L3  the entry at min(commit, durable) and all entries above it are in memory (or it is the
- *       base, the newest entry that compaction has deleted)
+ *   L3  the entry at min(commit, durable) and all entries above it are in memory; if compaction
+ *       has deleted that entry, its term and hash still are
  *   L4  no entry of the log has a term above the current one
  *   M1  the active configuration is the newest in the log; the committed one is the newest at or
  *       below the commit index (raft_check_membership)
  *   M2  a leader appends a configuration only after it has committed the previous configuration and
- *       an entry of its own term; every member of the active configuration is a peer
- *   P1  match < next, match <= last, and match does not fall within a term; P2 to P4 of a leader's
- *       peers are in raft_replication.c
+ *       an entry of its own term; every other member of the active configuration is in raft->peers
+ *   P1  on a leader, each peer's match index is below its next index and <= last, and does not fall
+ *       within a term (P2 to P4 are in raft_replication.c)
  *   S1  only a follower installs a snapshot, and it does not campaign until that is done
- *   O1  what an output lets the caller apply and serve does not fall from one output to the next
- *   D1  what the disk will hold after the writes in flight is a prefix of the log, or is being
- *       truncated to one (raft_ops_check)
+ *   O1  the indexes that raft_output() reports for applying entries and for serving reads do not
+ *       fall from one call to the next
+ *   D1  once the unfinished disk writes and any pending truncation are done, the log on disk is a
+ *       prefix of the log in memory (raft_ops_check)
  *   D2  the term, vote and commit index being written are never ahead of memory (raft_ops_check)
  *
- * A message is processed in three stages: its addresses are checked, its term is compared, and it
- * is dispatched by type. Entries are sent when the caller calls raft_output().
+ * A message is processed in three stages: its group, sender and recipient are checked, its term is
+ * compared with the current term, and it is dispatched by type. A leader sends new entries when the
+ * caller calls raft_output().
  */
 
 #include "raft_internal.h"
@@ -227,8 +231,8 @@ void raft_send(struct raft *raft, const struct raft_message *message)
 }
 
 /* Allows committed and durable entries to be dropped from memory, even if not yet applied: they can
- * be read from disk again. The newest of them stays, because its hash is needed to check the next
- * entry's chain hash. */
+ * be read from disk again. The newest of them stays in memory, because each entry's hash is
+ * computed from the previous entry's hash. */
 void raft_update_evictable(struct raft *raft)
 {
     raft_index stable = TL_MIN(raft->commit, raft->ops.durable);
@@ -340,8 +344,9 @@ static void step_older_term(struct raft *raft, const struct raft_message *messag
     }
 }
 
-/* Returns whether the message's term is only a proposal, which the receiver must not adopt
- * automatically. This includes vote requests, because step_vote() may ignore a higher term. */
+/* Returns whether the receiver must not automatically adopt a higher term from this message. A
+ * pre-vote request and a granted pre-vote carry a future term that has not begun. For a vote
+ * request, step_vote() decides whether to adopt the term. */
 static bool is_of_wanted_term(const struct raft_message *message)
 {
     return is_vote_request(message->type) ||
@@ -609,7 +614,7 @@ static void status_peers(const struct raft *raft, struct raft_status *out_status
     }
 }
 
-/* Returns the first index in memory that has the term of entry `last`. */
+/* Returns the first index in [low, last] whose entry has the same term as entry `last`. */
 static raft_index run_first(const struct raft_log *log, raft_index low, raft_index last)
 {
     raft_term term = raft_log_term(log, last);

@@ -1,13 +1,15 @@
-/* raft_append.c - the follower's side of replication (thesis 3.5, 10.2).
+/* raft_append.c - the follower's side of replication (Raft thesis 3.5, 10.2).
  *
- * What an append may do to the log, entry by entry:
+ * What a follower does with each entry of an append (AppendEntries) depends on what its own log has
+ * at that entry's index:
  *
- *     at or below commit      nothing: it is the same entry (leader completeness)
- *     present, same term      nothing: it is the same entry, and its chain hash must be equal, too
- *     present, other term     the log is truncated from there, and the entry appended
- *     after the last          the entry is appended
+ *     a committed entry           nothing: the leader must have the same entry there
+ *     an entry of the same term   nothing: it is the same entry, so the hashes must be equal, too
+ *     an entry of another term    truncates its log from that index, and appends the new entry
+ *     no entry                    appends the new entry
  *
- * The log is truncated for no other reason, because appends arrive late, twice and out of order.
+ * An append truncates the log only in the third case. Appends may arrive late, twice or out of
+ * order, so entries beyond the end of an append may well be valid.
  */
 
 #include "raft_internal.h"
@@ -36,9 +38,10 @@ static void reject(struct raft *raft, const struct raft_message *append)
     raft_send(raft, &reply);
 }
 
-/* Handles an entry that has the same index and term as the leader's, but other bytes. `index` is
- * the last entry that both logs seemed to share. Either this node's entry is damaged or the
- * leader's is, so this node checks its own entry on disk before it reports the mismatch. */
+/* Handles an append that contradicts this log where Raft guarantees that the logs are equal, for
+ * example with another hash for the same index and term. `index` is the last entry that both logs
+ * seemed to share. One of the two logs is damaged, so this node has its own entry on disk checked
+ * before it reports the mismatch to the leader. */
 static void report_chain_mismatch(struct raft *raft, const struct raft_message *append,
                                   raft_index index)
 {
@@ -60,10 +63,11 @@ static void report_chain_mismatch(struct raft *raft, const struct raft_message *
     }
 }
 
-/* Declares this node's log broken if a committed entry of the leader has failed the hash check for
- * an election timeout. A quorum has accepted that entry, so it is this log that differs: no entry
- * can be appended to it any more, and the applied state may be wrong. The delay lets the leader
- * check its own entry on disk, and find out if its memory is damaged. */
+/* Called when the leader's entry after `index` has failed the hash check against this log. If that
+ * entry is committed, a quorum has accepted it, so it is this log that is wrong: it cannot be
+ * extended, and the applied state may be wrong, too. Marks this log as broken once the failure has
+ * lasted for an election timeout. The delay gives the leader time to check its entry on disk, in
+ * case only its copy in memory is damaged. */
 static void check_own_chain(struct raft *raft, const struct raft_message *append, raft_index index)
 {
     TL_ASSERT(index <= raft->log.last);
@@ -107,8 +111,9 @@ static enum verdict classify_entry(const struct raft *raft, const struct buf *en
     return raft_log_capacity(log) > 0 ? APPEND : LOG_FULL;
 }
 
-/* Appends the entries of the message, and sets how many of them the log now contains. Returns false
- * if the hash chain does not match. */
+/* Appends the entries of the message, and sets *out_taken_count to how many of them the log now
+ * contains. Returns false if an entry's hash, which also covers all earlier entries, does not fit
+ * this log, or if the entry conflicts with a committed one. */
 static bool take_entries(struct raft *raft, const struct raft_message *append,
                          uint32_t *out_taken_count)
 {
@@ -199,19 +204,22 @@ void raft_step_append(struct raft *raft, const struct raft_message *append)
     raft_send_after(raft, &reply);
 }
 
-/* Handles an append of an older term, from a leader that has failed or has not yet heard of the new
- * term. Its entries are kept where they continue the log: over a slow link they have taken long to
- * arrive, and the new leader need not send them again.
+/* Handles an append from the leader of an older term. Standard Raft discards it. Here a follower
+ * keeps the entries that extend its log, so that the new leader need not send them again over a
+ * slow link.
  *
- * This is safe although this node may have voted in a newer term since. Raft forbids that the old
- * leader counts this node (thesis 3.6.3: a voter has accepted the entry before it votes in a newer
- * term), so the entries are not acknowledged, the reply carries the newer term, and `verified`
- * stays. The log remains a prefix of the old leader's, checked by index, term and hash of the
- * previous entry (Log Matching), and is not truncated. A follower whose acknowledgement was lost
- * has such an uncounted entry, too: a later leader has it or replaces it. Until then this node
- * rejects candidates without it, which Raft allows. Configurations are not kept, because they would
- * be in force at once. A candidate keeps nothing, because it has asked for votes for the log that
- * it had. */
+ * This is safe even if this node has since voted in a newer term:
+ * - The old leader cannot count this node towards committing the entries, which is what the safety
+ *   proof requires (Raft thesis 3.6.3). They are not acknowledged; the reply has the newer term.
+ * - The entries are not taken to match the current leader's log: raft->verified does not change.
+ * - Log Matching holds: the previous entry's index, term and hash are checked, and nothing is
+ *   truncated.
+ * - The result is as if the entries had arrived in time and the acknowledgement had been lost. A
+ *   later leader either has the entries or overwrites them. Until then this node refuses to vote
+ *   for candidates whose logs are less up to date, as usual.
+ *
+ * The function stops at a configuration entry, because that would take effect at once. A candidate
+ * keeps nothing, because its vote requests have described its log without these entries. */
 void raft_keep_older_append(struct raft *raft, const struct raft_message *append)
 {
     TL_ASSERT(append->term < raft->term);

@@ -1,17 +1,18 @@
-/* raft_election.c - roles, terms, votes and their timers (thesis 3.4, 4.2.3, 9.6).
+/* raft_election.c - roles, terms, votes and their timers (Raft thesis 3.4, 4.2.3, 9.6).
  *
- *               raft_campaign()          quorum of pre-votes        quorum of votes
- *     FOLLOWER ---------------> PRECANDIDATE -----------> CANDIDATE ---------------> LEADER
- *        ^  timeout, leader lost   |  timeout: again         |  timeout: back to        |
- *        |                         |                         |  PRECANDIDATE            |
- *        +-------------------------+-------------------------+--------------------------+
- *          higher term; leader of this term; refused by a quorum; no quorum heard (leader)
+ *     FOLLOWER     -> PRECANDIDATE  election timeout, or the connection to the leader was lost
+ *     PRECANDIDATE -> CANDIDATE     a quorum has granted its pre-votes
+ *     CANDIDATE    -> LEADER        a quorum has granted its votes
+ *     FOLLOWER     -> CANDIDATE     the leader hands over leadership (TIMEOUT_NOW message)
  *
- * The leader's TIMEOUT_NOW makes a follower a candidate at once.
+ * A precandidate or candidate whose election times out starts a new pre-vote. It becomes a follower
+ * if it hears from the leader of its term, or if too many voters refuse. Any node becomes a
+ * follower when it adopts a higher term. A leader also steps down when it has not heard from a
+ * quorum for an election timeout ("CheckQuorum").
  *
- * A pre-vote changes only the role of the node that asks for it. CheckQuorum and pre-votes need
- * each other: with only one of them a partial partition can keep a cluster without a leader
- * (Cloudflare, 2020-11-02).
+ * A pre-vote asks whether a node would get the votes, and changes no node's term or vote. Both
+ * pre-votes and CheckQuorum are needed: with only one of them, a partial network partition can keep
+ * a cluster without a leader (Cloudflare's outage of 2020-11-02).
  */
 
 #include "raft_internal.h"
@@ -273,9 +274,9 @@ static bool is_up_to_date(const struct raft *raft, const struct raft_message *re
 static void step_prevote(struct raft *raft, const struct raft_message *request)
 {
     struct raft_message reply = raft_message_make(raft, RAFT_PREVOTE_REPLY, request->from);
-    /* When the requested term is not above the current one, the reply carries the current one, and
-     * the sender adopts it. Otherwise a node that missed an election could never win one
-     * (canonical/raft #279). */
+    /* A refusal carries this node's current term. A sender whose term is behind adopts it, and so
+     * asks for a high enough term next time. Otherwise a node that missed an election could never
+     * win one (canonical/raft #279). */
     reply.granted =
         request->term > raft->term && !raft_has_live_leader(raft) && is_up_to_date(raft, request);
     if (reply.granted) {

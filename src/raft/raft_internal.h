@@ -19,9 +19,9 @@
 
 #include "trilith/raft/raft.h"
 
-/* Slots of the in-memory log that only no-ops and entries recovered at a restart may use. The
- * commit index on disk lags by up to RAFT_COMMIT_HINT_LAG entries, and all entries above it must
- * fit after a restart. */
+/* Number of slots of the in-memory log reserved for a new leader's no-op entry and for entries
+ * loaded at a restart. A restart loads all entries above the commit index stored on disk, which may
+ * be up to RAFT_COMMIT_HINT_LAG entries behind the real one. */
 #define RAFT_LOG_RESERVE_ENTRIES 8192u
 #define RAFT_COMMIT_HINT_LAG 4096u
 
@@ -78,7 +78,8 @@ struct buf *raft_log_entry(const struct raft_log *log, raft_index index);
 /* Returns whether the term and hash of entry `index` are known: the entry is in memory, or is the
  * newest one that compaction has deleted. */
 bool raft_log_has(const struct raft_log *log, raft_index index);
-/* These functions return an entry's term and chain hash. raft_log_has() must be true. */
+/* These functions return an entry's term, and its hash, which also covers all earlier entries.
+ * raft_log_has() must be true for `index`. */
 raft_term raft_log_term(const struct raft_log *log, raft_index index);
 struct hash128 raft_log_hash(const struct raft_log *log, raft_index index);
 uint64_t raft_log_last_time_us(const struct raft_log *log);
@@ -105,7 +106,8 @@ void raft_log_set_evictable(struct raft_log *log, raft_index index);
 
 struct raft_op {
     struct raft_append_op op;
-    /* Slots that this write uses in the ring of entry pointers, including skipped slots. */
+    /* Number of slots of the ring raft_ops.pointers that this write occupies, including any left
+     * unused at the ring's end to keep its entries contiguous. */
     uint32_t pointers_count;
     uint32_t after_count; /* number of messages to send when this write is durable */
     raft_index last;      /* the last index of the log on disk after this write */
@@ -235,8 +237,8 @@ struct raft_reads {
      * reply would then confirm newer reads (etcd #20418). */
     uint64_t context;
     uint64_t context_first; /* id of the oldest read request whose reply is still accepted */
-    /* The newest batch of reads that each recent read request covers, indexed by request id modulo
-     * the array size. */
+    /* For each recent read index request sent to the leader, the number of the newest batch of
+     * local reads that its reply will answer. Indexed by request id modulo the array size. */
     uint64_t tries[RAFT_READ_TRIES_MAX];
 
     /* Fields that a leader uses. */
@@ -270,7 +272,8 @@ struct raft {
     struct raft_conf conf_committed; /* the newest configuration at or below the commit index */
     raft_index conf_committed_index;
     uint64_t conf_committed_ns; /* when the active configuration was committed */
-    /* Index of the joint configuration in which this leader has tried a leadership transfer. */
+    /* Log index of the last joint configuration during which this leader, being removed from the
+     * voters, has tried to transfer leadership. It tries once per configuration. */
     raft_index conf_handed_over_index;
     struct prng prng;
     uint64_t now_ns;
@@ -299,8 +302,8 @@ struct raft {
     bool is_leader_lost;
     bool has_own_vote; /* true once this node's vote or pre-vote for itself counts */
     bool is_chain_broken;
-    /* The last index at which this log seemed to match before the leader's next committed entry
-     * failed the hash check. */
+    /* The index just before the committed entry of the leader whose hash does not fit this log.
+     * Valid while differs_since_ns is not 0. */
     raft_index differs_index;
     /* When a committed entry of the leader first failed the hash check; 0 if none has. */
     uint64_t differs_since_ns;
@@ -313,7 +316,8 @@ struct raft {
     uint64_t heartbeat_ns;     /* on the leader, when the next heartbeat is due */
     uint64_t commit_notify_ns; /* on the leader, when to send the commit index; 0 if not due */
     uint64_t committed_ns;     /* on the leader, when it last advanced the commit index */
-    /* True if that was at least RAFT_COMMIT_NOTIFY_NS after the previous time. */
+    /* True if the last two advances of the commit index were at least RAFT_COMMIT_NOTIFY_NS
+     * apart. */
     bool is_commit_isolated;
 
     /* Fields that a leader uses. */
@@ -324,7 +328,7 @@ struct raft {
          * progress. */
         raft_id target;
         uint64_t deadline_ns;
-        /* The earliest time to tell the next leader again to campaign (TIMEOUT_NOW). */
+        /* The earliest time to send `target` the next TIMEOUT_NOW, which makes it campaign. */
         uint64_t next_ns;
     } transfer;
     uint64_t disk_began_ns; /* when the oldest unfinished local log write began; 0 if none */
@@ -344,8 +348,8 @@ struct raft {
         raft_index index;
         bool is_requested;
         raft_term term;
-        /* The rejection to send once the entry on disk is found intact; addressed to RAFT_ID_NONE
-         * if no peer waits. */
+        /* The reply that reports a hash mismatch to the leader, held back until the local entry on
+         * disk is found intact. Its `to` is RAFT_ID_NONE if there is no reply to send. */
         struct raft_message reply;
     } verify;
 
@@ -404,8 +408,8 @@ raft_index raft_quorum_index(const struct raft *raft, raft_index (*match)(const 
 /* Appends an entry to the log, and takes ownership of it. A configuration entry takes effect at
  * once. */
 void raft_append_entry(struct raft *raft, struct buf *entry);
-/* Sets a new entry's index, term, time and chain hash, appends it to the leader's log, and returns
- * its index. */
+/* Sets a new entry's index, term, time and hash (computed from the previous entry's hash), appends
+ * it to the leader's log, and returns its index. */
 raft_index raft_append_own(struct raft *raft, struct buf *entry, uint64_t time_us);
 /* Updates the configurations after a snapshot with `conf` has been installed. */
 void raft_membership_on_install(struct raft *raft, const struct raft_conf *conf);
@@ -467,11 +471,13 @@ void raft_step_timeout_now(struct raft *raft, const struct raft_message *message
 void raft_step_append(struct raft *raft, const struct raft_message *message);
 /* Keeps the entries of an append from an older term if they continue the log. */
 void raft_keep_older_append(struct raft *raft, const struct raft_message *append);
-/* Returns the index up to which this log equals the leader's. An entry of the current term is the
- * leader's, and so are all before it (thesis 3.5); otherwise only appends that this process has
- * received count. The leader's match index is not enough: it may come from before a restart, and
- * the disk may have been restored from an old copy. If a snapshot is about to replace the whole
- * log, only the committed entries count. */
+/* Returns the index up to which this follower's log is known to equal the leader's. If the last
+ * entry has the current term, the leader wrote it, so the whole log matches (Raft thesis 3.5).
+ * Otherwise the result is the highest index that an append of this term has confirmed since this
+ * process started. If a snapshot is about to replace the whole log, it is the commit index.
+ *
+ * The follower cannot rely on the leader's match index instead: since acknowledging those entries,
+ * it may have been restarted on a disk restored from an old copy. */
 raft_index raft_common_index(const struct raft *raft);
 void raft_step_heartbeat(struct raft *raft, const struct raft_message *message);
 

@@ -3,15 +3,18 @@
  *     base.index        first            evictable          last
  *     | on disk only ... | cached ........| needed ..........|
  *
- * The ring always holds the entry at min(commit, durable), for its term and chain hash, and all
- * entries above it (or the base is that entry). Older entries are a cache for peers and apply, of
- * bounded bytes: memory does not grow when apply is slow.
+ * `base` is the newest entry that compaction has deleted; only its position and hash are kept.
+ * The entries first ... last are in a ring buffer. Those after `evictable` must stay there: the
+ * newest entry that is both committed and durable (unless it is `base`), because the next entry is
+ * checked against its term and hash, and all later entries. Those up to `evictable` are only a
+ * cache, which saves disk reads when entries are sent to peers or applied. The cache has a size
+ * limit, so memory use does not grow when applying is slow.
  *
  * Invariants:
  * (1) the ring holds exactly the entries first ... last, at most RAFT_LOG_RING_ENTRIES; the log
  *     does not end before its base
  * (2) first - 1 <= evictable <= last, and evictable does not fall
- * (3) bytes covers all entries in the ring, evictable_bytes those up to evictable
+ * (3) `bytes` is the size of all entries in the ring, `evictable_bytes` of those up to evictable
  * (4) indexes rise by one along the log, and terms do not fall
  */
 

@@ -1,17 +1,18 @@
 /* raft_membership.c - the configuration at each position of the log, and how it changes.
  *
- *     raft_propose_conf()   voters change            leader, when it is committed
- *     old ----------------------------------> joint ----------------------------> new
- *          \_____ only learners change: one entry _______________________________/
+ * A change of voters takes two log entries (joint consensus, Raft thesis 4.3). raft_propose_conf()
+ * appends a joint configuration, which has both the old and the new voters. Once that is committed,
+ * the leader appends the new configuration. A change of learners alone takes one entry.
  *
- * A configuration is in force as soon as its entry is in the log, committed or not, until the entry
- * is truncated (thesis 4.1). Truncation never reaches below the commit index, so two configurations
- * are kept: the newest in the log, and the newest committed one, which is in force again after a
- * truncation. After a restart there may be others between them, which are found by reading the log.
+ * A configuration takes effect as soon as its entry is in the log, committed or not, and is undone
+ * if the entry is truncated (thesis 4.1). Committed entries are never truncated, so only two
+ * configurations are stored: the newest in the log, and the newest committed one, to fall back on
+ * after a truncation. The log may have further configurations between these two, for example after
+ * a restart; they are found by scanning it.
  *
- * Voters are changed by joint consensus only: there is one path for one change and for many, and
- * the replacement of a member never passes through a group with fewer voters or an even number of
- * voters (thesis 4.3).
+ * Joint consensus is used even to change a single voter. So one code path serves all changes, and
+ * replacing a member needs no intermediate configuration with fewer voters or an even number of
+ * voters.
  */
 
 #include "raft_internal.h"
@@ -182,8 +183,8 @@ void raft_membership_on_install(struct raft *raft, const struct raft_conf *conf)
 {
     TL_ASSERT(raft->commit >= raft->log.base.index);
     /* The commit index may have passed the snapshot's index while the snapshot waited to be
-     * installed. A newer committed configuration then stays; its entry need not be in memory any
-     * more. */
+     * installed. If a configuration newer than the snapshot's was committed in that time, keep it:
+     * it could not be looked up again, because its entry may no longer be in memory. */
     if (raft->conf_committed_index <= raft->log.base.index) {
         raft->conf_committed = *conf;
         raft->conf_committed_index = 0;
@@ -248,9 +249,10 @@ static bool is_same(const struct raft_conf *a, const struct raft_conf *b)
            is_same_part(a->learners, a->learners_count, b->learners, b->learners_count);
 }
 
-/* Returns whether the target configuration can commit from its first entry on: a quorum is active,
- * and all new voters have caught up. Existing voters may have failed, because otherwise a failed
- * voter could not be replaced (etcd #21640). */
+/* Returns whether the configuration `target` could commit entries as soon as it takes effect: a
+ * quorum of its voters has recently been heard from, and all newly added voters have caught up with
+ * the log. Individual existing voters may be down, because otherwise a failed voter could not be
+ * replaced (etcd #21640). */
 static bool can_take_over(struct raft *raft, const struct raft_conf *target)
 {
     for (uint32_t i = 0; i < target->voters_count; i++) {
@@ -331,9 +333,10 @@ static void leave_group(struct raft *raft)
     raft_become_follower(raft, raft->term, RAFT_ID_NONE);
 }
 
-/* Makes a leader that is being removed try one leadership transfer, so that a remaining voter
- * leaves the joint configuration. Returns whether a transfer is in progress. If no voter takes over
- * within an election timeout, this leader leaves the joint configuration itself. */
+/* If the joint configuration removes this leader from the voters, tries once to transfer
+ * leadership, so that a remaining voter completes the membership change. Returns whether a
+ * leadership transfer is in progress. If no voter takes over within an election timeout, this
+ * leader completes the change itself. */
 static bool hand_over_first(struct raft *raft)
 {
     if (raft->conf_handed_over_index != raft->conf_index &&

@@ -1,26 +1,29 @@
-/* raft_op.c - log writes ("ops") in flight, and the messages that wait for them.
+/* raft_op.c - writes to the log on disk ("ops"), and the messages that wait for them.
  *
- *     decided, not issued ---raft_ops_issue()---> in flight (FIFO) ---raft_ops_done()---> durable
+ * Changes to the log, term and vote are made in memory first. raft_ops_issue() collects them into
+ * an op, which the caller hands to the log writer; the op is then "issued", or "in flight". Ops
+ * become durable in order, and raft_ops_done() is called for each. raft_send_after() holds a
+ * message back until all changes made before it are durable.
  *
- * raft_send_after(): a message waits until everything that was decided before it is durable.
+ * A completed write is identified by its op, never by a log index. A follower may append entry 7
+ * and replace it with another entry 7 before the disk has written the first. A report that "7 is
+ * durable" would then acknowledge the second entry, which is not on disk (etcd-io/raft, "append ABA
+ * race"). So an acknowledgement is filled in when it is created, and only its sending is delayed.
+ * And when entries that an op is writing are truncated, the op's valid_last is lowered, so that
+ * they do not count as durable when it completes.
  *
- * Completion is bound to the op, never to an index. A follower may append entry 7, replace it, and
- * append another 7, all before the disk has written the first. A completion that said "7 is
- * durable" would then acknowledge an entry that is not there (etcd-io/raft, "append ABA race"). So
- * an acknowledgement gets its final content when it is created, and is only delayed; and valid_last
- * of an op is lowered when a later decision truncates entries that the op writes.
+ * Vote requests also wait for the disk, because a vote is granted for the log that the request
+ * describes. If a crash lost part of that log, the restarted candidate could campaign again in the
+ * same term, and win with a delayed vote that was granted for entries that it no longer has.
  *
- * Vote requests wait, too. A vote is granted to a candidate's log as the request describes it. If
- * part of that log were lost in a crash, the restarted candidate could ask again in the same term,
- * and win by a late vote for a log that it no longer has.
- *
- * Invariants:
- * (1) the rings hold what their counts say; `after` holds the messages of the ops in flight in
- *     order, then those of the next op
- * (2) durable <= issued_last <= last index; equal to each other when no op is in flight
- * (3) a truncation that is not issued begins right after issued_last
- * (4) terms: durable <= issued <= current; the issued commit index is <= issued_last (D2)
- * (5) an op with `install` is the last one in flight
+ * Invariants (the names are fields of struct raft_ops):
+ * (1) the queues of ops, entries and messages stay within their limits; `after` holds the messages
+ *     that wait for the ops in flight, in order, then those that wait for the next op
+ * (2) durable <= issued_last <= the log's last index; durable == issued_last if no op is in flight
+ * (3) a truncation that has not been issued yet begins at issued_last + 1
+ * (4) term on disk <= term being written <= current term; the commit index being written is
+ *     <= issued_last (D2 in raft.c)
+ * (5) no op is issued while an op that installs a snapshot is in flight
  */
 
 #include "raft_internal.h"
@@ -51,8 +54,8 @@ static void raft_ops_check(const struct raft *raft)
      * log. */
     TL_ASSERT(ops->issued_last <= raft->log.last);
     TL_ASSERT(ops->durable <= ops->issued_last);
-    /* (4) The term on disk is not ahead of the term being written, nor that of the current term.
-     * The commit index being written covers only entries handed to the log writer. */
+    /* (4) Term on disk <= term being written <= current term. The commit index being written covers
+     * only entries handed to the log writer. */
     TL_ASSERT(ops->hard_issued.term <= raft->term);
     TL_ASSERT(ops->hard_issued.commit <= ops->issued_last);
     TL_ASSERT(ops->durable_term <= ops->hard_issued.term);
@@ -216,19 +219,23 @@ static uint32_t next_entries_count(const struct raft *raft)
 
 bool raft_ops_can_issue(const struct raft *raft)
 {
-    /* A log write needs twice its maximum number of entry pointers free, because in the worst case
-     * as many slots are skipped at the ring's end as are used. */
+    /* The entry pointers of a log write must be contiguous in their ring buffer, so slots at the
+     * ring's end may have to be left unused. Twice the largest write's slots always suffice. */
     return raft->install.state != RAFT_INSTALL_ISSUED &&
            (raft_ops_is_dirty(raft) || is_install_due(raft)) &&
            raft->ops.count < RAFT_OPS_IN_FLIGHT_MAX &&
            raft->ops.pointers_used + 2 * RAFT_OP_ENTRIES_MAX <= RAFT_OP_POINTERS_MAX;
 }
 
-/* Returns whether the next log write must include term, vote and commit index. The commit index
- * need not be durable. It is written, never alone, whenever it has advanced far enough, so that
- * fewer entries have to be in memory after a restart. It is always written with a configuration
- * entry, because the members' addresses come from the applied state. A restarted node that did not
- * know that this state is committed could not reach the members, and so could not commit. */
+/* Returns whether the next log write, which ends at index `last`, must include the term, vote and
+ * commit index. It must if the term or vote has changed.
+ *
+ * Raft does not need a durable commit index, so that index never causes a write of its own. It is
+ * added to a write in two cases. First, when it is more than RAFT_COMMIT_HINT_LAG ahead of the
+ * stored one, which limits the entries to load into memory at a restart. Second, when the write
+ * contains the newest configuration entry. The members' addresses come from applied entries, so a
+ * restarted node must know that those entries are committed. Otherwise it could not apply them, and
+ * could not reach the members to get them committed. */
 static bool has_hard_state(const struct raft *raft, raft_index last)
 {
     const struct raft_hard_state *issued = &raft->ops.hard_issued;

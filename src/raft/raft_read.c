@@ -1,23 +1,29 @@
-/* raft_read.c - linearizable read indexes by quorum rounds (thesis 6.4), batched.
+/* raft_read.c - linearizable reads by the ReadIndex protocol (Raft thesis 6.4), in batches.
  *
- * raft_read() joins the round that has not begun yet; at most one more is in flight. The rounds of
- * a node are numbered 1, 2, ...
+ * A read may be served once the node has applied the log up to the read's "read index". Each node
+ * groups its reads into batches, numbered 1, 2, ... While one batch waits for its read index,
+ * raft_read() adds new reads to the next batch.
  *
- *     leader    round begun: read index := commit (after an own-term commit), sequence + 1
- *               confirmed:   a quorum has echoed a sequence >= the round's, in this term
- *     follower  asks its leader with a new request id; its read joins the leader's gathering round
+ * A leader obtains a read index by a leadership check (a "round"), once it has committed an entry
+ * of its own term. It takes its commit index as the read index, and increments a sequence number
+ * that appends and heartbeats carry and their replies echo. The check succeeds when a quorum has
+ * echoed that number or a higher one in this term. A follower sends a request to its leader, which
+ * answers it with the result of its next check.
  *
- * The echo is the reply to a message that was sent after all reads of the round had arrived, so at
- * some moment in between this node was the leader of the newest term: no write above its commit
- * index could have been acknowledged before. The argument needs no clock. A request id is never
- * used twice: a late reply to the first would confirm reads that arrived after it (etcd #20418).
- * That holds across restarts, too, so request ids count up from a random number.
+ * The echoes answer messages sent after all reads of the batch had arrived. So no newer leader had
+ * been elected when the reads arrived, and every write acknowledged by then is at or below the read
+ * index. This does not depend on clocks.
  *
- * Invariants:
- * (1) done <= asked <= wanted, and done < asked while a reply is awaited
- * (2) only a leader has a quorum round in flight; its sequence was sent, its index is committed
- * (3) replies are accepted only for request ids that have been issued
- * (4) rounds and requests began in the past
+ * A follower never reuses a request id, because a late reply to the old request would give newer
+ * reads an outdated index (etcd #20418). To avoid reuse after a restart, ids count up from a random
+ * number.
+ *
+ * Invariants (done, asked and wanted are batch numbers in struct raft_reads):
+ * (1) done <= wanted; while a read index is awaited, done < asked <= wanted
+ * (2) only a leader runs a leadership check; the check's sequence number is not above the current
+ *     one, and its read index is committed
+ * (3) replies are accepted only for requests that this node has sent
+ * (4) the recorded start times of checks and requests are not in the future
  */
 
 #include "raft_internal.h"
@@ -34,13 +40,13 @@ static void raft_reads_check(const struct raft *raft)
         TL_ASSERT(reads->asked <= reads->wanted);
     }
     if (reads->is_round) {
-        /* (2) Only a leader asks a quorum to confirm reads, with a sequence number that it has
-         * issued and a committed read index. */
+        /* (2) Only a leader asks a quorum to confirm reads. The sequence number to be echoed is not
+         * above the leader's current one, and the read index is committed. */
         TL_ASSERT(raft->role == RAFT_LEADER);
         TL_ASSERT(reads->round_sequence <= reads->sequence);
         TL_ASSERT(reads->round_index <= raft->commit);
     }
-    /* (3) Replies are accepted only for read request ids that have been issued. */
+    /* (3) Replies are accepted only for read requests that this node has sent. */
     TL_ASSERT(reads->context_first <= reads->context + 1);
     /* (4) The last read request and the last leadership check did not begin in the future. */
     TL_ASSERT(reads->asked_ns <= raft->now_ns);
@@ -48,8 +54,9 @@ static void raft_reads_check(const struct raft *raft)
 }
 
 /* Chooses a random id for the first read request. A leader may still reply to a request from before
- * this node's restart, and that read index is too old for current reads. The id has its own
- * generator, so that it does not disturb the jitter sequence that the scenario tests replay. */
+ * this node's restart, and that outdated reply must not match a new request. The id comes from a
+ * separate random generator, so that it does not change the random election timeouts, which tests
+ * reproduce from the seed. */
 void raft_reads_init(struct raft *raft, uint64_t seed)
 {
     struct prng prng;
@@ -218,9 +225,9 @@ void raft_step_read_reply(struct raft *raft, const struct raft_message *message)
     if (commit > raft->commit) {
         raft_commit_to(raft, commit);
     }
-    /* Accept the reply to any recent read request, for the reads that it covered. If only the last
-     * request counted, a quorum that is slower than the retry interval would never reply in
-     * time. */
+    /* Accept the reply to any recent read request, for the reads that were waiting when it was
+     * sent. Each retry has a new id, so if only the newest id were accepted, reads would never
+     * complete while replies take longer than the retry interval. */
     bool is_remembered = message->context >= reads->context_first &&
                          message->context <= reads->context &&
                          reads->context - message->context < RAFT_READ_TRIES_MAX;

@@ -1,21 +1,27 @@
 /* raft_replication.c - the leader's side: appends, acknowledgements, commitment, heartbeats.
  *
- *     PROBE           one append at a time, until one is acknowledged completely
- *     REPLICATE       a window of appends; back to PROBE by a reject or a lost connection
- *     NEEDS_SNAPSHOT  the next entry is deleted; back to PROBE by an ack at or above the base
+ * The leader keeps each peer in one of three states:
  *
- * The leader asks a peer in NEEDS_SNAPSHOT at every heartbeat whether it has the base, because the
- * acks of entries on its disk may have been lost. It sends a snapshot only after a negative reply.
+ *     PROBE           The leader looks for the index where the logs match, with one append (a
+ *                     "probe") at a time. When one is fully acknowledged: REPLICATE.
+ *     REPLICATE       Several appends may be unacknowledged at once. After a rejection or a lost
+ *                     connection: PROBE.
+ *     NEEDS_SNAPSHOT  Compaction has deleted the next entry to send. When a snapshot has been sent,
+ *                     or the peer acknowledges the newest deleted entry or a later one: PROBE.
  *
- * Appends are sent in the turn in which their entries are appended, in parallel with the leader's
- * own write (thesis 10.2.1): raft_replicate() sends each peer all that it may receive, once per
- * output.
+ * A peer in NEEDS_SNAPSHOT may in fact have the deleted entries, if only its acknowledgements were
+ * lost. So at every heartbeat the leader asks, with an empty append, whether the peer has the
+ * newest deleted entry. It sends a snapshot only after a rejection.
  *
- * Invariants of a leader's peer, besides P1 (raft.c):
- *   P2  appends are in flight in REPLICATE only, in order, and end right before `next`
- *   P3  only a probe pauses a peer
- *   P4  a peer was not sent a commit index or a read sequence that this leader has not reached, and
- *       was not heard from in the future
+ * The leader sends new entries in parallel with writing them to its own disk (Raft thesis 10.2.1):
+ * each raft_output() calls raft_replicate(), which sends each peer as much as flow control allows.
+ *
+ * Invariants for each peer of a leader, besides P1 (raft.c):
+ *   P2  unacknowledged appends are tracked only in REPLICATE; they are in log order, and the newest
+ *       ends just before the peer's next index
+ *   P3  sending to a peer is paused only in PROBE
+ *   P4  the commit index and the sequence number (raft_read.c) last sent to the peer, and the time
+ *       of its last message, are not ahead of the leader's current values
  */
 
 #include "raft_internal.h"
@@ -117,10 +123,11 @@ static void pause_probe(const struct raft *raft, struct raft_peer *peer, raft_in
     peer->probe_bytes = bytes;
 }
 
-/* Returns whether an unacknowledged probing append may be lost, now that the peer has replied to a
- * heartbeat. Heartbeats overtake data that waits for a slow link, so the leader waits for a large
- * probe until long after its last byte was sent. Resending it early would delay the later
- * messages. */
+/* Returns whether an unacknowledged probe (the single append that tests where the logs match)
+ * should be presumed lost, now that the peer has replied to a heartbeat. The reply alone does not
+ * prove a loss, because on a slow link heartbeats overtake queued appends. So the leader waits for
+ * some time after its send queue has drained, and longer for a large probe, whose needless
+ * repetition would delay later messages. */
 static bool may_probe_be_lost(const struct raft *raft, const struct raft_peer *peer)
 {
     if (peer->backlog_bytes > 0) return false;
@@ -173,9 +180,10 @@ void raft_peer_begin(const struct raft *raft, struct raft_peer *peer)
     raft_peer_check(raft, peer);
 }
 
-/* Returns whether the peer follows the log closely enough to become a voter. A learner that needs
- * an election timeout for the entries appended during its last round of catching up would, as a
- * voter, delay commitment for as long (thesis 4.2.1). */
+/* Returns whether the peer follows the log closely enough to become a voter. It must be responding,
+ * and either have all committed entries or catch up in rounds shorter than an election timeout. A
+ * round ends when the peer has all entries that the leader had at the round's start. A slower peer
+ * would, as a voter, delay commitment by a round's duration (Raft thesis 4.2.1). */
 bool raft_peer_is_caught_up(const struct raft *raft, const struct raft_peer *peer)
 {
     uint64_t timeout_ns = raft->election_timeout_ns;
@@ -186,8 +194,9 @@ bool raft_peer_is_caught_up(const struct raft *raft, const struct raft_peer *pee
            (peer->match >= raft->commit || is_round_short);
 }
 
-/* Schedules the next heartbeat at the next time that matches heartbeat_phase_ns. That time is at
- * most one interval away, so followers never wait longer than they would without a phase. */
+/* Schedules the next heartbeat at the next time t with t % heartbeat_interval_ns ==
+ * heartbeat_phase_ns. That is at most one interval from now, so this alignment never lengthens the
+ * gap between heartbeats. */
 static void schedule_heartbeat(struct raft *raft)
 {
     uint64_t interval_ns = raft->heartbeat_interval_ns;
@@ -204,8 +213,8 @@ void raft_start_leading(struct raft *raft)
     schedule_heartbeat(raft);
     raft->commit_notify_ns = 0;
 
-    /* Entries of older terms are not committed by counting, and no read can be served, before an
-     * entry of this term is committed (thesis 3.6.2, 6.4). */
+    /* Append a no-op entry. Until an entry of its own term is committed, a leader can neither
+     * commit entries of older terms nor serve reads (Raft thesis 3.6.2, 6.4). */
     (void)raft_append_own(raft, entry_create(ENTRY_NOOP, 0), 0);
 }
 
@@ -218,14 +227,15 @@ static raft_index match_of(const void *context, raft_id id)
     return raft->ops.durable;
 }
 
-/* Peers that may not know the commit index get a heartbeat with it, unless an append carries it
- * within RAFT_COMMIT_NOTIFY_NS. The heartbeat is due at once if no append is likely to follow: no
- * entry is pending, and commits are infrequent. */
+/* Schedules a heartbeat that tells peers the new commit index. It is normally delayed by
+ * RAFT_COMMIT_NOTIFY_NS, and skipped if an append has carried the index by then. It is due at once
+ * if no append is likely to follow: all entries are committed, and the commit index has been
+ * advancing only rarely. */
 static void schedule_commit_notify(struct raft *raft)
 {
     TL_ASSERT(raft->role == RAFT_LEADER);
     if (raft->is_commit_isolated && raft->commit == raft->log.last) {
-        raft->commit_notify_ns = raft->now_ns + 1; /* in the next turn */
+        raft->commit_notify_ns = raft->now_ns + 1; /* at the next raft_advance() */
     } else if (raft->commit_notify_ns == 0) {
         raft->commit_notify_ns = raft->now_ns + RAFT_COMMIT_NOTIFY_NS;
     }
@@ -239,7 +249,8 @@ void raft_maybe_commit(struct raft *raft)
     if (index <= raft->commit) {
         return;
     }
-    /* Figure 3.7: an entry of an older term may be on a majority and still be replaced. */
+    /* Only an entry of the current term is committed by counting replicas. An older one may be on a
+     * majority and still be overwritten (Raft thesis, figure 3.7). */
     if (raft_log_term(&raft->log, index) == raft->term) {
         raft_commit_to(raft, index);
         raft->leader_commit = raft->commit;
@@ -319,8 +330,8 @@ static void step_chain_mismatch(struct raft *raft, struct raft_peer *peer,
         raft_become_follower(raft, raft->term, RAFT_ID_NONE);
         return;
     }
-    /* Have this leader's entry after the mismatch checked on disk, which also checks the entry
-     * before it. */
+    /* Ask the caller to check on disk this leader's entry that the peer could not accept. Its hash
+     * is computed from the previous entry's hash, so the check covers that hash, too. */
     raft_index index = reply->hint_index + 1;
     if (raft->verify.index == 0 && index > raft->log.base.index && index <= raft->ops.durable) {
         raft->verify.index = index;
@@ -544,8 +555,9 @@ void raft_replicate(struct raft *raft)
         peer->output_bytes = 0;
         while (may_send(raft, peer)) {
             if (has_backlog(peer)) {
-                /* The caller may be able to send the queued messages at once, so ask it to call
-                 * again after it has reported how much is really unsent. */
+                /* Too many bytes are queued for this peer. If the limit is reached only by counting
+                 * the appends of this call, the network may accept them at once. In that case ask
+                 * the caller to report the real queue size and to call raft_output() again. */
                 bool is_reported = peer->backlog_bytes >= RAFT_BACKLOG_BYTES_MAX;
                 raft->is_output_short = raft->is_output_short || !is_reported;
                 break;
@@ -590,8 +602,8 @@ void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *e
     }
     if (entries_count == 0) {
         raft_peer_to_probe(peer, first);
-        /* Compaction has deleted the entries. Retry at the next heartbeat, when the core will have
-         * been told so. */
+        /* The disk read found nothing, because compaction has deleted the entries. Retry at the
+         * next heartbeat, by which time the caller will have called raft_compacted(). */
         pause_probe(raft, peer, RAFT_NUMBER_MAX, 0);
         return;
     }

@@ -1,26 +1,28 @@
-/* raft_snapshot.c - peers that need a snapshot, and installing one (thesis 5).
+/* raft_snapshot.c - peers that need a snapshot, and installing one (Raft thesis 5).
  *
- * The core sees no bytes of a snapshot, only its position: {index, term, chain hash, time,
- * configuration}. The host sends the bytes to a peer that needs them, and receives them into a
- * second table. Then
+ * This code never sees a snapshot's data, only its configuration and the index, term, hash and time
+ * of its last entry. The caller sends the data to the peer, where it is stored beside the current
+ * database state. The peer then installs it, going through these states (enum raft_install_state):
  *
- *     raft_snapshot_install()   WANTED   the log accepts no entries, the node does not campaign
- *          everything decided before is issued
- *                               ISSUED   the op is with the log writer, after those before it
- *          raft_append_done()   NONE     log, commit and applied index, configuration are switched
+ *     WANTED   Set by raft_snapshot_install(). From now on the node accepts no entries and does not
+ *              campaign. It waits until all earlier changes have been handed to the log writer.
+ *     ISSUED   The disk write that installs the snapshot has been handed to the log writer, too.
+ *     NONE     raft_append_done() has reported that write as durable. The log, the commit and
+ *              applied indexes and the configuration in memory now follow the snapshot.
  *
  * The state in memory changes only after the disk has changed. Until then this node votes and
- * replies for its old log, so the core never has to keep two logs.
+ * replies according to its old log, so it never has to keep two logs.
  *
- * The entries after the snapshot stay only if the log has the snapshot's last entry, by index and
- * term. Otherwise all entries are deleted: those of an earlier leader could never be replaced,
- * because no entry of the log would conflict with them, and the leader would send snapshot after
- * snapshot (hashicorp/raft #697).
+ * Log entries after the snapshot are kept only if the log has the snapshot's last entry, with the
+ * same index and term. Otherwise the whole log is deleted. If such leftovers of an earlier leader
+ * were kept, appends could never replace them, and the leader would send snapshot after snapshot
+ * (hashicorp/raft #697).
  *
- * The deleted entries may have been acknowledged to the leader of an older term. If a log becomes
- * shorter within a term, nodes that saw the acknowledgement conclude that the disk was restored
- * from an old copy. So the log becomes shorter only in a term in which the sender is known to lead,
- * or with a snapshot of a newer term, which is written before the switch.
+ * Deleting the log may remove entries that this node has acknowledged to an earlier leader. That
+ * must not happen within the term of the acknowledgement: nodes that see a log shrink within a term
+ * conclude that its disk was restored from an old copy. So a snapshot may shorten the log only if
+ * its sender is the known leader of the current term, or if its last entry has a newer term. In the
+ * second case the node writes that term to disk before it installs the snapshot.
  */
 
 #include "raft_internal.h"
@@ -148,9 +150,10 @@ void raft_install_done(struct raft *raft)
     raft_membership_on_install(raft, &install->conf);
     raft_update_evictable(raft);
 
-    /* Acknowledge the snapshot unasked only if the current leader wrote its last entry. The leader
-     * of a later term has to ask: the snapshot may have been committed in a still later term, which
-     * neither node knows, and the leader may have another entry at its index. */
+    /* Acknowledging an index tells the leader that both logs match up to it. That is certain only
+     * if the snapshot's last entry has the current term, so that the current leader wrote it.
+     * Otherwise this leader may be outdated without either node knowing, and have another entry at
+     * that index. In that case send nothing; the leader's next append compares the logs. */
     bool is_author = raft->term == base->term;
     if (raft->leader != RAFT_ID_NONE && is_author) {
         struct raft_message reply = raft_message_make(raft, RAFT_APPEND_REPLY, raft->leader);

@@ -1,18 +1,20 @@
-/* raft_transfer.c - leadership transfer (thesis 3.10), by request or because of a slow disk.
+/* raft_transfer.c - leadership transfer (Raft thesis 3.10), by request or because of a slow disk.
  *
- *     raft_transfer() -> proposals are refused -> the target has the whole log -> TIMEOUT_NOW,
- *     again every heartbeat -> the target campaigns without a pre-vote, and its vote requests are
- *     considered although a leader is active
- *     after an election timeout the transfer ends, and proposals are accepted again
+ * After raft_transfer(), the leader refuses proposals. Once the target node has the whole log, the
+ * leader sends it TIMEOUT_NOW, and repeats that at every heartbeat interval. The target then
+ * campaigns without a pre-vote, and voters consider its request even though they have a live
+ * leader. If the node is still leader after an election timeout, it gives up and accepts proposals
+ * again.
  *
- * A late TIMEOUT_NOW does no harm: a node obeys it in its own term only, and reads depend on no
- * lease that a sudden election could break.
+ * A delayed TIMEOUT_NOW does no harm. A node obeys it only in the term in which it was sent, and
+ * reads do not rely on a leader lease, which a sudden election could break.
  *
- * A leader whose disk hangs continues to send heartbeats, which need no disk, while none of its
- * writes completes (hashicorp/raft #503). So the host reports the age of its oldest unfinished log
- * commit, and those that the peers report. Leadership moves only to a voter that has just reported
- * a healthy disk, and no unhealthy one within the time in which a stall is detected. When one cause
- * stalls all disks, a transfer would not help; and when it ends, some reports arrive before others.
+ * A leader whose disk hangs completes no writes, but its heartbeats need no disk and keep it leader
+ * (hashicorp/raft #503). So the caller reports how long the oldest unfinished write to the log on
+ * disk has been running, on this node and on each peer, and a stalled leader transfers leadership.
+ * The target must have just reported a healthy disk, because a transfer does not help if all disks
+ * are stalled. It must also have reported no unhealthy disk for RAFT_DISK_STALLED_NS. Otherwise, at
+ * the end of a stall of all disks, leadership would move to whichever peer first reports recovery.
  */
 
 #include "raft_internal.h"
