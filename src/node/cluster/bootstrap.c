@@ -1,30 +1,35 @@
 /* bootstrap.c - makes a node with an empty data directory a member of a new or existing cluster.
  *
- *   the node repeatedly asks every address of its view, or the node to join through
- *     | one has a placement that       | all reply: no cluster, same view; ids differ
- *     v lists this store               v (only the first address of the view checks this)
- *   write its genesis durably <- make a genesis
- *     v  node_bootstrap_written
- *   member: cores exist, peers are connected, the view is not used any more
+ * A "store" is a data directory, which has a unique id. The "view" is the list of addresses given
+ * in --view or --join. The "placement" is the cluster's current list of members and replicas. The
+ * "genesis" is the cluster's first log entry, which lists the initial members.
  *
- * A store that asks to be added belongs to that cluster permanently. So the first message to each
- * address is a probe with an invalid cluster id, to which a member only replies with its own
- * cluster's id. When all addresses have replied or timed out, and the replies name exactly one
- * cluster, the node asks that cluster to add the store. A view with nodes of two clusters is an
- * error that only the operator can correct.
+ * The node repeatedly sends a request to every address of the view, until one of these happens:
+ *   - It receives a placement that lists its store. It takes the genesis from that placement.
+ *   - It is the first address of the view, and all others reply that they have no cluster, the same
+ *     view, and distinct store ids. It creates a genesis, and so forms a new cluster.
+ * The node writes the genesis to disk. node_bootstrap_written() then opens the Raft groups, and the
+ * node is a member.
  *
- * A member that gets a request from an unknown store calls the store back (joiner.c), and adds it
- * to the placement. The joining node repeats its request until the placement lists it, and the
- * reply then contains the placement. A member without a leader sends the same request to the other
+ * Asking to be added binds a store to that cluster permanently. So the first message to each
+ * address is only a probe, which asks for the receiver's cluster id. When all addresses have
+ * replied or timed out, and the replies name exactly one cluster, the node asks that cluster to add
+ * the store. A view with nodes of two clusters is an error that only the operator can correct.
+ *
+ * A member that gets such a request checks that the sender is reachable (joiner.c), and adds it to
+ * the placement. The joining node repeats its request until the placement lists it, and the reply
+ * then contains the placement. A member without a leader sends the same request to the other
  * members, and so learns the newest placement, or that it was removed.
  *
- * A store that waits to be added asks no node. After it was added, the leader of group 0 sends it
- * the placement until they are connected.
+ * A node started with --replicas, but without --view and --join, sends no requests and waits for an
+ * operator to add it. The leader of group 0 (the metadata group) then sends it the placement until
+ * the two are connected.
  *
  * A cluster is formed only when every address of the view has just replied that it has none,
- * because an unreachable member may have data. Two nodes cannot form different clusters from one
- * view: only its first address forms one, and only once, because its own genesis is durable before
- * it sends it, and a genesis lists all members by store id.
+ * because an unreachable node may have data. One view cannot yield two clusters: only its first
+ * address creates a genesis, and it makes that genesis durable before sending it, so it does not
+ * create another after a restart. The genesis names the members by store id, so a node whose disk
+ * was emptied is not mistaken for one of them.
  */
 
 #include "cluster.h"
@@ -133,9 +138,10 @@ enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct t
 
 /* ---- writing and accepting a genesis (a cluster's first log entry) ---- */
 
-/* Writes log entry 1 of every Raft group that this store (data directory) belonged to when the
- * cluster was formed, in one atomic commit. Later membership changes are ignored here, because the
- * other members may need this node's votes. */
+/* Writes the genesis (log entry 1, which lists the initial members) to the local log of every Raft
+ * group that this node belonged to when the cluster was formed, in one atomic write. A group that
+ * the node has been removed from since is written too, because that group's other members may still
+ * need this node's vote. */
 static void write_genesis(struct node *node, const struct genesis *genesis)
 {
     static const struct raft_hard_state hard_state = {.term = 1, .vote = 0, .commit = 1};
@@ -232,8 +238,8 @@ static void maybe_form(struct node *node)
      * slowly correct the timestamps (log_time.h). */
     genesis.time_us = TL_MIN(node->io.clock_us(node->io.context), GENESIS_TIME_MAX_US);
     draw_id(node, &genesis.cluster_id);
-    /* The initial member list (genesis) is invalid only if two members' data directories have
-     * clashing ids. */
+    /* The genesis (the initial member list) can be invalid here only because two members' data
+     * directories have conflicting ids. Then no cluster is formed. */
     if (genesis_is_valid(&genesis)) write_genesis(node, &genesis);
 }
 
@@ -298,9 +304,9 @@ static bool take_placement(struct node *node, const struct bootstrap_message *me
     return true;
 }
 
-/* Makes a node that waits to be added join through the sender of the message, if the sender's
- * cluster lists this node's address with another store (data directory) id. That happens when the
- * disk of an added node was emptied. */
+/* Handles a member list that has this node's address, but with another store (data directory) id,
+ * which happens when a member's disk was emptied. If this node was started to wait until an
+ * operator adds it, it now asks the sender of the message to add it instead. */
 static void maybe_join_through(struct node *node, const struct bootstrap_message *message)
 {
     TL_ASSERT(node->options.view_count < TL_COUNT_OF(node->bootstrap.view));

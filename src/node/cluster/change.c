@@ -1,26 +1,29 @@
-/* change.c - changes of the members and of the shards by request of an operator.
+/* change.c - carries out an operator's requests to change the members or the shards.
  *
- *   READING   a linearizable read of group 0 ensures that this node has the newest placement
- *     |  \_ add: ASKING   the node at the address replies with its store id
- *     v  v
- *   decision based on the placement --- dry run, refused, nothing to change ---> done
- *     v
- *   WRITING   on the condition that the placement is unchanged; otherwise READING again
- *     v
- *   done; an awaited change: FOLLOWING   until all groups have followed ---> done
+ * A change is a write of the placement, the list of members and replicas that is stored in Raft
+ * group 0. The Raft groups adapt their configurations to it afterwards. The states of a change are:
  *
- * If a condition may be temporary, the change is WAITING for a while and then READING again, until
- * its deadline. This applies to an awaited change if the node to add does not reply or a shard has
- * no quorum, and to every removal of a member that still has to send its tentative writes.
+ *   READING    A linearizable read ensures that this node has the newest placement.
+ *   ASKING     Only when a node is added: that node is asked for the id of its data directory.
+ *              After these two states the new placement is computed. The change ends here if it is
+ *              a dry run or is refused. If the placement already contains the change, for example
+ *              because the request is repeated, WRITING is skipped.
+ *   WRITING    The new placement is written, provided that the stored one has not changed since it
+ *              was read. If it has, the change returns to READING.
+ *   FOLLOWING  Only if the caller asked to wait for completion: the change waits until the Raft
+ *              groups have adapted.
+ *   WAITING    An obstacle may be temporary, so the change pauses and then returns to READING,
+ *              until its deadline. Such obstacles are: the member to be removed has writes that it
+ *              has not replicated yet; a shard has no quorum (retried only briefly unless the
+ *              caller waits); the node to add does not reply (retried only if the caller waits).
  *
- * A repeated request finds the change in the placement and reports that. A change is refused only
- * here, based on what this node knows of the others. Afterwards the groups follow the placement,
- * and each of their steps needs a quorum of the group.
+ * A change can be refused only before it is written, based on what this node knows of the others.
+ * Once written, it takes effect in each group whenever that group has a quorum.
  *
  * Invariants, checked by change_check():
  *   1. a dry run is never WRITING or FOLLOWING.
- *   2. only an awaited change is FOLLOWING.
- *   3. only an addition is ASKING.
+ *   2. only a change whose caller waits for completion is FOLLOWING.
+ *   3. only the addition of a node is ASKING.
  */
 
 #include "../requests/list.h"
@@ -144,8 +147,9 @@ static bool is_added(const struct node_change *change)
     return peer != NULL && node_peer_is_up(node, peer) && votes_in_all_groups(node, id);
 }
 
-/* Returns whether a removal is complete: no member has the address to be removed any more. A node
- * that removes itself only has to be listed as leaving, because it gets no later member list. */
+/* Returns whether a removal is complete, which means that the member list no longer contains the
+ * address. If this node removes itself, being listed as leaving is enough, because the node will
+ * not receive the list from which it is finally deleted. */
 static bool is_gone(const struct node_change *change)
 {
     TL_ASSERT(change->kind == NODE_CHANGE_REMOVE);
@@ -361,9 +365,10 @@ static bool is_same_tablet(const struct tablet *a, const struct tablet *b)
            memcmp(a->replicas, b->replicas, a->replicas_count * sizeof a->replicas[0]) == 0;
 }
 
-/* Returns a bit mask of the tablets (data groups) whose replicas differ in the planned layout
- * `next`. For a repeated request, returns all tablets with a quorum, because any of them may still
- * be moving replicas. */
+/* Returns a bit mask of the tablets (data groups) that the change has to wait for: those whose
+ * replicas differ between the current layout and the planned layout `next`. If the layout already
+ * contains the change, the affected tablets are unknown, so all tablets with a quorum are
+ * returned. */
 static uint32_t find_tablets(const struct node_change *change, const struct placement *next)
 {
     const struct node *node = change->node;
@@ -394,8 +399,8 @@ static void write_change(struct node_change *change, const struct placement *nex
     if (err != TL_OK) finish(change, err);
 }
 
-/* Cancels the removal of the member with the change's address. Several members may be leaving at
- * one address, of which at most one still runs. */
+/* Cancels the removal of the member at change->address. Several members that are being removed may
+ * share that address, because one replaced another; only the one that still runs is kept. */
 static enum placement_verdict keep_member(struct node_change *change, struct placement *next)
 {
     enum placement_verdict verdict = PLACEMENT_UNKNOWN;

@@ -47,8 +47,8 @@ void node_member_removed(struct node *node, const char *reason);
 /* Sets the initial placement (members and replicas) from the genesis, the cluster's first log
  * entry. Called at bootstrap, and at recovery before the stored placement is read. */
 void node_member_begin(struct node *node, const struct genesis *genesis);
-/* Loads the placement (members and replicas) from the table of group 0, the metadata group. Returns
- * TL_ERR_NOT_FOUND if none is stored yet, or an error of kv_table_get() with details in
+/* Loads the placement (members and replicas) from the LMDB table of group 0, the metadata group.
+ * Returns TL_ERR_NOT_FOUND if none is stored yet, or an error of kv_table_get() with details in
  * *out_fault. */
 TL_MUST_CHECK enum tl_err node_member_load(struct node *node, struct tl_fault *out_fault);
 /* Reloads the placement (members and replicas) if group 0, the Raft group that stores it, has
@@ -124,8 +124,8 @@ uint64_t node_replicas_deadline(const struct node *node);
 /* Schedules a check for replicas to create or destroy, after the placement (which member holds
  * which replicas) or a local replica has changed. */
 void node_replicas_wake(struct node *node);
-/* Handles the end of the job that creates a new replica's table or deletes an old replica's
- * table. */
+/* Handles the end of the background job that creates the LMDB table of a new replica, or deletes
+ * that of a destroyed replica. */
 void node_replica_job_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
 /* Continues the creation or destruction of a replica after the log writer has recorded it. */
 void node_replica_written(struct node *node, const struct log_op *op);

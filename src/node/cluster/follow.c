@@ -1,11 +1,12 @@
-/* follow.c - derives the groups' configurations from the placement.
+/* follow.c - adapts the Raft groups' configurations to the placement (the cluster's list of members
+ * and replicas).
  *
- *   the placement is applied
- *     v  each group's leader proposes one change at a time (raft_propose_conf)
- *   the change is applied (ENTRY_CONF): this group, or one that waits for it, takes a step
+ * When a new placement is applied, each group's leader proposes configuration changes, one at a
+ * time, until its configuration matches. Each applied change triggers a new check of all groups,
+ * because one group's next change may have to wait for a change in another group.
  *
- * The steps have no state: each is derived from the placement and the configurations, so any leader
- * can continue after a crash.
+ * No progress is recorded: the next change is always computed from the placement and the current
+ * configurations, so any leader can continue after a crash.
  */
 
 #include "cluster.h"
@@ -170,8 +171,9 @@ static bool names(const struct report_group *report, raft_id replica)
     return false;
 }
 
-/* Returns whether the tablet (a data group) has committed a configuration without a replica that is
- * being removed. Then no later configuration contains that replica, and its node may destroy it. */
+/* Returns whether the tablet (a data group) has committed a configuration that lacks `replica` and
+ * is based on a placement (list of replicas) in which that replica is already marked as removed. No
+ * later configuration can then contain the replica, so its node may destroy it. */
 static bool is_left_out(const void *context, raft_group tablet,
                         const struct tablet_replica *replica)
 {
@@ -363,8 +365,8 @@ void node_member_step(struct node *node)
     } else if (!node->is_failed && is_lost(knowledge)) {
         ask_members(node);
     } else if (!is_connected(node, knowledge->group.leader)) {
-        /* Poll while the leader is not connected; on a node that is no longer a voter, this may
-         * continue indefinitely. */
+        /* Check again later, because this node is not connected to the leader of the metadata
+         * group. On a node that is no longer a voter, this polling may continue indefinitely. */
         node_member_wake_in(node, MEMBER_PENDING_NS);
     }
     free(knowledge);

@@ -1,16 +1,16 @@
-/* joiner.c - the admission of a new store that asks to become a member.
+/* joiner.c - admits a node that asks to become a member of the cluster.
  *
- * The address in the store's bootstrap message may be wrong, for example in a container whose
- * address is translated. A store that the members cannot connect to would count as a voter and
- * never acknowledge anything. So the member that receives the request calls the store back first:
- * it asks at the peer address which store is there. The joining node repeats its request meanwhile,
- * and each reply contains the present status:
+ * The address in the node's request may be wrong, for example in a container whose address is
+ * translated. A node that the members cannot connect to would count as a voter and never
+ * acknowledge anything. So the member that receives the request first "calls back": it connects to
+ * the stated peer address, and asks for the id of the store (data directory) there.
+ *   - If the id is the one in the request, the node is added, provided the member list permits it.
+ *   - If the id differs or nothing replies, the request is refused. The call is made again as long
+ *     as the node repeats its request.
+ * The joining node repeats its request throughout, and each reply tells it the current status.
  *
- *   request -> calling --the same store--> admitted, if the placement permits it
- *                 \---another, or none---> refused, and called again while it repeats its request
- *
- * The work that unknown senders can cause is bounded: NODE_JOINERS_MAX calls at a time, and one
- * a second for each store and address.
+ * The work that unknown senders can cause is bounded: at most NODE_JOINERS_MAX calls at a time, and
+ * one call per second for each pair of store id and address.
  */
 
 #include "cluster.h"
@@ -50,15 +50,16 @@ static struct node_joiner *take_slot(struct node *node, const struct member *mem
     return oldest;
 }
 
-/* Returns whether the store lacks the cluster's format version, or the required features. */
+/* Returns whether the joining node's software is too old: the newest data format version that it
+ * supports is below the cluster's version, or below FORMATS_REQUIRED. */
 static bool is_too_old(const struct node *node, const struct node_joiner *joiner)
 {
     return joiner->formats < TL_MAX(node_formats(node), FORMATS_REQUIRED);
 }
 
-/* Checks that the store replies at its peer address. Returns JOIN_STATUS_NONE if it does, _WAIT
- * while the reply is outstanding, _UNREACHED if nothing or another store replies, and _OLD_VERSION
- * if the store's version is too old. */
+/* Checks that a joining node is reachable at its peer address. Returns JOIN_STATUS_NONE if it is,
+ * _WAIT while the reply is outstanding, _UNREACHED if nothing or a different node replies, and
+ * _OLD_VERSION if the node's software is too old. */
 static enum join_status call_back(struct node *node, const struct member *member)
 {
     /* The id comes from a decoded bootstrap message, and the decoder rejects a zero id. */

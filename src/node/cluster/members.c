@@ -1,12 +1,13 @@
-/* members.c - reads and writes the placement, the row of group 0 that lists the members.
+/* members.c - reads and writes the placement, the cluster's list of members and replicas.
  *
- *   an operator's change, a store's request to join, a replaced store, a completed removal
- *     v  node_member_write: a conditional put of that row
- *   applied on every node (node_member_load): peers are connected, leaders wake up
- *     v  follow.c: derives the groups' configurations
+ * The placement is one row in Raft group 0, the metadata group. It changes on an operator's
+ * request, when a node joins or replaces a member, and when a removal completes.
+ * node_member_write() proposes the new row, which takes effect only if the row has not changed
+ * since it was read. Every node that applies the write calls node_member_load(), which updates its
+ * list of peers and makes follow.c adapt the Raft configurations.
  *
- * A node that cannot apply group 0 may get a newer placement from other nodes. It uses this hint
- * only for the addresses of the members.
+ * A node whose replica of group 0 is behind may receive a newer placement directly from another
+ * node. This copy, the "hint", is used only to find the members and their addresses.
  *
  * Invariants, checked by members_check(): the hint is newer than the applied placement, and the
  * peers are the members of the hint if there is one, or else of the applied placement.

@@ -2,16 +2,19 @@
  *
  * Operators use readiness to route requests, and to decide when the next node may be stopped.
  *
- *   Starting   The node is not ready until it counts for the quorum of its groups again. Each of
- *              its own data replicas that the placement wants must be caught up and vote. Group 0
- *              and guest replicas count only while their group has a leader, so that the loss of
- *              another shard does not keep this node out of service. A store that replaces another
- *              one waits for all of its replicas, and until the old store has left every group.
- *   Serving    From then on the node is ready while it knows a leader with a quorum in at least one
- *              data group. New replicas and lost quorums are reported, but the node stays ready.
+ * A starting node is not ready until it counts for the quorum of its Raft groups again: every
+ * replica assigned to it must be a voter and have caught up. The metadata group, and data groups
+ * that it replicates for other shards (sets of nodes), are exempt while they have no leader, so
+ * that the loss of another shard does not keep this node out of service. A node that replaces a
+ * member at the same address has no exemptions, and also waits until the old member has left every
+ * group.
  *
- * A node that is stopping, has diverged, waits for a restore, or appears to belong to another
- * cluster is never ready.
+ * Once it has been ready, the node stays ready while it knows a leader with a quorum in at least
+ * one data group. Replicas that are still catching up and groups without a quorum are only
+ * reported.
+ *
+ * A node is never ready while it is stopping, its data differs from the other replicas', it waits
+ * for a backup to be restored, or another cluster lists its address as a member.
  */
 
 #include "cluster.h"

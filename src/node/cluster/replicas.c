@@ -1,25 +1,26 @@
-/* replicas.c - creates and destroys this node's replicas of tablets as the applied placement
- * requires.
+/* replicas.c - creates and destroys this node's replicas of tablets (data groups), as required by
+ * the placement (the cluster's list of members and replicas).
  *
- *   the placement lists a replica on this node that does not exist and was not destroyed
- *     v  the snapshot thread creates and opens a table
- *   one transaction of the log env: an empty log, and the number of the replica
- *     v
- *   a replica without a configuration, which the tablet's leader fills
- *     v  a plan removes it; it leaves the configuration, and then the placement's list
- *   muted: it sends nothing any more, and its outstanding jobs and requests end
- *     v
- *   one transaction of the log env: the log is gone, and the replica is recorded as destroyed
- *     v
- *   the snapshot thread deletes the table
+ * A replica is created if the placement assigns it to this node, and it neither exists nor was
+ * destroyed earlier:
+ *   1. The snapshot thread creates and opens an LMDB table for the replica's data.
+ *   2. One transaction of the log store (the database that holds all Raft logs of this node)
+ *      records the replica, with an empty log.
+ *   3. The replica starts without a Raft configuration, and the tablet's leader sends it the data.
  *
- * A crash may leave a directory that the log env does not list; the next start deletes it. Between
- * the two transactions only the log env determines which replicas exist on this node, because a
- * restarted node may have an earlier placement. For the same reason a replica is destroyed only if
- * a placement that is not older than the replica does not list it at all.
+ * A replica is destroyed after it has left the Raft configuration and then the placement:
+ *   1. It is "muted": it sends no more messages, and its outstanding jobs and requests end.
+ *   2. One transaction of the log store deletes its log and records it as destroyed.
+ *   3. The snapshot thread deletes its LMDB table.
+ *
+ * A crash may leave a table's directory that the log store does not list; the next start deletes
+ * it. The log store, not the placement, determines which replicas exist on this node, because a
+ * restarted node may have an older placement than before. For the same reason, a replica that is
+ * missing from the placement is destroyed only if that placement is at least as new as the one that
+ * added the replica.
  *
  * Invariants, checked by replica_job_check(): while a replica is being created or destroyed, its
- * group has no Raft core, and its table belongs to the job.
+ * group has no Raft instance on this node, and its LMDB table is owned by node->replica_job.
  */
 
 #include "cluster.h"
@@ -187,8 +188,8 @@ static bool is_in_use(struct node_group *group)
     if (node_backup_is_using(group) || node_scrub_is_using(group)) return true;
     if (raft_role_of(group->raft) == RAFT_LEADER || has_job_in_flight(node, group->id)) return true;
     if (group->writes.proposed.first != NULL || has_log_query(node, group->id)) return true;
-    /* Tables that snapshots have replaced are deleted one after another, so no such table is left
-     * if no deletion is in flight. */
+    /* An old LMDB table of this replica, replaced by a snapshot, may still await deletion. Such
+     * tables are deleted back to back, so none is left if no deletion is in flight. */
     return node->snapshots.retiring.is_in_flight || views_has_readers(group->storage.views);
 }
 
@@ -232,8 +233,8 @@ static void table_deleted(struct node *node, enum tl_err err, const struct tl_fa
     replica_job->state = REPLICA_JOB_NONE;
     node_replicas_wake(node);
     if (err == TL_OK) return;
-    /* The table is no longer in the stored list of replicas, so the next start tries to delete it
-     * again. */
+    /* A warning is enough: the replica is already recorded as destroyed, so the next start tries
+     * again to delete its directory. */
     node_log(node, LOG_LEVEL_WARN, "table_not_deleted", "dir=\"%s\" reason=\"%s\"",
              replica_job->job.dir, node_snapshot_reason(err, fault));
 }
@@ -299,8 +300,8 @@ void node_replicas_step(struct node *node)
         const struct tablet_replica *missing =
             placement_missing(node->placement, group->id, node->self, &group->replica.past);
         if (missing == NULL) continue;
-        /* Do not create a replica on a full disk, because the leader may fill it from its log, and
-         * appends are never refused for lack of space. */
+        /* Do not create a replica on a full disk. The leader might send it the data as log entries,
+         * which a follower never refuses for lack of space, and a failed write stops the node. */
         if (node_space_lack(node, node->self) == TL_ERR_NO_SPACE) {
             replica_job->check_ns = node->now_ns + REPLICA_JOB_RETRY_NS;
         } else {

@@ -1,8 +1,9 @@
 /* spare.c - decides whether the cluster can do without a member whose log is damaged.
  *
- * A leader on another member has every committed entry, and a quorum without the damaged member can
- * replace it. The damaged node asks a member before it moves its files aside
- * (trilithd/set_aside.c).
+ * It can if every Raft group has a leader on another member, which has every committed entry, and a
+ * quorum without the damaged member, which can commit that member's replacement. The damaged node
+ * asks another member for this decision before it moves its files aside and rejoins with an empty
+ * data directory (trilithd/set_aside.c).
  */
 
 #include "cluster.h"

@@ -60,9 +60,10 @@ uint64_t node_group_time_wait_ns(const struct node_group *group, uint64_t time_u
     return group->log.time.at_ns + log_time_wait_ns(&group->log.time, time_us);
 }
 
-/* Returns true if a client's causal token (a log timestamp) lies too far in the future. With an
- * even number of clocks the upper median is used, because accepting an invalid token is harmless,
- * while refusing a valid token is not. */
+/* Returns true if a client's causal token (the timestamp of a log entry that it has seen) lies too
+ * far ahead of this replica's log and of the median of the voters' clocks. Of two middle clocks the
+ * later one is used, because accepting an invalid token is harmless, but refusing a valid one is
+ * not. */
 bool node_group_token_is_ahead(const struct node_group *group, uint64_t causal_token_us)
 {
     TL_ASSERT(group->raft != NULL);

@@ -1,27 +1,23 @@
 /* digests.c - compares digests (hashes) of the groups' applied states between the members.
  *
  * Equal logs give equal states, unless a node has a fault in its memory, its compiler or this
- * program. The log's hash chain cannot detect that, because it covers the log and not the state. So
- * each replica computes a digest of its state at every 256th applied index, and sends it to all
+ * program. The hashes that protect the log cannot detect that, because they do not cover the state.
+ * So each replica computes a digest of its state at every 256th applied index, and sends it to all
  * other replicas, at most once per heartbeat interval and only when there is a new digest. A
- * "point" is a digest with its index.
+ * "point" is a digest with its index. A replica keeps a ring buffer of recent points for each
+ * member, and compares two points of the same index as soon as it has both. A difference is logged.
+ * If a quorum has the peer's digest rather than this replica's, this replica has "diverged".
  *
- *   apply -> own point -> compare with theirs -----+
- *   FRAME_DIGESTS -> a peer's point -> compare ----+--> all equal: nothing
- *                                                  +--> a quorum agrees with us: logged
- *                                                  +--> a quorum differs from us: we have diverged
- *                                                  +--> no quorum agrees: logged
- *
- * A node with a diverged replica serves no requests and transfers the leadership of all its groups.
- * It still stores and acknowledges entries and votes: its logs are protected by their hashes, and
- * the others may need it for their quorum. A mark in the data directory prevents it from serving
- * after a restart. Its tables are left as they are, so that the operator can look for the cause.
- * With two voters, or when all three voters differ, the correct state is not known: all report the
- * difference, and continue to serve.
+ * A node with a diverged replica serves no requests and hands over the leadership of all its
+ * groups. It still stores and acknowledges entries and votes: its logs are protected by their
+ * hashes, and the others may need it for their quorum. A marker file in the data directory prevents
+ * it from serving after a restart. Its LMDB tables are left as they are, so that the operator can
+ * look for the cause. If no digest has a quorum, as with two voters or three different digests, the
+ * correct state is not known: all replicas report the difference, and continue to serve.
  *
  * Invariants, checked by digests_check():
- *   1. the first ring is this node's, and holds the digest at digests.index.
- *   2. only a node with a diverged replica, or with a marked data directory, is diverged.
+ *   1. the first ring buffer is this node's, and holds its latest digest (at digests.index).
+ *   2. a node counts as diverged only if it has a diverged replica or the marker file.
  */
 
 #include "peers.h"

@@ -1,27 +1,28 @@
 /* disk_state.c - detects members whose disk was restored from an old copy.
  *
- * Such a disk has lost votes and acknowledgements ("promises") on which the other members rely.
- * Unlike an emptied disk, it has the same store id as before, so the id does not reveal the
- * problem. Therefore each process sends every peer its disk state: the terms and last indexes that
- * it found on its disk at startup. A peer refuses the process if an earlier process of that store
- * has promised more.
- *
- * The promises are recorded from the Raft messages themselves, each of which contains the
- * incarnation (the id) of the sending process. So the promises of a process are never compared with
- * its own disk state, in whatever order and on whichever connections its messages arrive. A disk
- * with a later term than the promise is accepted, because the leader of a later term may have
+ * Such a disk has lost votes and acknowledgements of entries ("promises") on which the other
+ * members rely. Unlike an emptied disk, it still has its data directory's id, so the id does not
+ * reveal the problem. Therefore each process sends every peer its "disk state": the term and last
+ * log index of each group as found on disk at startup. A peer refuses the process if an earlier
+ * process of the same member had sent a higher term, or had acknowledged a higher index in the same
+ * term. A shorter log with a later term is accepted, because the leader of that term may have
  * truncated acknowledged entries that were not committed.
  *
- * A promise belongs to a replica, and ends when its store reports that the replica was destroyed.
- * If a replica has made a promise, and its store neither has nor has destroyed that replica, the
- * store is an old copy.
+ * A node records a peer's promises from its Raft messages, separately for each "incarnation" (a run
+ * of the peer's process), whose id is in every message. A process makes its own promises after
+ * startup, so they may exceed its disk state. The id keeps them out of the comparison, in whatever
+ * order and on whichever connections the messages arrive.
+ *
+ * The promises of a replica no longer apply once its member reports that it has destroyed that
+ * replica. If the member neither has the replica nor reports it as destroyed, its disk is an old
+ * copy from before the replica was created.
  *
  * The disk state is the first frame on each Raft connection. Until it has been checked, and after
  * it has been refused, no message from that process is accepted. Otherwise the process could vote
- * for a leader that lacks entries which the store had acknowledged.
+ * for a leader that lacks entries which the member had acknowledged.
  *
- * Invariant, checked by promises_check(): each of a peer's promise records is for a different
- * process.
+ * Invariant, checked by promises_check(): a peer has at most one record of promises per
+ * incarnation.
  */
 
 #include "peers.h"
@@ -155,8 +156,8 @@ static bool breaks_promises(const struct node_peer *peer, const struct node_prom
 }
 
 /* Records in the data directory that it was restored from an old copy, so that it is never used
- * again. This process may have stored a newer term, which would keep the peers from recognizing the
- * old copy after a restart. */
+ * again. The peers alone might not refuse it after a restart: they recognize an old copy by its
+ * outdated term or log, and this process may have stored a newer term meanwhile. */
 static void mark_refused(struct node *node)
 {
     struct tl_fault fault;
@@ -173,9 +174,10 @@ bool node_disk_state_admits(const struct node *node, const struct node_peer *pee
     return incarnation != peer->refused_incarnation && incarnation == peer->verified_incarnation;
 }
 
-/* Writes the largest idempotency record limit of all members into the entry; every replica evicts
- * records by the limit in the entry. Otherwise a node with a low limit would refuse writes that
- * others accept, and would make the others evict records too early. */
+/* Writes into the log entry how many idempotency records (stored results of writes, for detecting
+ * retries) the group may keep; every replica evicts records by the limit in the entry. The largest
+ * limit of all members is used. Otherwise a node configured with a low limit would refuse writes
+ * that others accept, and would make the others evict records too early. */
 void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command)
 {
     if (!command->has_idempotency_key || node->options.idempotency_records == 0) return;

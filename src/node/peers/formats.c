@@ -1,9 +1,10 @@
-/* formats.c - the format version that the cluster uses, and the versions that its members support
- * (formats.h).
+/* formats.c - the data format version that the cluster uses, and the versions that its members
+ * support (formats.h).
  *
- * The "mark" is the format version that a group has recorded in its log. The mark in group 0 (the
- * metadata group) applies to the whole cluster. The leader of each data group copies it into its
- * own log, so no step of an upgrade depends on the node that received the operator's request.
+ * The "mark" is the format version that a Raft group has recorded in its log. An operator upgrades
+ * the cluster by raising the mark of group 0 (the metadata group). The leader of each data group
+ * then copies that mark into its own group's log, so the upgrade completes even if the node that
+ * received the operator's request fails.
  */
 
 #include "peers.h"

@@ -108,7 +108,7 @@ bool node_peer_is_up(const struct node *node, const struct node_peer *peer);
  * `epoch` or later of the placement (the list of members and replicas). */
 bool node_has_applied(const struct node *node, uint64_t epoch);
 
-/* Returns whether the given member has reported that its table of the group is damaged. */
+/* Returns whether the member `store` has reported that its LMDB table for this group is damaged. */
 bool node_group_is_damaged_at(const struct node_group *group, raft_id store);
 /* Returns true if the peer is connected and has a replica of the group that is not known to be
  * damaged or to differ from this node's. The group must have a replica on this node. */
@@ -129,8 +129,8 @@ enum tl_err node_space_verdict(const struct node *node, const struct node_space 
 /* Returns TL_OK if the member has space for new data or its space is unknown, and otherwise
  * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
 enum tl_err node_space_lack(struct node *node, raft_id id);
-/* Checks like node_space_lack() whether a member has space for new data, but also counts the free
- * pages in the member's table of this group. */
+/* Checks like node_space_lack() whether a member has space for new data, but also counts the
+ * reusable pages in the member's LMDB table for this group. */
 enum tl_err node_group_space_lack(const struct node_group *group, raft_id id);
 /* Returns TL_OK if this leader and a quorum have enough space for a write, and otherwise
  * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. may_grow is true if the write may add data. */

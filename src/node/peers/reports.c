@@ -1,9 +1,10 @@
-/* reports.c - periodic reports between all members, and which members are up.
+/* reports.c - periodic status reports between all members, and which members are up.
  *
  * In Raft, followers do not send messages to each other. So every member sends a report to every
- * other member, from which each learns which members are up, and which placement they have applied.
- * A report is usually sent when the event loop is awake anyway, for example for a heartbeat. A
- * timer wakes the loop only if nothing else does so in time.
+ * other member, from which each learns which members are up, and which version of the placement
+ * (the list of members and replicas) they have applied. A report is usually sent when the event
+ * loop is awake anyway, for example for a heartbeat. A timer wakes the loop only if nothing else
+ * does so in time.
  */
 
 #include "peers.h"
@@ -30,8 +31,8 @@ void node_reports_wake(struct node *node)
     node->reports.sent_ns = 0;
 }
 
-/* Returns true if the leader is in contact with the replica. A new leader may report before the
- * replica can have replied; any recent frame from the replica's node then counts as contact. */
+/* Returns true if this leader is in contact with the replica. Just after an election the replica
+ * may not have had time to reply; any recent message from its node then counts as contact. */
 static bool is_replica_active(struct node *node, const struct raft_peer_status *replica)
 {
     if (!replica->is_awaited) return replica->is_recently_active;
@@ -77,8 +78,8 @@ static uint64_t find_damaged(const struct node *node)
 /* ---- the report of a tablet ---- */
 
 /* Returns the number of voters that may fail while the group keeps its quorum, or a negative number
- * if the quorum is lost. A damaged replica counts for the quorum, but does not raise that
- * number. */
+ * if the quorum is lost. A voter with damaged data still votes, so it counts when deciding whether
+ * there is a quorum; it is then subtracted from the result, down to a minimum of 0. */
 static int32_t count_spare(const struct node_group *group, const struct raft_status *status)
 {
     TL_ASSERT(status->role == RAFT_LEADER); /* only a leader tracks its peers */
@@ -167,9 +168,9 @@ raft_id node_group_find_relay(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (group->leader.id == node->self || !node_is_sharded(node)) return RAFT_ID_NONE;
-    /* Wait until every member would have reported a failure of the leader. Forwarding through
-     * another member earlier could send a write to a failed leader, and leave its outcome
-     * unknown. */
+    /* The leader may have failed, rather than be unreachable only from here. So wait until the
+     * other members would have noticed and reported such a failure. Otherwise one of them might
+     * forward a write to the failed leader, and the client would not learn its outcome. */
     uint64_t silent_ns = node->options.election_timeout_ns + REPORT_LATE_NS;
     if (node->now_ns < group->report.received_ns + silent_ns) return RAFT_ID_NONE;
     if (has_leader_contact(group)) return RAFT_ID_NONE;

@@ -3,22 +3,20 @@
  * Every replica has to write the entries of the log, and a write that fails for lack of space stops
  * its node. So the leader refuses commands before they are in the log, while every node can still
  * start and serve reads:
- *   - commands that may need more space are refused below free_bytes_min, or when a table or the
- *     log has reached its size limit;
- *   - other commands, such as deletions, are refused only below a last reserve, because they are
- *     the way to free space;
- *   - both kinds are also refused if no quorum has the space, because too few voters would be left
- *     when the full ones fail.
+ *   - commands that may add data are refused if less than options.free_bytes_min is free, or if a
+ *     group's LMDB table or the log has reached its size limit;
+ *   - other commands, such as deletions, are the way to free space, so they are refused only below
+ *     a smaller threshold, node_last_reserve_bytes().
+ * These limits must be met by the leader and by a quorum, because too few voters would otherwise be
+ * left when the full ones fail. An unresponsive voter does not count toward that quorum.
  *
- * A change of the placement is never refused, because it may add a node with more space. Such
- * changes have a reserve of their own: blocks that are allocated to the table of group 0
- * (store/table.c).
+ * A change of the placement (the list of members and replicas) is never refused, because it may add
+ * a node with more space. Disk blocks for such changes are preallocated in the LMDB file of the
+ * metadata group (store/table/table.c).
  *
- * The free pages of a table count as free space for that table, within limits (host/host.c).
- *
- * An unresponsive voter counts as having no free space. host/host.c measures the space of this
- * node. A leader without free space transfers leadership to a voter that has some
- * (leadership/leader.c).
+ * host/host.c measures this node's space, and decides when reusable pages inside a group's LMDB
+ * file count as free space for that group. A leader without free space transfers leadership to a
+ * voter that has some (leadership/leader.c).
  */
 
 #include "peers.h"

@@ -9,8 +9,9 @@ static bool ends_above(const struct event_filter *range, struct bytes key)
     return range->end.count == 0 || bytes_compare(range->end, key) > 0;
 }
 
-/* Returns the side of `parent` on which `interval` belongs. Equal starts are ordered by priority,
- * with its two 32-bit halves swapped so that the order is independent of the depth in the tree. */
+/* Returns the side of `parent` on which `interval` belongs. Ties between equal range starts are
+ * broken by the random priority with its 32-bit halves swapped. The priority itself also determines
+ * a node's depth, so ordering by it would turn equal starts into a linked list. */
 static int side_of(const struct interval *interval, const struct interval *parent)
 {
     int order = bytes_compare(interval->range->start, parent->range->start);
@@ -82,9 +83,10 @@ void interval_remove(struct interval **root, struct interval *interval)
     update(*root);
 }
 
-/* Returns any interval that contains the key, or NULL. Searching one path is enough: if a range in
- * the left subtree ends above the key and no range there contains the key, that range starts above
- * the key, and so do all ranges in the right subtree. */
+/* Returns any interval that contains the key, or NULL. The search goes left whenever some range in
+ * the left subtree ends above the key, and need not backtrack: if that range does not contain the
+ * key, it starts above the key, and so do all ranges in the right subtree, which start no
+ * earlier. */
 struct interval *interval_find(struct interval *root, struct bytes key)
 {
     while (root != NULL && ends_above(root->highest, key)) {

@@ -1,10 +1,12 @@
 /* interval_tree.h - a set of key ranges that can be searched for the ranges containing a key.
  *
- * Role:       A treap (Seidel and Aragon, 1996) in the order of the ranges' starts, in which each
- *             node knows the highest end below it (Cormen et al., section 14.3). Every operation
- *             takes logarithmic time, whatever the ranges are, because the priorities are random.
+ * Role:       A treap (Seidel and Aragon, 1996) ordered by the ranges' starts, in which each node
+ *             records the highest range end in its subtree (Cormen et al., section 14.3). Every
+ *             operation takes expected logarithmic time, whatever the ranges are, because the
+ *             priorities are random.
  * Thread:     pure.
- * Ownership:  a node is a field of its owner. An empty tree is a NULL root.
+ * Ownership:  the caller embeds each tree node (struct interval) in an object of its own; the tree
+ *             allocates nothing. An empty tree is a NULL root.
  */
 
 #ifndef TL_NODE_INTERVAL_TREE_H

@@ -1,20 +1,23 @@
 /* lease_clock.h - the clock by which keys and leases expire. It may be slow, but is never fast.
  *
- * Role:       Each replica has a lease clock in memory. The leader writes its time, the stamp, into
- *             each command that sets or checks a deadline. The group's lease_time_us is the highest
- *             stamp that it has applied. The caller passes the monotonic time.
+ * Role:       Each replica has a lease clock in memory, which advances with the monotonic time that
+ *             the caller passes. The leader writes its lease clock's value, the "stamp", into each
+ *             command that sets or checks an expiry deadline. lease_time_us, a part of the group's
+ *             replicated state, is the highest stamp applied so far.
  * Thread:     pure.
  *
- * Log time cannot be used for deadlines, because it may run at nearly double speed (log_time.h).
- * Timers in memory cannot be used either, because a time to live of a month would begin anew at
- * each restart.
+ * The timestamps of log entries cannot be used for deadlines, because they may advance at nearly
+ * double speed (log_time.h). Timers in memory cannot be used either, because a time to live of a
+ * month would begin anew at each restart.
  *
- * Between two stamped entries of a log, lease_time_us rises by no more than the real time between
- * their proposals. Within one leadership that holds because the clock runs no faster than the
- * monotonic clock. A new leader stamps only after it has applied an entry of its own term, and so
- * all stamps of earlier leaders. It has set its clock to lease_time_us when it applied the last of
- * them, which was after that stamp was taken. Both arguments need a monotonic time that is read at
- * the moment of the setting or stamping; an older reading would count time from before that moment.
+ * Nothing expires early, because between two stamped entries lease_time_us rises by no more than
+ * the real time between their proposals:
+ *   - Under one leader, the lease clock runs no faster than that node's monotonic clock.
+ *   - A new leader stamps only after it has applied an entry of its own term, and thus all stamps
+ *     of earlier leaders. When it applied the last of those, it set its clock to lease_time_us.
+ *     That was after the stamp was taken, so its clock cannot have gained on real time.
+ * The caller must read the monotonic time at the moment it sets the clock or takes a stamp. With an
+ * older reading, time that passed before that moment would be counted after it.
  */
 
 #ifndef TL_LEASE_CLOCK_H

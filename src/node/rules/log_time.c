@@ -56,8 +56,9 @@ uint64_t log_time_wait_ns(const struct log_time *time, uint64_t time_us)
 {
     if (time_us <= time->time_us) return 0;
     uint64_t missing_us = time_us - time->time_us;
-    /* The shortest wait is the missing log time divided by its top speed of 63/32, rounded up: 1/2
-     * + 1/64 is more than 32/63, and 1 is added because fastest() rounds down. */
+    /* Log time advances at most 63/32 times as fast as real time, so the wait is 32/63 of
+     * missing_us. The factor used here, 1/2 + 1/64, is slightly larger; the extra microsecond
+     * compensates for rounding down. */
     uint64_t elapsed_us = missing_us / 2 + missing_us / (2 * FASTER_SHARE) + 1;
     return elapsed_us > UINT64_MAX / NS_PER_US ? UINT64_MAX : elapsed_us * NS_PER_US;
 }

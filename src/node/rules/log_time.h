@@ -1,27 +1,28 @@
-/* log_time.h - the bounds for the rate of log time while a node leads a group.
+/* log_time.h - limits how fast and how slowly log time (the timestamps of log entries) advances.
  *
- * Role:       Limits the time of an entry in both directions by the leader's monotonic clock. Log
- *             time measures the age of idempotency records, so it must not jump when a wall clock
- *             is set forward or corrected, and must not stop when a wall clock is set back or does
- *             not run. The caller passes the monotonic time, and a wanted time that comes from wall
- *             clocks or from a client's causal token.
+ * Role:       Log time measures the age of idempotency records (stored results of writes, for
+ *             detecting retries). So it must not jump when a wall clock is set forward, and must
+ *             not stop when a wall clock is set back or does not run. The caller passes the
+ *             leader's monotonic time, which bounds the rate, and a "wanted time" to aim for: the
+ *             wall-clock time, or a timestamp that a client has seen (its causal token).
  * Thread:     pure.
  *
- * While a node leads, log time continues from the time of the last entry in the log at the
- * beginning of its leadership. Its rate is at least 7/8 and at most 63/32 of that of the leader's
- * monotonic clock. Within these bounds it follows the wanted time: if log time is late, even by
- * hours, it advances at nearly double speed, and if it is ahead of the clocks, it runs slower by an
- * eighth until they have caught up.
+ * A new leader continues from the timestamp of the last entry in its log. Log time then advances at
+ * least 7/8 and at most 63/32 times as fast as the leader's monotonic clock. Within these bounds it
+ * follows the wanted time: if log time is behind, even by hours, it advances at nearly double
+ * speed, and if it is ahead, it runs slower by an eighth until the wanted time has caught up.
  *
  * 300 s of log time always take at least 150 s of real time, for any wall clocks and any number of
- * leaders. Proof: let entry B follow entry A in one log. A leadership with entries between them
- * began after the leader had received the last of these entries of the previous leader, and so
- * after that entry was created. Therefore the time spans in which the entries between A and B were
- * created do not overlap, and they are parts of the time between A and B. In each span log time
- * increased by at most 63/32 of its length, and there is no extra allowance per leadership or
- * entry. So 300 s take at least 152.3 s, and the difference covers monotonic clocks that run 1.5 %
- * fast. Each entry also increases the time by at least one microsecond, which matters only if a
- * leader creates two entries per microsecond.
+ * leaders. Proof, for two entries A and B of one log:
+ *   1. Each leader that created entries between A and B advanced log time during one span of real
+ *      time, from its election to the last of those entries.
+ *   2. A leader was elected only after it had received the entries that precede its own. So the
+ *      spans do not overlap, and all lie between the creation of A and that of B.
+ *   3. In each span log time rose by at most 63/32 of the span's length, and it does not rise at a
+ *      change of leader.
+ * So 300 s take at least 300 * 32/63 = 152.3 s. The margin over 150 s covers monotonic clocks that
+ * run 1.5 % fast. Each entry's timestamp also exceeds the previous one by at least a microsecond,
+ * which could break the bound only if a leader created two entries per microsecond.
  */
 
 #ifndef TL_LOG_TIME_H
@@ -42,9 +43,10 @@ struct log_time {
 void log_time_begin(struct log_time *time, uint64_t term, uint64_t now_ns, uint64_t last_us);
 
 /* Advances log time to the value closest to wanted_us that the rate bounds allow, and returns it.
- * Log time never decreases, even if now_ns does. Only the first call with a given now_ns can
- * advance it: an unused allowance is lost, because the entries created in between would otherwise
- * age too fast. */
+ * Log time never decreases, even if now_ns does. The bounds apply to the time since the previous
+ * call, so a second call with the same now_ns changes nothing. A permitted increase that was not
+ * used is not saved for later, because a later jump would make recent entries seem older than they
+ * are. */
 uint64_t log_time_advance(struct log_time *time, uint64_t now_ns, uint64_t wanted_us);
 
 /* Returns the shortest real time, counted from the last log_time_advance(), in which log time can

@@ -291,10 +291,10 @@ static bool may_leave(const struct placement *placement, const struct placement_
     return placement_is_gone(placement, id, outlook->groups + 1, outlook->groups_count - 1);
 }
 
-/* Returns true if a majority of the members that are meant to be voters already vote in group 0
- * (the cluster's metadata). A member that was removed from a data group no longer knows that
- * group's configuration, and so cannot decide the next steps as the leader of group 0. Therefore no
- * member is removed before enough of the remaining members can lead group 0. */
+/* Returns true if a majority of the intended voters already vote in group 0 (the cluster's
+ * metadata). No voter is removed from a data group before that. The reason is that the leader of
+ * group 0 must know the data groups' configurations to complete a membership change, and a member
+ * that has left a data group does not; so the members that stay must be able to lead group 0. */
 static bool has_successors(const struct placement *placement,
                            const struct placement_outlook *outlook)
 {
@@ -351,10 +351,10 @@ static bool is_enough(uint32_t left_count, uint32_t wanted_count, const struct r
     return left_count > wanted_count / 2 && left_count >= TL_MIN(wanted_count, conf->voters_count);
 }
 
-/* Adds the current voters to `target`, which already lists the new voters. Voters that are being
- * removed are left out only if the rest are a majority of the wanted number, and at least as many
- * as the current or the wanted number. A member is thus removed only after its replacement has
- * become a voter. */
+/* Adds the current voters to `target`, which already lists the newly promoted voters. Voters that
+ * are being removed are left out only if enough voters remain: more than half of the intended final
+ * number, and no fewer than the smaller of the current and the intended number. A member that is
+ * being replaced is thus removed only when its replacement becomes a voter. */
 static void keep_voters(const struct placement *placement, const struct placement_outlook *outlook,
                         struct raft_conf *target)
 {
@@ -382,9 +382,10 @@ static bool has_same_ids(const raft_id *a, uint32_t a_count, const raft_id *b, u
     return true;
 }
 
-/* Returns true if a Raft configuration must be committed only to record the new epoch (version) of
- * the placement (member list). That is the case if a leaving member is not in the configuration,
- * because a leader with an older placement could still add that member. */
+/* Returns true if an unchanged Raft configuration must be committed again, only to record the
+ * current epoch (version) of the placement (member list). This is needed if a member that is being
+ * removed is absent from a configuration with an older epoch. Its absence is not final until the
+ * new epoch is committed, because a leader with an older placement could still add it. */
 static bool needs_fence(const struct placement *placement, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);
@@ -475,9 +476,10 @@ static void keep_replicas(const struct tablet *tablet, const struct raft_conf *c
     TL_ASSERT(target->voters_count > 0);
 }
 
-/* Returns true if the Raft configuration of a tablet (a data group) must be committed again only to
- * record the new epoch (version) of the placement (list of replicas), because a leader with an
- * older placement could still add a replica that has been removed. */
+/* Returns true if the unchanged Raft configuration of a tablet (a data group) must be committed
+ * again, only to record the current epoch (version) of the placement (list of replicas). This is
+ * needed if a removed replica is absent from a configuration that predates the removal: until the
+ * new epoch is committed, a leader with an older placement could still add that replica. */
 static bool needs_replica_fence(const struct tablet *tablet, const struct raft_conf *conf)
 {
     TL_ASSERT(conf->outgoing_count == 0);

@@ -1,11 +1,12 @@
-/* placement_plan.c - distribution of shards and tablets over the members.
+/* placement_plan.c - divides the members into shards (sets of nodes that replicate the same data),
+ * and assigns the tablets (data groups) to the shards.
  *
- * A plan consists of sets of members. It is written into the placement only when it is complete and
- * possible.
+ * The assignment is computed in a struct plan. It is copied into the placement (the cluster's list
+ * of members and replicas) only when it is complete and can be carried out.
  *
  * Invariants, checked by plan_check() when the members are divided and when the plan is complete:
- *   1. only voters are up or belong to a shard.
- *   2. a shard that does not exist has no members.
+ *   1. only voters count as up or belong to a shard.
+ *   2. an unused shard number has no members.
  */
 
 #include "trilith/node/placement_plan.h"
@@ -75,8 +76,8 @@ static uint32_t set_pick(member_set set, const uint32_t loads[RAFT_MEMBERS_MAX],
 /* ---- space ---- */
 
 /* Returns the disk space that a member needs to receive snapshots of the data groups in `tablets`,
- * in which bit i is group i + 1. A receiver requires extra space during each snapshot, and the
- * largest snapshot may arrive last. */
+ * in which bit i is group i + 1. While it is being received, a snapshot needs SNAPSHOT_SPACE_FACTOR
+ * times its size. In the worst case the largest one arrives last, when all others are on disk. */
 static uint64_t bytes_to_receive(const uint64_t tablet_bytes[TABLETS_COUNT], uint32_t tablets)
 {
     uint64_t sum = 0;

@@ -7,10 +7,11 @@
 
 #include "trilith/base/assert.h"
 
-/* The number of log commits over which their usual duration is averaged. On a busy node they span
- * several seconds, including a flush of each table. */
+/* The number of writes of the local Raft log ("commits") over which their usual duration is
+ * averaged. On a busy node that many take several seconds, and so include the slower periods in
+ * which each group's data is flushed to its LMDB table. */
 #define USUAL_COMMITS_MAX 4096u
-#define COMMIT_US_MAX 1000000u /* the cap on a commit's duration, in case the process was paused */
+#define COMMIT_US_MAX 1000000u /* a log write counts as at most 1 s, in case the process paused */
 
 static void send_rate_check(const struct send_rate *rate)
 {
