@@ -1,23 +1,24 @@
-/* client.c - requests with retries.
+/* client.c - sends a request to the endpoints (the configured node addresses), with retries.
  *
- * Each attempt ends in a verdict (enum client_verdict). A request that was certainly not executed
- * is retried on the next endpoint. So is a request that may have been executed, because every write
- * but a renewal has an Idempotency-Key, which makes the retry harmless for as long as the cluster
- * is sure to remember the key. The client abandons a node that sends nothing for its share of the
- * timeout, because a stopped process still accepts connections. Between rounds over all endpoints
- * the client waits, 20 ms at first and at most 200 ms, until the timeout of the request.
+ * A request that fails, or gets no response, is retried at the next endpoint. This is safe even if
+ * a write may have been executed: the write has an Idempotency-Key, by which the cluster recognizes
+ * a duplicate for a limited time. (A write without that key is not repeated, except for lease and
+ * lock renewals, where that is harmless.) The request's timeout is divided among the endpoints, and
+ * a node that sends nothing for its part is abandoned, because a suspended process still accepts
+ * connections. After trying all endpoints, the client pauses for 20 to 200 ms and starts over,
+ * until the timeout.
  *
- * A single endpoint may be a load balancer. It gets two shares of the timeout, and a new connection
- * after a node has been silent or unavailable, so that the retry can reach another node.
+ * A single endpoint may be a load balancer. The timeout is then divided into two attempts, and the
+ * client reconnects after a silent or unavailable node, so that the retry can reach another node.
  *
- * A node that refuses with 503 only after some time has already waited for a leader or a quorum.
- * Its response is final if there is no time to wait as long again.
+ * A slow 503 response means that the node has waited in vain for a leader or a quorum. The client
+ * returns that response to the caller if there is no time to wait as long again.
  *
- * A certificate that fails the check, or a port without TLS, is an error of the configuration. The
- * next endpoint is tried, but the client does not wait when all endpoints have such an error.
+ * A rejected certificate, or a port without TLS, is a configuration error. The next endpoint is
+ * tried, but the request fails at once when all endpoints have such an error.
  *
- * A request for a key may have one attempt at the leader of its tablet before the endpoints are
- * tried. The endpoints get the request if that attempt fails in any way, so routing adds no errors.
+ * A request for a key may first be sent directly to the Raft leader of the key's tablet
+ * (partition). If that attempt fails, the request goes to the endpoints as usual.
  */
 
 #include <curl/curl.h>
@@ -33,8 +34,8 @@
 #include "client_internal.h"
 #include "trilith/client/client_credentials.h"
 
-/* A request meant for one node gives up after this many responses from other nodes, or after
- * SAME_MISSES_MAX in a row from the same wrong node, which suggests there is no load balancer. */
+/* A request for one specific node fails after this many responses from other nodes, or after
+ * SAME_MISSES_MAX in a row from the same wrong node (no load balancer is varying the node). */
 #define MISSES_MAX 512u
 #define SAME_MISSES_MAX 32u
 #define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
@@ -43,14 +44,14 @@
 #define CONNECT_TLS_TIMEOUT_MS 1500L /* a TLS handshake adds up to two round trips */
 #define PAUSE_MS_MIN 20u
 #define PAUSE_MS_MAX 200u
-/* The minimum delay of a 503 response that shows that the node waited for a leader or quorum. */
+/* A 503 that takes at least this long means that the node waited for a leader or a quorum. */
 #define WAITED_MS_MIN 400u
 /* The minimum time for which nodes keep an idempotency key (docs/api.md). */
 #define KEY_REMEMBERED_MS 60000u
 /* Timeout for reading the cluster id of an endpoint that is not in use yet. */
 #define COMPARE_MS_MAX 500u
 #define RENEWAL_MS_MIN 500u /* minimum timeout of one attempt to renew a lease or a lock */
-/* Minimum timeout of a lease or lock renewal attempt if the only endpoint may be a slow node. */
+/* Replaces RENEWAL_MS_MIN if there is only one endpoint, whose node may merely be slow. */
 #define RENEWAL_SINGLE_MS_MIN 1000u
 #define CHECK_MS_MAX 1000u /* timeout for resolving a leader's name and reading its cluster id */
 /* Timeout of an attempt sent directly to a leader instead of to a configured endpoint. */
@@ -62,7 +63,7 @@ struct trilith_client {
     pid_t pid; /* the process that opened the connections; used to detect a fork() */
     struct client_session session;
     uint32_t timeout_ms;
-    uint32_t idle_s; /* how long a node may send nothing; 0 for a share of the request's timeout */
+    uint32_t idle_s; /* how long a node may send nothing; 0 to derive it from the timeout */
     uint32_t endpoints_count;
     uint32_t endpoint; /* index of the current endpoint, normally the last that responded */
     char endpoints[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX];
@@ -105,7 +106,7 @@ struct request {
     bool has_changed_key;
     struct curl_slist *headers; /* the caller's headers plus those that the library adds */
     bool is_write;
-    bool is_renewal; /* true for a write without an Idempotency-Key that may be repeated */
+    bool is_renewal; /* true for a lease or lock renewal, which is safe to repeat */
     bool is_once;    /* true for a write without an Idempotency-Key, which must not arrive twice */
     uint32_t idle_s_min; /* the time that a healthy node may need before it responds */
     uint64_t begin_ms;
@@ -247,8 +248,8 @@ void trilith_client_set_node(struct trilith_client *client, const char *address)
                    address);
 }
 
-/* Returns whether the client accepts responses from only one node, and this response is from
- * another. An error without a node name (from authentication or a proxy) is accepted. */
+/* Returns true if client->node names the only node that may respond, and another has responded. An
+ * error without a node name (from authentication or a proxy) does not count as another node. */
 static bool is_from_other_node(const struct trilith_client *client,
                                const struct trilith_response *response, long http_status)
 {
@@ -275,8 +276,8 @@ static uint32_t shares_count(const struct trilith_client *client)
     return client->endpoints_count == 1 && !client->is_single_attempt ? 2 : client->endpoints_count;
 }
 
-/* Limits each attempt to a sixth of the TTL. A lease or lock must be renewed within a third of its
- * TTL, so this leaves time to try a second node. */
+/* Limits each attempt to a sixth of the TTL of a lease or lock. A renewal should finish within a
+ * third of the TTL, so this leaves time to try a second node. */
 void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s)
 {
     uint64_t attempt_ms = (uint64_t)ttl_s * 1000u / 6;
@@ -298,8 +299,8 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     return size * count;
 }
 
-/* libcurl progress callback: returns 1 to abort if the transfer is idle or the client is stopped.
- * (The low-speed limit of libcurl is unsuitable: it counts the request body for 5 s.) */
+/* libcurl progress callback: returns 1 to abort if the HTTP request is idle or the client is
+ * stopped. (libcurl's low-speed limit reacts too late: it averages over 5 s, upload included.) */
 static int on_progress(void *context, curl_off_t download_bytes, curl_off_t downloaded_bytes,
                        curl_off_t upload_bytes, curl_off_t uploaded_bytes)
 {
@@ -314,9 +315,8 @@ static int on_progress(void *context, curl_off_t download_bytes, curl_off_t down
     return is_idle || client_is_stopped(client);
 }
 
-/* libcurl callback for a new socket: sets close-on-exec. Refuses the socket if the request goes
- * directly to a leader, because only the existing connection is known to reach the right
- * cluster. */
+/* libcurl callback for a new socket: sets close-on-exec. A request sent directly to a Raft leader
+ * may not open a socket: it must use the connection on which the cluster id was checked. */
 static int on_socket(void *context, curl_socket_t fd, curlsocktype purpose)
 {
     const struct trilith_client *client = context;
@@ -350,9 +350,9 @@ static bool describe_tls_failure(const struct trilith_client *client, const char
     return true;
 }
 
-/* Classifies a libcurl error. The error code alone does not show that the request was not
- * delivered: if a reused connection breaks after the request, libcurl connects again, and returns
- * the error of that attempt. */
+/* Classifies a libcurl error. Even "cannot connect" does not prove that no node got the request: if
+ * a reused connection breaks after sending, libcurl reconnects by itself, and reports only the
+ * error of that second try. */
 static enum client_verdict classify_transport_error(const struct trilith_client *client,
                                                     const char *endpoint, CURLcode code,
                                                     struct trilith_response *response)
@@ -626,7 +626,8 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
     if (verdict != CLIENT_FINAL) {
         return verdict == CLIENT_TLS_FAILED ? verdict : CLIENT_NOT_EXECUTED;
     }
-    /* A node that names no cluster has none or refuses our token, so it serves no keys. */
+    /* Without an id, the node has no cluster or rejects our token, so it cannot execute
+     * requests. */
     if (id[0] == '\0') return CLIENT_FINAL;
     if (client->cluster_id[0] == '\0') {
         if (!are_others_in(client, id, deadline_ms, response)) return CLIENT_OTHER_CLUSTER;
@@ -641,8 +642,8 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
     return CLIENT_FINAL;
 }
 
-/* Repeats the request until the node named in client->node responds. A load balancer may choose a
- * node per request, so the connection is replaced only after the same wrong node responds twice. */
+/* Repeats the request until the node named in client->node responds. Reconnects only when the same
+ * wrong node responds twice, because a load balancer may pick a new node on the same connection. */
 static enum client_verdict send_to_node(struct trilith_client *client, const char *hint,
                                         struct request request, struct trilith_response *response)
 {
@@ -708,8 +709,9 @@ static bool uses_tls_now(const struct trilith_client *client)
     return client_uses_tls(client->endpoints[client->endpoint], client->credentials);
 }
 
-/* Returns whether the request may go directly to a leader. It may not if that would send the token
- * to an address learned without TLS, or if a lease or lock leaves no time for another attempt. */
+/* Returns whether the request may bypass the endpoints and go directly to a Raft leader. It may not
+ * if the access token would go to an address learned without TLS (which could be forged), or if the
+ * request is for a lease or lock, whose TTL leaves no time for an extra attempt. */
 static bool may_route(const struct trilith_client *client, const struct request *request)
 {
     if (request->tablet == 0 || !client->is_routing || client->node[0] != '\0') return false;
@@ -738,8 +740,8 @@ static void ask_cluster_id(struct trilith_client *client, const char *endpoint, 
     take_cluster_id(&response, out_id);
 }
 
-/* Returns whether the node at `endpoint` is in the cluster of the present endpoint. In the client's
- * network, a member's address may belong to a node of another cluster. */
+/* Returns whether the node at `endpoint` is in the same cluster as the current endpoint. An address
+ * that is internal to the cluster may lead to an unrelated node in the client's network. */
 static bool is_in_cluster(struct trilith_client *client, const char *endpoint, const char *hint,
                           uint64_t deadline_ms)
 {
@@ -774,8 +776,8 @@ static enum client_verdict send_to_leader(struct trilith_client *client,
     return transfer(client, endpoint, hint, request, response);
 }
 
-/* Tries the leader of the request's tablet, if one is known, for at most half of the time. Unless
- * the verdict is CLIENT_FINAL, the request has to go to the endpoints. */
+/* Sends the request directly to the cached Raft leader of its key, if any, for at most half of the
+ * timeout. Unless CLIENT_FINAL is returned, the caller must then try the configured endpoints. */
 static enum client_verdict attempt_routed(struct trilith_client *client,
                                           const struct request *whole,
                                           struct trilith_response *response)
@@ -795,7 +797,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
         client_routes_record_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
         return verdict == CLIENT_MAYBE_EXECUTED ? verdict : CLIENT_NOT_EXECUTED;
     }
-    /* Retry a denial at the endpoints, because this leader may not know a new token yet. */
+    /* Let the endpoints retry these errors; this leader may not know a new access token yet. */
     if (status == 401 || status == 403 || status == 421) verdict = CLIENT_NOT_EXECUTED;
     if (verdict != CLIENT_FINAL) {
         client->routes.of_tablets[whole->tablet - 1] = NULL;
@@ -845,8 +847,8 @@ static void record_refusal(struct refusal *refusal, const struct trilith_respons
 }
 
 /* Returns whether to give up after a slow 503 response: the client may try each endpoint only once
- * and has done so, or too little time is left to wait as long again. An attempt that timed out
- * would turn the outcome "not executed" into "unknown". */
+ * and has done so, or too little time is left to wait as long again. The 503 proves that the
+ * request was not executed, whereas a retry that timed out would leave its outcome unknown. */
 static bool is_refusal_final(const struct trilith_client *client, const struct request *request,
                              const struct refusal *refusal, bool is_round_over)
 {
@@ -882,9 +884,9 @@ static bool is_hopeless(const struct trilith_client *client,
     return is_not_enabled(client, response, tried) || strcmp(response->code, "stale_sequence") == 0;
 }
 
-/* Switches a refused write between a one-time and a session Idempotency-Key if the error calls for
- * that, and returns whether it did. A request switches at most once, so that nodes of different
- * versions cannot keep the client in a loop. */
+/* Switches a refused write from a one-time Idempotency-Key to the client's reusable key with a
+ * sequence number, or back, if the error calls for that. Returns whether it did. A request switches
+ * at most once, so that nodes of different versions cannot keep the client in a loop. */
 static bool maybe_change_key(struct trilith_client *client, struct request *request,
                              const struct trilith_response *response)
 {
@@ -1043,7 +1045,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
         following->compacted |= 1u << client->endpoint;
         return (uint32_t)__builtin_popcount(following->compacted) == client->endpoints_count;
     }
-    /* Reconnect after an error inside the stream; a lasting error recurs as an HTTP status. */
+    /* Retry an error that came in a 200 body; if it persists, the retry gets an error status. */
     return stream->is_broken || verdict == CLIENT_OTHER_CLUSTER ||
            is_not_enabled(client, response, following->tried) ||
            (verdict == CLIENT_FINAL && response->http_status != 200);

@@ -13,8 +13,9 @@ char *client_kv_path(const void *key, size_t key_bytes, const char *suffix);
 char *client_scan_path(const struct trilith_scan_options *options);
 
 #define CLIENT_IDLE_S_MIN 1u
-/* The minimum idle timeout of a request that counts or deletes a range of keys. A server responds
- * at the latest after its --request-timeout (5 s), with the progress made so far. */
+/* The minimum time for which the client waits on a silent node when counting or deleting a range of
+ * keys. The node may send nothing until its --request-timeout (5 s) ends the operation with a
+ * partial result. */
 #define CLIENT_COUNT_IDLE_S_MIN 6u
 
 /* Sends a request like trilith_request(), with an idle timeout of at least `idle_s_min` seconds for
@@ -98,8 +99,9 @@ struct client_session {
     char key[CLIENT_KEY_BYTES];
 };
 
-/* Returns the kind of Idempotency-Key with which a refused write should be sent again. The caller
- * must keep the old key if any attempt may have been executed. */
+/* Given that a write sent with this kind of Idempotency-Key was refused, returns the kind to use
+ * for the retry. The caller must not change the key if any attempt may have been executed, because
+ * the cluster would no longer recognize the retry as a duplicate. */
 enum client_key client_key_after_refusal(enum client_key key,
                                          const struct trilith_response *response);
 /* Decides from the result of a write whether the next write continues the idempotency session,
@@ -118,13 +120,14 @@ struct client_names;
 struct client_names *client_names_create(char endpoints[][CLIENT_ENDPOINT_BYTES_MAX],
                                          uint32_t count);
 void client_names_destroy(struct client_names *names); /* accepts NULL */
-/* Waits until the name of *endpoint is resolved. If another endpoint is resolved earlier, it is
- * used instead and set in *endpoint. A name keeps its addresses when a later lookup fails.
+/* Waits until the host name of the endpoint with index *endpoint is resolved. If that is slow and
+ * another endpoint is resolved first, stores that endpoint's index in *endpoint instead. Cached
+ * addresses stay in use when a later DNS lookup fails.
  *
  * deadline_ms  on CLOCK_MONOTONIC
- * out_hint     the value for CURLOPT_RESOLVE; "" if the host is an IP address
+ * out_hint     the addresses in CURLOPT_RESOLVE format; "" if the host is an IP address
  *
- * Returns false if the name does not resolve before the deadline. */
+ * Returns false if the lookup fails, or no name is resolved before the deadline. */
 bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t deadline_ms,
                         char out_hint[CLIENT_HINT_BYTES]);
 

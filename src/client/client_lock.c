@@ -1,13 +1,16 @@
-/* client_lock.c - locks: a key with a TTL, whose revision is the fencing token.
+/* client_lock.c - distributed locks. A lock is a key with a TTL, created by a PUT that fails if the
+ * key exists. The revision of that write is the lock's fencing token.
  *
- * Two things can go wrong with the response to the PUT that acquires a lock:
+ * Two things can go wrong with the response to that PUT:
  *
- * - It arrives late, or is the replay of an earlier attempt. The lock may have expired since, so
- *   time is counted from the first sending, and a lock that is not fresh is renewed before the
- *   caller gets it.
- * - It is lost. The next PUT then finds the caller's own key. The value is unique, so the caller
- *   recognizes the key and does not wait for it to expire. Each value is used for only one
- *   acquisition, because a delayed release must not delete a key that is in use again.
+ * - It arrives late, or is the stored response to an earlier attempt, so the lock may have expired.
+ *   The client therefore measures the lock's age from when it first sent the PUT. If more than a
+ *   third of the TTL has passed, it renews the lock before it reports success.
+ * - It is lost, so the caller's next PUT fails on the caller's own key. The key's value is unique,
+ *   so the client recognizes the key as its own and adopts it instead of waiting for it to expire.
+ *
+ * Each acquisition uses a new value. Otherwise the client could adopt the key of its previous
+ * acquisition, which a delayed release request might then delete.
  */
 
 #include <jansson.h>
@@ -20,7 +23,7 @@
 
 #include "client_internal.h"
 
-#define LATE_RENEWALS_MAX 8u /* renewals that may be too slow before an acquisition fails */
+#define LATE_RENEWALS_MAX 8u /* number of slow renewals after which acquiring a lock fails */
 
 uint64_t trilith_lock_clock_ms(void)
 {
@@ -30,7 +33,8 @@ uint64_t trilith_lock_clock_ms(void)
 }
 
 /* Renews the lock by resetting the TTL of its key. A repeated or delayed request is harmless: it
- * can only extend the TTL, and its If-Match condition fails once the lock has ended. */
+ * can only extend the TTL, and its If-Match header (the key's revision) makes it fail once the lock
+ * has been released or has expired. */
 static enum trilith_status send_renewal(struct trilith_client *client,
                                         const struct trilith_lock *lock,
                                         struct trilith_response *out_response)
@@ -103,8 +107,9 @@ static bool make_value(struct trilith_lock *lock)
     return true;
 }
 
-/* Adopts and renews the lock if an earlier attempt of this caller wrote the existing key. Returns
- * TRILITH_CONDITION_FAILED otherwise. */
+/* Handles a lock key that already exists. If it holds this caller's unique value, an earlier
+ * attempt has acquired the lock, which is then renewed. Otherwise returns
+ * TRILITH_CONDITION_FAILED. */
 static enum trilith_status recognize(struct trilith_client *client, struct trilith_lock *lock,
                                      struct trilith_response *response)
 {
@@ -196,7 +201,8 @@ static enum trilith_status wait_for_deletion(struct trilith_client *client,
                                                   .context = waiter};
     enum trilith_status status = trilith_watch(client, &options, out_response);
     if (status == TRILITH_OK || !has_position) return status;
-    /* The watch's resume position may be too old, so retry without it. Other errors will recur. */
+    /* The watch may have failed because its resume position is too old, so start over without one.
+     * Any other error will occur again in the next watch, and is returned then. */
     waiter->position[0] = '\0';
     return TRILITH_OK;
 }

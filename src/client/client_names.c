@@ -1,13 +1,15 @@
 /* client_names.c - resolves and caches the host names of the endpoints.
  *
- * libcurl counts a DNS lookup as part of connecting, and drops a result that arrives after the
- * connect timeout of half a second. A dead first name server costs five seconds by the default of
- * resolv.conf(5), so libcurl would never resolve a name in that case. Therefore this file resolves
- * each name in a thread of its own, and gives the addresses to libcurl, which tries them in turn. A
- * lookup cannot be cancelled. Its thread shares only struct client_names with the client, and the
- * last user frees that struct.
+ * DNS lookups are not left to libcurl, which counts them toward our connect timeout of half a
+ * second. If the first name server is down, a lookup takes five seconds (the default of
+ * resolv.conf(5)), so every connection would time out. This file instead resolves each name in its
+ * own thread, and passes the addresses to libcurl, which tries them in turn.
  *
- * The URL keeps the name, so libcurl checks the certificate against the name, not an address. */
+ * A lookup cannot be cancelled, so its thread may outlive the client. The two share only struct
+ * client_names, which is reference-counted.
+ *
+ * The URL still contains the host name, so libcurl checks the TLS certificate against the name.
+ */
 
 #include <arpa/inet.h>
 #include <netdb.h>

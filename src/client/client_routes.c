@@ -1,9 +1,11 @@
-/* client_routes.c - the leaders of the tablets, as far as responses have named them.
+/* client_routes.c - caches the Raft leader of each tablet (partition of the keys), as reported in
+ * responses, so that the client can send requests directly to it.
  *
- * The members' own addresses may be of no use to a client, for example behind a proxy. After a
- * failure an address is therefore not used for a thousand times as long as the attempt took, and at
- * least twice as long as after the previous failure. Until some leader has served a request, this
- * pause applies to all leaders, because the others are probably unreachable as well.
+ * A leader's address may be unreachable for the client, for example if the cluster is behind a
+ * proxy. After a failure the address is therefore avoided for 1,000 times the duration of the
+ * failed attempt, or for twice the previous pause if that is longer, within fixed bounds. If no
+ * direct request has succeeded yet, the pause applies to all leaders, because the others are
+ * probably unreachable as well.
  */
 
 #include <stdio.h>

@@ -1,12 +1,13 @@
 /* client_session.c - decides when a client sends its writes in a session.
  *
- * A node without sessions ignores Trilith-Sequence, and would take the second write of a session
- * for a retry of the first. Two rules prevent that:
+ * In a session, all writes share one Idempotency-Key and are told apart by the number in their
+ * Trilith-Sequence header. An older node that does not support sessions ignores that header, and
+ * would mistake the second write for a retry of the first. Two rules prevent that:
  *
- * 1. A client sends plain keys until a response has shown that the cluster has sessions.
- * 2. A session continues only if a node with sessions has responded to its last write, or that
- *    write was certainly not executed. So a cluster that is replaced by an older one gets at most
- *    one write with the session's key.
+ * 1. Each write gets its own random key until a response shows that the cluster supports sessions.
+ * 2. The session's key is used again only if the previous write was answered by a node that
+ *    supports sessions, or was certainly not executed. So if the cluster is replaced by one with
+ *    older software, that cluster executes at most one write with the session's key.
  */
 
 #include <string.h>

@@ -1,10 +1,11 @@
-/* apply.c - applies committed entries to the rows in memory.
+/* apply.c - applies committed Raft entries to the key/value state.
  *
- *   applicable -> kv_state_apply -> active memtable -> flush.c
+ * kv_state_apply() writes the changes of each entry to the active memtable (the in-memory write
+ * buffer), which flush.c later writes to the group's LMDB table.
  *
- * The entries are usually in the Raft core's memory. After a restart, or if the core has evicted
- * them because apply is slow, they are read from the log. While the entries of one read are
- * applied, the next read is in progress.
+ * The entries are usually still in the Raft core's memory. After a restart, or if the core has
+ * evicted them because applying is slow, they are read in batches from the log on disk. While one
+ * batch is applied, the next is read in the background.
  */
 
 #include "replica.h"
@@ -227,8 +228,8 @@ void node_group_update_caught_up(struct node_group *group)
         leader->caught_up_ns = leader->target_ns;
         leader->target_ns = 0;
     }
-    /* A leader tracks when it was last up to date only if writes may be accepted without a
-     * quorum. */
+    /* A leader tracks when it was last up to date only if tentative writes (writes that a node
+     * accepts while it has no quorum) are enabled. */
     bool is_leader =
         group->node->options.has_tentative_writes && raft_role_of(group->raft) == RAFT_LEADER;
     if (!leader->has_sent && !is_leader) return;

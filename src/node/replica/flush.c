@@ -1,33 +1,35 @@
-/* flush.c - writes the rows in memory to the table.
+/* flush.c - writes applied changes from memory to the group's LMDB table.
  *
- *   active memtable -> (due) -> frozen -> flush job -> table
+ * Changes collect in the active memtable (an in-memory write buffer). When it is full or old, or a
+ * flush is requested, it is frozen: it becomes read-only, and a new memtable takes its place. A
+ * background job then writes the frozen memtable to the table.
  *
- * A memtable is frozen only between two log entries, and keeps a copy of the group's state at that
- * point. A flush reads only the frozen memtable, which does not change. An entry is applicable only
- * when it is durable on this node, so the table never contains an entry that the log could lose.
+ * A memtable is frozen only between two log entries, and keeps a copy of the group's state (such as
+ * the applied index) at that point. An entry is applied only once it is durable in this node's log,
+ * so the table never reflects an entry that the log could lose in a crash.
  *
  * Invariants, checked by flush_check():
- *   1. the oldest memtable in memory begins where the table ends.
+ *   1. the oldest memtable begins at the log index up to which the table is written.
  *   2. memtable_began_ns is 0 exactly while the active memtable is empty.
  *   3. frozen memtables are numbered in the order in which they were frozen.
  */
 
 #include "replica.h"
 
-/* A flush may use at most 1/FLUSH_SPACE_SHARE of the free disk space, because LMDB allocates a new
- * page for each page that it replaces before it frees any. Memtables are smaller still when space
- * is low. */
+/* A flush may write at most 1/FLUSH_SPACE_SHARE of the free disk space, because LMDB is
+ * copy-on-write: it frees the old pages only after it has written all new ones. When the disk is
+ * nearly full, the memtable size limits are also divided by LOW_SPACE_MEMTABLE_SHARE. */
 #define FLUSH_SPACE_SHARE 4u
 #define FLUSH_SPACE_MIN (64u * 1024u * 1024u)
 #define LOW_SPACE_MEMTABLE_SHARE 8u
 #define IDLE_MEMTABLE_SHARE 64u /* a memtable below 1/64 of the maximum size counts as idle */
-/* The factor by which a replica that is being removed extends the time until its memtable is
- * flushed. Its table will be deleted, so flushing would only take disk bandwidth from the
- * snapshots. The time is still bounded, because the removal may never finish. */
+/* The factor by which a memtable's maximum age is multiplied while its replica is being removed
+ * from this node. The LMDB table will be deleted, so flushing to it would only take disk bandwidth
+ * from snapshot transfers. The age is still bounded, because the removal may never finish. */
 #define LEAVING_AGE_FACTOR 12u
-/* The factor by which a busy node extends the time until a memtable is flushed, because in a larger
- * flush more rows share a page. A node is busy if it appends BUSY_BYTES to its log within
- * 1/BUSY_AGE_SHARE of the usual time. */
+/* The factor by which a memtable's maximum age is multiplied on a busy node. Fewer, larger flushes
+ * write less, because more of the changed rows share an LMDB page. A node is busy if it appends
+ * BUSY_BYTES to its log within 1/BUSY_AGE_SHARE of the normal maximum age. */
 #define BUSY_AGE_FACTOR 6u
 #define BUSY_BYTES (512u * 1024u)
 #define BUSY_AGE_SHARE 5u
@@ -35,8 +37,8 @@
  * restart. */
 #define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
 #define TABLET_HISTORY_KEPT_BYTES (1024u * 1024u)
-/* The flush of a full memtable saves only 1/4 of the usual amount of past watch events, so that a
- * busy node stays fast. */
+/* A full memtable indicates heavy load, so its flush saves only 1/4 of the usual number of bytes of
+ * past watch events to disk. */
 #define BUSY_HISTORY_SHARE 4u
 
 static bool has_memtable(const struct node_group *group)
@@ -115,8 +117,9 @@ void node_share_memtables(struct node *node)
     node->flush.busy_groups_count = TL_MAX(busy_count, 1u);
 }
 
-/* Returns the maximum number of pages that one flush of the group may write. LMDB never frees the
- * buffers of a table's largest flush, so all data groups get equal shares, whether busy or not. */
+/* Returns the maximum number of LMDB pages that one flush of the group may write. Each group's LMDB
+ * table permanently keeps the page buffers of its largest flush. To bound their total memory, the
+ * node's limit is divided equally among all data groups, including the idle ones. */
 static uint64_t flush_pages_max(const struct node_group *group)
 {
     struct node *node = group->node;

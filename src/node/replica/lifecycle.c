@@ -1,8 +1,9 @@
-/* lifecycle.c - opens and closes a replica: its table, views and Raft core.
+/* lifecycle.c - opens and closes a replica: its LMDB table, memtables and Raft core.
  *
- * Raft starts from the log. The table lacks the entries that were applied but not flushed. The
- * table and the log are compared first: if the table is newer than the log, or the log has a
- * different entry at the table's index, one of them belongs to another replica or is an old copy.
+ * At startup, the Raft state is restored from the log. The table holds the key/value state as of
+ * its last flush, and the later entries are applied again. Before that, the table is checked
+ * against the log: if the table's last applied entry is beyond the end of the log, or differs from
+ * the log's entry at that index, one of the two belongs to another replica or is an old copy.
  * Applying entries to such a table would make the replica diverge silently.
  */
 
@@ -153,9 +154,9 @@ static enum tl_err scan_confs(const struct node_group *group, struct log_reader 
     return err;
 }
 
-/* Finds the Raft configuration in effect at `index`, which must not be below the applied index. If
- * the table's configuration is not the log's newest, the entries from the applied index to `index`
- * are searched, because the newest configuration may come after `index`. */
+/* Finds the Raft configuration in effect at `index`, which must not be below the applied index.
+ * That is the last applied configuration, unless the log has a newer one. The log's newest may lie
+ * beyond `index`, so in that case the entries from the applied index to `index` are searched. */
 static enum tl_err find_conf(const struct node_group *group, const struct log_group_info *info,
                              struct log_reader *reader, raft_index index,
                              struct raft_conf *out_conf, struct tl_fault *out_fault)
@@ -217,9 +218,9 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
 static enum tl_err open_healthy_table(struct node_group *group, const struct table_options *options,
                                       struct tl_fault *out_fault)
 {
-    /* A table that was marked as damaged before the restart is not opened. The exception is group 0
-     * (the cluster's metadata), which peers never repair, and whose marker may come from an
-     * unrelated crash. */
+    /* An LMDB table that was marked as damaged before the restart is not opened, but replaced with
+     * a copy from a peer. Group 0 (the cluster's metadata) cannot be repaired that way, and an
+     * unrelated crash may have left its mark, so it is opened regardless. */
     if (group->id > 0 && table_is_marked_damaged(options->dir)) {
         tl_fault_set(out_fault, options->dir, group->id, 0,
                      "the table was marked as damaged before the restart");
@@ -234,8 +235,9 @@ static enum tl_err open_healthy_table(struct node_group *group, const struct tab
     return TL_ERR_CORRUPT;
 }
 
-/* Opens the group's table. If a data group's table is damaged, an empty placeholder table is used
- * until the repair, with the index and term at which the log begins. */
+/* Opens the group's LMDB table. If a data group's table is damaged, an empty placeholder is used
+ * until a peer has sent a replacement. The placeholder's applied index and term are those at which
+ * the log begins. */
 static enum tl_err open_table(struct node_group *group, const struct log_group_info *info,
                               struct tl_fault *out_fault)
 {

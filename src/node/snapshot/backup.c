@@ -1,19 +1,22 @@
-/* backup.c - holds snapshots that a client reads chunk by chunk.
+/* backup.c - creates snapshots that a client downloads chunk by chunk as a backup.
  *
- *   READING    a linearizable read: all acknowledged writes get applied
- *   FLUSHING   the applied writes are flushed to the table
- *   CUTTING    the snapshot thread checks the table and divides it into chunks
+ * A backup passes through these states:
+ *
+ *   READING    a linearizable read waits until all acknowledged writes are applied on this node
+ *   FLUSHING   the applied writes are flushed from memory to the group's LMDB table
+ *   CUTTING    the snapshot thread verifies the table and divides it into chunks
  *   READY      the client reads chunks, one at a time
- *   RELEASING  the snapshot has ended or failed, and is being freed
+ *   RELEASING  the backup has ended or failed, and its snapshot is being freed
  *
- * A snapshot is spooled to a temporary file if there is enough free space. Otherwise its chunks are
- * read from the table's transaction, so that a node whose disk is more than half full can still be
- * backed up. That transaction makes a busy table grow, so the snapshot fails when free space gets
- * low.
+ * The snapshot is copied to a temporary file if there is enough free space. Otherwise its chunks
+ * are read from an open LMDB read transaction, so that a node whose disk is more than half full can
+ * still be backed up. That transaction keeps LMDB from reusing pages, so writes make the file grow,
+ * and the backup fails when free space gets low.
  *
  * Invariants:
- *   1. the snapshot belongs to the job while the job is in flight, and to the backup otherwise.
- *   2. a free slot remembers the id and the error of its last backup, for the next request.
+ *   1. a background job owns the snapshot while it runs; otherwise struct node_backup does.
+ *   2. an unused struct node_backup keeps the id and the error of its last backup, so that a later
+ *      request for that backup gets the error.
  */
 
 #include "snapshot.h"

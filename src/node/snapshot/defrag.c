@@ -1,9 +1,12 @@
-/* defrag.c - rewrites a table, so that its free pages go back to the file system.
+/* defrag.c - rewrites a group's LMDB table, so that its free pages go back to the file system.
  *
- * LMDB never shrinks a file. The replica therefore sends itself a snapshot: it flushes its table,
- * the snapshot thread copies the table into a new table, and install.c switches to the copy. The
- * replica continues meanwhile, and afterwards applies the entries after the copy's index again. The
- * transfer occupies a struct node_receiving, so no peer sends a snapshot of the group meanwhile.
+ * LMDB never shrinks a file. The replica therefore flushes its memtables, the snapshot thread
+ * copies the table into a new, compact one, and install.c switches to the copy as if it were a
+ * snapshot received from a peer. The replica keeps applying entries during the copy. The copy lacks
+ * those entries, so they are applied again after the switch.
+ *
+ * The copy takes the place of the group's incoming snapshot (struct node_receiving), so no snapshot
+ * of the group is accepted from a peer meanwhile.
  */
 
 #include "snapshot.h"

@@ -1,25 +1,30 @@
-/* delegate.c - lets followers send the snapshots for which a leader has no free transfer.
+/* delegate.c - lets a follower send a snapshot to a learner when the Raft leader is already sending
+ * as many snapshots as it can.
  *
- *   leader                                 follower                        learner
- *   FRAME_REPAIR, delegated, repeated -->  has a free transfer
- *   keeps its log    <----- confirmation   send.c: chunk 0 ... --------->  receive.c, install.c
- *   replicates       <---------------------------------------------------  Raft acknowledgement
+ * One node usually leads many Raft groups. When these groups move to new nodes (resharding), that
+ * node would otherwise have to send all of their data alone.
  *
- * One node leads all tablets of a shard, so that node alone would send their data in a reshard.
+ * 1. The leader asks a follower with a FRAME_REPAIR message marked as delegated, and repeats this
+ *    request periodically.
+ * 2. A follower that is able to send confirms each request, and sends its snapshot (send.c). As
+ *    long as confirmations arrive, the leader keeps the log entries that follow the snapshot.
+ * 3. The learner installs the snapshot and acknowledges it to the leader through Raft. The leader
+ *    then replicates its log as usual.
  *
- * Safety does not depend on this file. A table contains only committed entries, whichever replica
- * sends it, and the leader learns of the installation only from the learner's own acknowledgement.
- * A delegation merely keeps the leader from sending the same snapshot, for as long as the follower
- * confirms. If two nodes do send at once, the learner accepts the first offer.
+ * Safety does not depend on this file. Any replica's snapshot contains only committed entries, and
+ * the leader trusts only the learner's own acknowledgement. A delegation merely keeps the leader
+ * from sending a snapshot too. If two nodes do send at once, the learner accepts the first.
  *
- * Only snapshots for learners are delegated. Their logs are usually empty, and a snapshot that
- * makes a log shorter must come from the leader (raft_snapshot.c).
+ * Only snapshots for learners are delegated. A snapshot whose installation moves the end of the
+ * receiver's log backward must come from the leader (see raft_snapshot.c), and that rarely applies
+ * to a learner, whose log is usually empty.
  */
 
 #include "snapshot.h"
 
-/* The time without a confirmation after which a delegation ends. It is below SNAPSHOT_RETRY_NS, so
- * that the leader notices a follower's failed attempt. */
+/* The time after which the leader stops relying on a follower to send a snapshot, unless the
+ * follower confirms again. A follower whose attempt has failed does not confirm for at least
+ * SNAPSHOT_RETRY_NS; this time is shorter, so that the leader notices the failure. */
 #define DELEGATION_NS (3 * SNAPSHOT_ASK_NS)
 
 static bool needs_snapshot(const struct raft_status *status, raft_id replica)
@@ -30,7 +35,7 @@ static bool needs_snapshot(const struct raft_status *status, raft_id replica)
     return false;
 }
 
-/* Returns a learner whose snapshot has to wait for this node's other transfers, or RAFT_ID_NONE. */
+/* Returns a learner that needs a snapshot which this node is too busy to send, or RAFT_ID_NONE. */
 static raft_id choose_learner(const struct node_group *group, const struct raft_status *status)
 {
     for (uint32_t i = 0; i < status->peers_count; i++) {
@@ -44,7 +49,7 @@ static raft_id choose_learner(const struct node_group *group, const struct raft_
     return RAFT_ID_NONE;
 }
 
-/* Returns the store of a follower if the follower may be asked, and otherwise RAFT_ID_NONE. */
+/* Returns the id of the follower's node if it may be asked to send a snapshot, or RAFT_ID_NONE. */
 static raft_id source_of(const struct node_group *group, const struct raft_peer_status *follower)
 {
     const struct node_peer *peer =
@@ -55,11 +60,12 @@ static raft_id source_of(const struct node_group *group, const struct raft_peer_
     return may_ask ? peer->id : RAFT_ID_NONE;
 }
 
-/* Returns the store to ask, or RAFT_ID_NONE. The followers are asked in turn until one confirms. */
+/* Returns the id of the node to ask to send the snapshot, or RAFT_ID_NONE. Successive calls try the
+ * followers in turn, and stay with one once it has agreed. */
 static raft_id choose_source(const struct node_group *group, const struct raft_status *status)
 {
     const struct snapshot_delegation *delegation = &group->snapshot.delegation;
-    uint32_t first = group->id; /* so that the tablets of a shard begin with different followers */
+    uint32_t first = group->id; /* so that different groups ask different followers first */
     for (uint32_t i = 0; i < status->peers_count; i++) {
         if (node_store_of(group->node, status->peers[i].id) != delegation->source) continue;
         if (delegation->peer != RAFT_ID_NONE) return source_of(group, &status->peers[i]);
@@ -93,7 +99,8 @@ static void step(struct node_group *group)
     raft_get_status(group->raft, &status);
     if (delegation->peer != RAFT_ID_NONE) end_if_over(group, &status);
     raft_id learner = delegation->peer;
-    /* After an outdated snapshot the leader sends, because only it raises its minimum rate. */
+    /* If a snapshot was so slow that the log entries after it were deleted, the leader sends the
+     * next one itself, because only the leader knows to send faster. */
     if (learner == RAFT_ID_NONE && node->snapshots.outdated_count == 0) {
         learner = choose_learner(group, &status);
     }
@@ -112,7 +119,8 @@ static void step(struct node_group *group)
 static bool is_active(const struct node_group *group)
 {
     if (group->snapshot.delegation.peer != RAFT_ID_NONE) return true;
-    /* A FRAME_REPAIR cannot name group 0, whose table is small. */
+    /* Snapshots of group 0 (the cluster's metadata) are never delegated: the request message does
+     * not allow that group, and its data is small. */
     return group->snapshot.is_wanted && group->id != 0 && raft_role_of(group->raft) == RAFT_LEADER;
 }
 

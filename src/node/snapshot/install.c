@@ -1,18 +1,21 @@
-/* install.c - replaces a group's table with the table of a received snapshot.
+/* install.c - replaces a group's LMDB table with the table built from a received snapshot.
  *
- *   READY        the new table is complete, durable and open; the group keeps using the old table
- *                until the Raft core knows that the sender is the leader
- *   no flush     applying, freezing and flushing stop; a running flush of the group finishes
- *   INSTALLING   raft_snapshot_install(); the switch is a single transaction on the log
- *   done         raft_append_done(); readers see the new table; applying resumes after its index
- *   retiring     after its last reader has ended, the old table is closed and deleted
+ * 1. The new table is complete, durable and open (RECEIVING_READY). The group keeps using the old
+ *    table until Raft accepts the snapshot, which may require knowing that the sender is the
+ *    leader.
+ * 2. The group stops applying entries and flushing memtables; a running flush finishes first.
+ * 3. After raft_snapshot_install(), one transaction on the log's database records the new table's
+ *    number and the new start of the log (RECEIVING_INSTALLING). This is the atomic switch.
+ * 4. Once that is durable, reads use the new table, and applying resumes after the snapshot's
+ *    index.
+ * 5. When the old table's last reader has ended, the old table is closed and deleted.
  *
- * The snapshot for a repair or a defragmentation may be at or below the commit index. The log and
- * the Raft core then stay as they are: the switch only records the number of the new table, and the
- * entries after its index are applied, possibly for the second time.
+ * A snapshot that replaces a damaged or fragmented table may be at or below the Raft commit index.
+ * The log entries and the Raft state then stay as they are: step 3 only records the new table's
+ * number, and the entries after the snapshot are applied, possibly for the second time.
  *
- * A crash leaves the directory of one table that the log does not refer to: the new table before
- * the switch, and the old table after it. The next startup deletes that directory.
+ * A crash leaves one unused table directory: the new table's before the switch, and the old table's
+ * after it. The next startup deletes that directory.
  */
 
 #include "snapshot.h"
@@ -34,8 +37,8 @@ static bool may_lose_entries(const struct node_group *group)
     return false;
 }
 
-/* Starts replacing the group's table with a new table whose last applied index is already committed
- * on this replica, so that the log is kept. */
+/* Starts replacing the group's LMDB table with a snapshot whose last entry this replica already
+ * knows to be committed. Only the table changes; the Raft log and state stay as they are. */
 static void begin_table_switch(struct node_group *group, struct node_receiving *receiving)
 {
     struct node *node = group->node;
@@ -47,8 +50,9 @@ static void begin_table_switch(struct node_group *group, struct node_receiving *
         node_receive_end(node, receiving, "the log entries after the snapshot have been deleted");
         return;
     }
-    /* The table is not replaced until its last entry is committed and durable here, and no running
-     * log write may delete entries. The check is repeated after each log write. */
+    /* Wait until the snapshot's last entry is committed and durable in the local log, and until no
+     * log write in progress can delete entries that must be applied after the snapshot. This
+     * function is called again after each log write. */
     if (index > group->core.applicable || may_lose_entries(group)) return;
     receiving->state = RECEIVING_INSTALLING;
     struct node_batch *batch = node_take_batch(node);

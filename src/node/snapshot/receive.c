@@ -1,12 +1,14 @@
-/* receive.c - receives snapshots.
+/* receive.c - receives snapshots from peers, and builds a new LMDB table from their chunks.
  *
- * A chunk is acknowledged when it is stored in the stage (the incomplete new table), so the sender
- * cannot outrun the disk; at most SNAPSHOT_WINDOW_CHUNKS wait in memory. An error in a stage does
- * not affect the node's state: the stage is deleted, and the sender begins again.
+ * The incomplete new table is called the stage. A chunk is acknowledged only when it is stored
+ * there, so the sender cannot outrun the disk; at most SNAPSHOT_WINDOW_CHUNKS wait in memory. An
+ * error while building the stage does not affect the replica: the stage is deleted, and the sender
+ * begins again.
  *
  * Invariants, checked by receiving_check():
- *   1. stored <= arrived <= the number of chunks; those between wait in the queue or in the job.
- *   2. the stage and the table belong either to the job or to the transfer.
+ *   1. chunks stored <= chunks arrived <= chunks in the snapshot. A chunk that has arrived but is
+ *      not stored is either queued or being written by a background job.
+ *   2. a background job owns the new table while it runs; otherwise struct node_receiving does.
  */
 
 #include "snapshot.h"
@@ -193,10 +195,10 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
 
 /* ---- frames from the sender ---- */
 
-/* Returns true if there is enough disk space to receive the snapshot. A new replica must leave
- * options.free_bytes_min free. A voter has to leave only a smaller emergency reserve, because its
- * group needs it and its old table is deleted afterwards. A refused sender offers its snapshot
- * again. */
+/* Returns true if there is enough disk space to receive the snapshot. A learner must leave
+ * options.free_bytes_min free. A voter, or a replica of group 0 (the cluster's metadata), has to
+ * leave only a smaller emergency reserve, because the cluster depends on it, and deleting its old
+ * data frees space afterwards. A sender that is refused tries again later. */
 static bool has_space(const struct node_group *group, raft_id peer,
                       const struct snapshot_info *info)
 {
@@ -216,7 +218,8 @@ static bool has_space(const struct node_group *group, raft_id peer,
 
 bool node_receive_is_wanted(const struct node_group *group, raft_index index)
 {
-    /* A damaged table can be replaced by any snapshot after which the log still has all entries. */
+    /* A damaged LMDB table can be replaced by any snapshot, even an old one, as long as the local
+     * log still has all entries after the snapshot's index. */
     if (group->repair.is_damaged) return index >= group->log.base_index;
     return raft_snapshot_is_wanted(group->raft, index);
 }

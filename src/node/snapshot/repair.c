@@ -1,18 +1,18 @@
-/* repair.c - asks other replicas for a snapshot that replaces a damaged table.
+/* repair.c - asks other replicas for a snapshot that replaces a damaged LMDB table.
  *
- *   damaged replica                                 healthy replica, leader or follower
- *   FRAME_REPAIR, repeated  --------------------->  flushes if its table is too old, and sends
- *                           <----- confirmation
- *   receive.c, install.c    <-------- chunk 0 ...   send.c
+ * The damaged replica periodically sends a FRAME_REPAIR request to a healthy replica, which may be
+ * the leader or a follower. That replica confirms the request, flushes its memtables if its table
+ * on disk is older than the start of the requester's log, and sends a snapshot (send.c).
  *
- * The damaged replica's log and vote are intact, so it still stores entries and votes. It neither
- * applies entries, campaigns, serves reads nor sends snapshots, and its log deletes nothing. No
- * data is discarded before an intact copy is durable (Alagappan et al., "Protocol-Aware Recovery
- * for Consensus-Based Storage", FAST '18).
+ * The damaged replica's Raft log and vote are intact, so it still stores entries and votes. It does
+ * not apply entries, campaign, serve reads, send snapshots or compact its log. No data is discarded
+ * before an intact copy is durable (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
+ * Storage", FAST '18).
  *
- * The repair needs no leader. Otherwise a group would stall when its leader fails while only the
- * damaged replica has the last entry: the other replica cannot be elected, and the damaged replica
- * must not be.
+ * The repair must work without a leader. Suppose that the leader of three replicas fails, and of
+ * the other two only the damaged one has the last entry. The healthy replica cannot win an
+ * election, because its log is behind, and the damaged replica does not campaign until it is
+ * repaired.
  */
 
 #include "snapshot.h"

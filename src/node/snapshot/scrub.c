@@ -1,13 +1,16 @@
-/* scrub.c - reads all tables and logs of the node in the background, to find damage early.
+/* scrub.c - reads all LMDB tables and Raft logs of the node in the background, to find damage
+ * early.
  *
- * Without a scrub, damage in rows that no client reads stays hidden until another replica needs a
- * snapshot, which is the worst moment. A pass checks one group at a time:
+ * Without this check (the scrub), damage in rows that no client reads stays hidden until another
+ * replica needs a snapshot, which is the worst moment. Each group is checked in two steps:
  *
- *   TABLE  the snapshot thread checks the table in slices, within one read transaction
- *   LOG    the hash chain of the log is checked (requests/log_query.c)
+ * 1. The snapshot thread verifies the table in one read transaction, a portion at a time, with
+ *    pauses in between.
+ * 2. The log is verified by recomputing each entry's hash, which also covers the hash of the
+ *    previous entry (requests/log_query.c).
  *
- * LMDB reuses no pages while the transaction is open. If that makes the file grow too much, the
- * group is checked again later, without pauses between the slices.
+ * LMDB cannot reuse pages while the read transaction is open. If that makes the file grow too much,
+ * the check is abandoned, and repeated later without the pauses.
  */
 
 #include "snapshot.h"

@@ -1,18 +1,18 @@
 /* send.c - sends snapshots to peers.
  *
- * A node has up to SNAPSHOT_SENDING_MAX transfers, each for a different group, so that it can cut
- * the next snapshot while it sends the previous one. The transfers share the send rate. A group has
- * only one transfer at a time, because two would share the disk and the network, and both would
- * take longer.
+ * A node sends up to SNAPSHOT_SENDING_MAX snapshots at a time, so that it can prepare the next one
+ * (read the LMDB table and divide it into chunks) while the previous one is on the network. One
+ * rate limit covers them all. A group sends only one snapshot at a time, because two would compete
+ * for the disk and the network, and both would take longer.
  *
  * The Raft core reports only that some peer needs a snapshot. The peer is chosen from Raft's status
- * when a transfer can begin, so that the choice is never out of date.
+ * when sending can begin, so that the choice is never out of date.
  *
- * Invariants, checked by sending_check():
- *   1. the snapshot belongs to the job while the job is in flight, and to the transfer otherwise.
- *   2. acked <= sent <= the number of chunks.
- *   3. the log is kept for the transfer until it ends.
- *   4. no two transfers are for the same group.
+ * Invariants of each outgoing snapshot, checked by sending_check():
+ *   1. a background job owns the snapshot while it runs; otherwise struct node_sending does.
+ *   2. chunks acknowledged <= chunks sent <= chunks in the snapshot.
+ *   3. the log entries that follow the snapshot are kept until sending ends.
+ *   4. no other outgoing snapshot is for the same group.
  */
 
 #include "snapshot.h"
@@ -131,9 +131,9 @@ void node_send_record_outdated(struct node *node)
     node->snapshots.outdated_count = TL_MIN(node->snapshots.outdated_count + 1, OUTDATED_COUNT_MAX);
 }
 
-/* Delays the next attempt after a failure, with exponential backoff. The delay includes the time
- * that cutting the snapshot took, so that this expensive step uses at most half of the time even if
- * all attempts fail. */
+/* Delays the next snapshot for this peer after a failure, with exponential backoff. `cut_ns`, the
+ * time that creating the snapshot took, is added to the delay, so that the node spends at most half
+ * of its time on that expensive step even if all attempts fail. */
 static void delay_retry(struct node *node, raft_group group, raft_id id, uint64_t cut_ns)
 {
     TL_ASSERT(group < NODE_GROUPS_MAX);
@@ -175,13 +175,15 @@ static void end(struct node *node, struct node_sending *sending, enum send_outco
         node->metrics.snapshots_sent_count++;
         node->snapshots.outdated_count = 0;
         clear_attempts(node, group->id, peer);
-        TL_ASSERT(sending->info.chunks_count > 0); /* the snapshot has been cut */
+        TL_ASSERT(sending->info.chunks_count > 0); /* the snapshot has been created */
         node_send_keep_log(group, peer, sending->info.state.index);
         node->metrics.snapshots_delegated_count += sending->is_delegated;
     } else {
         node->metrics.snapshots_failed_count++;
     }
-    /* The leader repeats a delegated request until it learns of the installation. */
+    /* A follower that sent the snapshot on the leader's behalf pauses even after a success. The
+     * leader keeps asking until it learns of the installation, which must not cause a second
+     * snapshot. */
     if (outcome == SEND_FAILED || sending->is_delegated) {
         delay_retry(node, group->id, peer, sending->cut_ns);
     }
@@ -448,8 +450,9 @@ void node_send_done(struct node *node, struct node_sending *sending, enum tl_err
 
 /* ---- replies from the receiver ---- */
 
-/* Starts sending a snapshot's chunks, from chunk `next`. Rate control begins only now, because a
- * lower send rate would not speed up log writes that are slowed by creating the snapshot. */
+/* Starts sending a snapshot's chunks, from chunk `next`. The rate controller, which sends more
+ * slowly when this node's log writes get slow, starts only now. Before, it would have reacted to
+ * the disk load of creating the snapshot, which a lower send rate does not reduce. */
 static void begin_chunks(struct node *node, struct node_sending *sending, uint32_t next)
 {
     TL_ASSERT(sending->state == SENDING_OFFERING);
@@ -555,8 +558,8 @@ static bool blocks_other_peer(struct node *node, const struct node_sending *send
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
         bool is_same_group = group->id == sending->group;
-        /* Another group waits for this snapshot transfer only if the node cannot start a further
-         * one. */
+        /* A different group is held up only if all of the node's slots for outgoing snapshots are
+         * in use. */
         bool is_waiting =
             is_same_group ? group->snapshot.is_wanted : is_wanted(group) && find_idle(node) == NULL;
         if (!is_waiting) continue;
@@ -575,7 +578,8 @@ static const char *why_unneeded(const struct node_group *group, const struct nod
                                 const struct raft_status *status)
 {
     if (sending->is_requested) {
-        /* A learner that has been removed refuses all offers, and the leader stops asking. */
+        /* When sending on the leader's behalf, stop if the leader no longer asks and the learner is
+         * not accepting chunks, even if it has stored some: it may have left the group. */
         bool is_refused = sending->is_delegated && sending->state == SENDING_OFFERING;
         bool is_needed = (sending->acked > 0 && !is_refused) || has_repair_request(group);
         return is_needed ? NULL : "the snapshot is no longer requested";
@@ -585,8 +589,9 @@ static const char *why_unneeded(const struct node_group *group, const struct nod
     }
     const struct raft_peer_status *peer = find_status(status, sending->peer);
     if (peer == NULL) return "the peer is no longer a member";
-    /* Only RAFT_REPLICATE shows that the peer needs no snapshot. In RAFT_PROBE, a new leader does
-     * not know yet, so it continues to send the snapshot. */
+    /* Only RAFT_REPLICATE (the peer is accepting log entries) shows that it needs no snapshot. In
+     * RAFT_PROBE the leader is still finding out where the peer's log ends, so sending
+     * continues. */
     if (peer->state == RAFT_REPLICATE) return "the peer no longer needs a snapshot";
     return NULL;
 }
@@ -633,8 +638,9 @@ static bool end_if_over(struct node *node, struct node_sending *sending)
     } else if (is_cut && node->now_ns > sending->progress_ns + SNAPSHOT_PROGRESS_NS) {
         end(node, sending, SEND_FAILED, "no progress");
     } else if (sending->is_delegated && is_silent(node, sending)) {
-        /* The learner may be waiting for a snapshot from the leader itself, which it needs if the
-         * snapshot makes its log shorter (raft_snapshot.c). */
+        /* Give up, so that the leader can send the snapshot itself. The learner may be unable to
+         * install ours: only the leader's snapshot may move the end of its log backward (see
+         * raft_snapshot.c). */
         end(node, sending, SEND_FAILED, "the peer does not reply");
     } else if (fills_disk(group, sending)) {
         end(node, sending, SEND_FAILED, "the table grows, and the disk is nearly full");
@@ -720,9 +726,9 @@ static void step(struct node *node, struct node_sending *sending)
     }
 }
 
-/* Only this function updates log.keep_from. Between two calls the log may keep too many entries,
- * but never too few for this node's transfers, because they begin only in this function, and then
- * need fewer and fewer entries. */
+/* Only this function updates log.keep_from, the first entry that log compaction must keep for
+ * snapshots. A value that is stale between two calls is safe for the snapshots that this node
+ * sends: they start only in this function, and the first entry that they need never decreases. */
 void node_send_step(struct node *node)
 {
     for (uint32_t i = 0; i < SNAPSHOT_SENDING_MAX; i++) {

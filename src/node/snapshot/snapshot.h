@@ -1,40 +1,40 @@
-/* snapshot.h - the transfer of a group's table from one node to another.
+/* snapshot.h - sends a snapshot of a Raft group's LMDB table from one node to another.
  *
  * To "cut" a snapshot is to read a table in one transaction and divide it into chunks. To "spool" a
- * snapshot is to copy it into a temporary file, so that the transaction can end. A "stage" is the
- * receiver's incomplete new table.
+ * snapshot is to copy it into a temporary file, so that the transaction can end. To "offer" a
+ * snapshot is to send its chunk 0. A "stage" is the receiver's incomplete new table.
  *
- *   job.c       the work of the snapshot thread: cut, spool, read, stage, open, delete
- *   send.c      the sender: chooses the peer and the next chunk, continues or ends the transfer
- *   receive.c   the receiver: offers, chunks in order, the finished table
+ *   job.c       the disk work, which runs on a separate snapshot thread
+ *   send.c      the sender: chooses the peer, sends the chunks, and handles failures
+ *   receive.c   the receiver: accepts an offer, and builds a new table from the chunks
  *   install.c   the switch to the received table, and the deletion of the replaced one
  *   repair.c    a replica with a damaged table asks for a snapshot
  *   delegate.c  a busy leader asks a follower to send a snapshot
  *   defrag.c    a replica replaces its table by a compact copy
- *   backup.c    snapshots that clients read
- *   scrub.c     the background check of tables and logs
- *   ../rules/send_rate.c   the send rate
+ *   backup.c    snapshots that clients download
+ *   scrub.c     the background check of tables and logs for damage
+ *   ../rules/send_rate.c   the limit on the send rate
  *
- *   sender                                              receiver
- *   CUTTING   one read transaction
- *   OFFERING  chunk 0 ------------------------------->  begins a stage, or continues it
- *   CHUNKS    chunk k ... <--------------- next = k ---  STAGING
- *             waits       <-------- next = chunks_count  FINISHING  digests, sync, rename, open
- *                                                        READY      no flush of the group runs,
- *                                                                   the leader is known
- *             end         <----------------- installed   INSTALLING one transaction of the log
+ * The steps, with the states of the sender (SENDING_*) and the receiver (RECEIVING_*):
  *
- * After a lost connection the transfer continues: the sender offers the snapshot again, and the
- * receiver replies with the next chunk that it needs. The id of a snapshot is a hash of its
- * content, so both sides can check that they mean the same snapshot. If either process ends, its
- * progress is lost. The other side detects this from the reply to its next chunk or offer, and
- * starts from the beginning.
+ *   sender    CUTTING     cuts the snapshot
+ *   sender    OFFERING    sends chunk 0, and waits for the receiver to accept it
+ *   sender    CHUNKS      sends the remaining chunks
+ *   receiver  STAGING     stores each chunk, and replies with the number of the next that it needs
+ *   receiver  FINISHING   verifies the stage's hashes, then syncs, renames and opens it
+ *   receiver  READY       waits for a running flush to end, and for Raft to accept the snapshot
+ *   receiver  INSTALLING  durably records the switch to the new table, then tells the sender
+ *
+ * After a lost connection the sender offers the snapshot again, and the receiver replies with the
+ * next chunk that it needs. The id of a snapshot is a hash of its content, so both sides can check
+ * that they mean the same snapshot. If either process restarts, its progress is lost, and the
+ * snapshot is sent from the beginning.
  *
  * A node cuts the next group's snapshot while it sends the previous one.
  *
- * The log keeps the entries after the snapshot during the transfer, and until the peer has caught
- * up. Otherwise a follower that is slower than the log's retention would need one snapshot after
- * another (hashicorp/raft#212).
+ * The sender keeps the log entries that follow the snapshot until the peer has caught up. Otherwise
+ * they could be compacted away before a slow follower has installed the snapshot, and that follower
+ * would need one snapshot after another (hashicorp/raft#212).
  */
 
 #ifndef TL_NODE_SNAPSHOT_H
@@ -75,9 +75,11 @@
 /* A table up to this size is sent directly from its read transaction. A larger table is copied to a
  * temporary file first, because copying it later would interrupt the transfer. */
 #define SNAPSHOT_UNSPOOLED_BYTES_MAX (64u * 1024u * 1024u)
-/* A snapshot that is sent from a read transaction is copied to a temporary file after this many
- * flushes of its table. LMDB keeps the pages of the last two transactions anyway; from the second
- * flush on, an open read transaction makes the table's file grow with each flush. */
+/* The number of memtable flushes after which a snapshot that is being sent from an open LMDB read
+ * transaction is copied to a temporary file, so that the transaction can end. The transaction keeps
+ * LMDB from reusing old pages. That costs nothing at first, because LMDB keeps the pages of its
+ * last two write transactions anyway, but from the second flush on, each flush makes the file
+ * grow. */
 #define SNAPSHOT_UNSPOOLED_FLUSHES_MAX 2u
 
 #define SNAPSHOT_ASK_NS 250000000ull     /* the interval between requests for a snapshot */
@@ -182,15 +184,18 @@ TL_MUST_CHECK enum tl_err node_send_on_reply(struct node *node, raft_id peer, st
 /* Accepts a damaged replica's request for a snapshot. Returns false if this replica cannot send the
  * snapshot now. */
 bool node_send_accept_repair(struct node_group *group, const struct repair_request *request);
-/* Accepts the leader's request to send a snapshot to a learner, and raises request->index_min to
- * the lowest index that the snapshot will have. Returns false if this replica cannot begin at once,
- * or continue. */
+/* Handles the leader's request that this follower send a snapshot to a learner; the leader repeats
+ * the request while the snapshot is sent. Raises request->index_min to a lower bound of the
+ * snapshot's log index. Returns false if this replica is not already sending that snapshot and
+ * cannot start now, or if it can no longer send. */
 bool node_send_accept_delegation(struct node_group *group, struct repair_request *request);
-/* Returns whether this node's own transfers keep it from sending a snapshot to the replica now. */
+/* Returns true if this node cannot send the replica a snapshot now, because it is sending the
+ * group's snapshot to another peer, or is at its limit of outgoing snapshots. */
 bool node_send_is_busy_for(const struct node_group *group, raft_id replica);
 /* Keeps the log after `index` until the replica, which has installed a snapshot, has caught up. */
 void node_send_keep_log(struct node_group *group, raft_id replica, raft_index index);
-/* Records that the log after a snapshot was deleted before the transfer had ended. */
+/* Records that a snapshot was too slow: the log entries that follow it were deleted before the peer
+ * had installed it. This raises the minimum send rate of later snapshots. */
 void node_send_record_outdated(struct node *node);
 void node_send_link_lost(struct node *node, raft_id peer);
 /* Cancels the delays before snapshots are sent again to a peer that has just connected, and so may
@@ -200,8 +205,8 @@ void node_send_record_commit(struct node *node, uint64_t spent_us);
 /* Counts a flush of the group's table. After several flushes, a snapshot that is being sent is
  * copied to a temporary file, so that its read transaction can end. */
 void node_send_record_flush(const struct node_group *group);
-/* Returns true if a snapshot of the group is being sent by this node or for it, or if the log is
- * being kept for a peer that has received a snapshot. */
+/* Returns true if this node, or a follower on its behalf, is sending a snapshot of the group, or if
+ * log entries are being kept for a peer that is catching up after a snapshot. */
 bool node_send_is_using(const struct node_group *group);
 void node_send_close(struct node *node);
 
