@@ -45,6 +45,9 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
         deletion->start = bytes_make(deletion->next, result->results.count);
     } else if (is_sharded && deletion->group < TABLETS_COUNT) {
         deletion->group++;
+        /* The first step in each tablet uses the session's own record, which orders the deletion
+         * with the session's other writes. Plain keys keep the numbers of older versions. */
+        if (exchange->options.sequence != 0) deletion->steps_count = 0;
         deletion->start = deletion->bounds.start;
     } else {
         if (is_sharded) exchange->revision = exchange->causal_token_us = 0;
