@@ -1045,7 +1045,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
         following->compacted |= 1u << client->endpoint;
         return (uint32_t)__builtin_popcount(following->compacted) == client->endpoints_count;
     }
-    /* Retry an error that came in a 200 body; if it persists, the retry gets an error status. */
+    /* Retry a stream that reported an error in its body after it had begun with status 200. */
     return stream->is_broken || verdict == CLIENT_OTHER_CLUSTER ||
            is_not_enabled(client, response, following->tried) ||
            (verdict == CLIENT_FINAL && response->http_status != 200);

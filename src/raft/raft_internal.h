@@ -305,7 +305,8 @@ struct raft {
     /* The index just before the committed entry of the leader whose hash does not fit this log.
      * Valid while differs_since_ns is not 0. */
     raft_index differs_index;
-    /* When a committed entry of the leader first failed the hash check; 0 if none has. */
+    /* When this replica first found that a committed entry from the leader does not continue the
+     * hash chain of the local log; 0 if there is no such entry. */
     uint64_t differs_since_ns;
 
     /* The number of other members in the active and the committed configuration. A removed node

@@ -61,9 +61,10 @@ void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
 /* Writes the largest --idempotency-records of all members into a command with an idempotency
  * key. */
 void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command);
-/* Checks the terms and last log indexes that a peer found on its disk at startup. If the frame
- * instead says that this node's disk is an old copy, sets *out_is_refused; the caller must then
- * stop the node. */
+/* Handles a peer's message with the terms and last log indexes that were on its disk at startup.
+ * The peer is refused if it has acknowledged more before, because its disk has then lost data. If
+ * the message is such a refusal of this node, sets *out_is_refused, and the caller stops the node.
+ */
 TL_MUST_CHECK enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer,
                                              struct bytes payload, bool *out_is_refused);
 

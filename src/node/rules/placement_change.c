@@ -150,7 +150,8 @@ enum placement_verdict placement_seat(struct placement *placement, raft_id id)
     TL_ASSERT(holder != learner);
     holder->role = MEMBER_LEAVING;
     learner->role = MEMBER_VOTER;
-    /* The old and the new member swap places, so that the order of the addresses stays the same. */
+    /* Move the new member to the old member's slot in the list. Both have the same address, which
+     * thus keeps its position in the list of members that clients see. */
     const struct placement_member joiner = *learner;
     *learner = *holder;
     *holder = joiner;

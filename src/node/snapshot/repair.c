@@ -17,7 +17,8 @@
 
 #include "snapshot.h"
 
-/* The time without a confirmation after which the next replica is asked. */
+/* How long a damaged replica waits for a peer to confirm its request for a snapshot, before it asks
+ * another peer. */
 #define REPAIR_CONFIRM_NS 1000000000ull
 
 void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request)
