@@ -333,6 +333,17 @@ static void report_tablets(const struct node *node, struct report *report)
     }
 }
 
+/* Returns whether two reports describe the same Raft configuration. The epoch does not suffice,
+ * because a learner can replace a voter between two reports, within one epoch. */
+static bool has_same_conf(const struct report_group *one, const struct report_group *other)
+{
+    size_t bytes = (one->voters_count + one->learners_count) * sizeof one->replicas[0];
+    return one->epoch == other->epoch && one->is_joint == other->is_joint &&
+           one->voters_count == other->voters_count &&
+           one->learners_count == other->learners_count &&
+           memcmp(one->replicas, other->replicas, bytes) == 0;
+}
+
 static void on_tablet_report(struct node *node, raft_id peer, const struct report_group *report)
 {
     TL_ASSERT(peer != node->self);
@@ -340,8 +351,7 @@ static void on_tablet_report(struct node *node, raft_id peer, const struct repor
     if (group == NULL || report->term < group->report.content.term) return;
     /* If the group's Raft configuration has changed, a pending membership or shard change may be
      * able to proceed. */
-    if (report->epoch != group->report.content.epoch ||
-        report->is_joint != group->report.content.is_joint) {
+    if (!has_same_conf(report, &group->report.content)) {
         node_member_wake(node);
         node_changes_wake(node);
     }
