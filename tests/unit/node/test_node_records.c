@@ -62,7 +62,9 @@ Test(node_records, node_that_keeps_fewer_refuses_no_client_wherever_the_leader_i
 Test(node_records, largest_number_is_a_limit)
 {
     struct cluster *cluster = formed(CLUSTER_NODES); /* as many at each */
-    for (uint32_t i = 0; i < MANY; i++) cr_assert(is_taken(&cluster->sites[i % 3], i));
+    for (uint32_t i = 0; i < records_plain_max(MANY); i++) {
+        cr_assert(is_taken(&cluster->sites[i % 3], i));
+    }
     cr_assert_not(is_taken(&cluster->sites[0], MANY));
     cluster_destroy(cluster);
 }

@@ -199,7 +199,7 @@ Test(table_verify, a_missing_record_is_found)
 Test(table_verify, a_hole_in_the_queue_is_found)
 {
     delete_nth(ENV_KEY_QUEUE, 10);
-    assert_corrupt("has a gap");
+    assert_corrupt("queue differs");
 }
 
 Test(table_verify, a_queue_without_its_begin_is_found)
