@@ -13,6 +13,9 @@ info:
     Trilith-Leader. It has the address (HOST:PORT) of the node that leads the key's tablet, if that is
     another node. A client saves a hop by sending the next keys of that tablet there; see /v1/tablets.
 
+    The response to a request with an Idempotency-Key also has the header Trilith-Format-Version, the
+    format version of the cluster. Trilith-Sequence needs version 5.
+
     Any request may have the header Trilith-Intended-Node, with the address (HOST:PORT) of the only node
     that may execute it. Other nodes respond with 421 and the code wrong_node.
 
@@ -134,7 +137,6 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
           content:
             application/json:
               schema:
@@ -494,7 +496,6 @@ paths:
             Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
             Trilith-Node: {$ref: '#/components/headers/Node'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
           content:
             application/json:
@@ -589,7 +590,6 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         '400':
           description: The first of these messages that applies
           content:
@@ -701,7 +701,6 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
             Trilith-Durability: {$ref: '#/components/headers/Durability'}
           content:
             application/json:
@@ -1048,7 +1047,6 @@ paths:
             ETag: {$ref: '#/components/headers/ETag'}
             Server-Timing: {$ref: '#/components/headers/ServerTiming'}
             Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-            Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
             Trilith-Durability: {$ref: '#/components/headers/Durability'}
           content:
             application/json:
@@ -2547,7 +2545,6 @@ components:
       description: The number of this write in the session that Idempotency-Key names
       schema: {type: integer, format: int64, minimum: 1}
   headers:
-    FormatVersion: {description: 'Format version of the cluster, if the request has an Idempotency-Key', schema: {type: integer}}
     Revision: {description: Revision of the data, schema: {type: integer, format: int64}}
     CausalToken: {description: A log time to send with a later causal read, schema: {type: string}}
     Node: {description: Address of the node that responded, schema: {type: string}}
@@ -2664,7 +2661,6 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         Trilith-Revision: {$ref: '#/components/headers/Revision'}
         Trilith-Causal-Token: {$ref: '#/components/headers/CausalToken'}
         Trilith-Node: {$ref: '#/components/headers/Node'}
@@ -2686,7 +2682,6 @@ components:
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
@@ -2717,7 +2712,6 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
       content:
         application/json:
           schema: {$ref: '#/components/schemas/Error'}
@@ -2742,7 +2736,6 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         Trilith-Durability: {$ref: '#/components/headers/Durability'}
       content:
         application/json:
@@ -2760,7 +2753,6 @@ components:
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
       content:
         application/json:
           schema:
@@ -2811,7 +2803,6 @@ components:
         ETag: {$ref: '#/components/headers/ETag'}
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         Trilith-Durability: {$ref: '#/components/headers/Durability'}
       content:
         application/json:
@@ -2829,7 +2820,6 @@ components:
       headers:
         Server-Timing: {$ref: '#/components/headers/ServerTiming'}
         Trilith-Replayed: {$ref: '#/components/headers/Replayed'}
-        Trilith-Format-Version: {$ref: '#/components/headers/FormatVersion'}
         Trilith-Outcome: {$ref: '#/components/headers/Outcome'}
       content:
         application/json:

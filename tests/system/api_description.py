@@ -31,7 +31,7 @@ METHODS = ("get", "head", "put", "post", "delete")
 # Of every answer; the description says so once, for all. The others are those of HTTP.
 POSITION_HEADERS = {"trilith-revision", "trilith-causal-token", "trilith-node"}        # a denial has none of these
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
-OPTIONAL_HEADERS = {"trilith-leader"}         # the description has this once for all answers about a key
+OPTIONAL_HEADERS = {"trilith-leader", "trilith-format-version"}         # the description mentions these once, for all responses
 HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server", "transfer-encoding"}
 
 FORM = "application/x-www-form-urlencoded"
@@ -211,7 +211,7 @@ def operations(cluster, secured, isolated):
                          {"op": "get", "key": "/zE=", "key_encoding": "base64"}, {"op": "get", "key": "list"}],
                 "else": []}, Trilith_Causal_Token="1"),
             *2 * [ask(200, "/v1/txn", {"if": [{"key": "stone", "exists": False}],
-                                       "else": [{"op": "get", "key": "stone"}]}, Idempotency_Key="twice in one")],
+                                       "else": [{"op": "get", "key": "stone"}]}, Idempotency_Key="twice in one", Trilith_Sequence="1")],
             ask(400, "/v1/txn", "["),
             ask(409, "/v1/txn", {"then": [{"op": "incr", "key": "stone"}]}),
             ask(409, "/v1/txn", {"then": [{"op": "incr", "key": key} for key in ("{a}", "{b}", "{c}")]}, sharded),
@@ -219,12 +219,12 @@ def operations(cluster, secured, isolated):
             ask(415, "/v1/txn", {}, Content_Encoding="gzip"),
             *unable("/v1/txn", {"then": [{"op": "put", "key": "stone", "value": ""}]})],
         "delete /v1/leases/{lease}": [
-            ask(200, f"/v1/leases/{lease}", Idempotency_Key="a revocation"), ask(404, "/v1/leases/1"),
+            ask(200, f"/v1/leases/{lease}", Idempotency_Key="a revocation", Trilith_Sequence="1"), ask(404, "/v1/leases/1"),
             *use_lease("/v1/leases/1"), *unable("/v1/leases/1")],
         "post /keys/{key}": [
             ask(204, "/keys/animals", {"type": "PUT", "value": ["cat", "dog"]}, Content_Type=js),
             *2 * [ask(204, "/keys/animals", {"type": "APPEND", "value": "emu"}, Content_Type=js,
-                      Idempotency_Key="twice appended")],
+                      Idempotency_Key="twice appended", Trilith_Sequence="1")],
             ask(400, "/keys/animals", "{}"), ask(400, "/keys/animals", "{}", Content_Type=js),
             ask(400, "/keys/animals", {"type": "PUT"}, Content_Type=js),
             ask(412, "/keys/animals", {"type": "PUT", "value": []}, Content_Type=js, If_None_Match="*"),
