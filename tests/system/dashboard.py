@@ -255,6 +255,8 @@ def check_full_disks(browser, cluster):
     browser.wait_summary("warn", f"the disk is full on {first.address}.", "can lose 1 more node")
     for node in others:
         browser.press(f'[value="Full disk {node.address}"]')
+        # The update that shows the fault also moves the buttons, so a click during it could hit a neighbour.
+        browser.wait(f'[value="Full disk {node.address}"][aria-pressed=true]')
     browser.show("overview")
     browser.wait_summary("bad", "New data is refused, because the disk is full on", "Reads continue.")
     browser.wait_count("#nodes .bad", 5)
