@@ -60,7 +60,7 @@ struct job {
     struct job *next;
     enum job_kind kind;
     union {
-        /* The job's input, selected by `kind`; borrowed from the node until the node is told that
+        /* The job's input, selected by `kind`; borrowed from the node until the node learns that
          * the job is done. */
         struct node_log_batch *batch;
         struct node_flush_job *flush;
@@ -398,7 +398,7 @@ void connection_worked(struct connection *connection);
 void connection_wrong_node(struct connection *connection);
 /* Accepts the pending connection of the listener. */
 void connection_accept(struct transport *transport, uv_stream_t *listener);
-/* Closes the connection. Unlike connection_end(), it notifies nobody and causes no reconnection. */
+/* Closes the connection. Unlike connection_end(), this does not notify the node or reconnect. */
 void connection_close(struct connection *connection);
 /* Simulates a network partition: drops all frames of the connection in both directions from now on,
  * and closes it as lost after PUMP_USER_TIMEOUT_MS. */

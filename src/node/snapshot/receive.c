@@ -346,7 +346,7 @@ enum tl_err node_receive_on_chunk(struct node *node, raft_id peer, struct bytes 
     if (receiving == NULL || receiving->peer == node->self ||
         !hash_equal(receiving->info.id, chunk.id) || receiving->state == RECEIVING_DROPPING) {
         /* The chunk belongs to an aborted snapshot transfer, or to one from before a restart, so
-         * the sender is told to start again at chunk 0. */
+         * the reply asks the sender to restart at chunk 0. */
         const struct snapshot_ack unknown = {
             .group = chunk.group, .reply = SNAPSHOT_REPLY_NEXT, .next = 0, .id = chunk.id};
         reply(node, peer, &unknown);
