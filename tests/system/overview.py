@@ -152,13 +152,16 @@ def partition():
         links = [(a, b) for a in (companion, old) for b in majority]
 
         def write():
-            while not done.is_set():
-                old.put("split", "minority")
+            # A write whose entry has reached the other side never completes, and leaves no diverged tail. So each write
+            # has its own thread, and the next write does not wait for it.
+            while not done.wait(0.05) and cluster.data_group(old)["role"] == "leader":
+                writers.append(threading.Thread(target=old.put, args=("split", "minority")))
+                writers[-1].start()
 
         # The leader steps down soon after its last link is broken, so writes must be under way by then.
         done = threading.Event()
-        writer = threading.Thread(target=write)
-        writer.start()
+        writers = [threading.Thread(target=write)]
+        writers[0].start()
         try:
             for a, b in links:
                 assert fault(via, a, "fail-link", to=b.address).status == 200
@@ -179,7 +182,8 @@ def partition():
         tail = replicas(via)[old.address]
         for a, b in links:
             assert fault(via, a, "fix-link", to=b.address).status == 200
-        writer.join()
+        for writer in writers:
+            writer.join()
         wait_for(lambda: len({(r["last"], str(r["terms"])) for r in replicas(via).values()}) == 1, 20, "equal logs")
         wait_for(lambda: total(via, "errors") > 0, 10, "the failed write")
         states = next(each["raft"] for each in get(via, PATHS[1])["nodes"] if each["address"] == old.address)
