@@ -289,6 +289,34 @@ def unread_gets():
     stall("gets of the gateway", gateway_calls("range", {"key": b"large"}, 15))
 
 
+def unread_late_responses():
+    """The calls are admitted while they wait for a slow disk. Their small responses together exceed the limit."""
+    request = {"success": [{"request_put": {"key": b"a"}}, {"request_range": {"key": b"small"}}]}
+    with single("--enable-fault-injection") as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[0]
+        stack.enter_context(Grpc(node)).must("put", key=b"small", value=VALUE[:15000])
+
+        def set_delay(ms):
+            assert node.request("POST", "/v1/faults/slow-disk", body=json.dumps({"ms": ms})).status == 200
+
+        def is_over():
+            metrics = node.metrics()
+            assert metrics[HELD] <= CLIENT_MEMORY + 2 * MIB, f"{metrics[HELD] // MIB} MiB are held"
+            return count_ended_calls(metrics) > 12 * 250 or metrics["trilith_http_connections_aborted_total"] > 0
+
+        set_delay(2000)
+        for _ in range(12):
+            grpc_calls("txn", [request], 250)(node, stack)
+        set_delay(0)
+        wait_for(is_over, 30, "the calls to end, or a slow client to be disconnected", node)
+        stack.close()
+        end(node)
+
+
+def count_ended_calls(metrics):
+    return sum(count for name, count in metrics.items() if name.startswith("trilith_etcd_calls_total"))
+
+
 def unread_ranges():
     """Responses that grow side by side fragment the heap. That shows only with a limit well above what malloc() keeps anyway."""
     with Cluster(1, ["--client-memory", "256MiB"]) as cluster, contextlib.ExitStack() as stack:
@@ -302,8 +330,7 @@ def unread_ranges():
             """On a slow machine, all calls time out before any client counts as slow."""
             check_growth(node, before, "ranges", (256 + 64) * MIB)
             metrics = node.metrics()
-            ended = sum(count for name, count in metrics.items() if name.startswith("trilith_etcd_calls_total"))
-            return ended >= 30 * 50 or metrics["trilith_http_connections_aborted_total"] > 0
+            return count_ended_calls(metrics) >= 30 * 50 or metrics["trilith_http_connections_aborted_total"] > 0
 
         wait_for(is_over, 30, "the calls to end, or a slow client to be disconnected", node)
         stack.close()
@@ -546,8 +573,9 @@ def gateway_watch_keeps_connection():
 
 
 def main():
-    run("etcd_hostile", __doc__, (unread_gets, unread_ranges, unread_watches, unread_streams, progress_and_cut_off, large_ranges,
-                                  small_memory, bad_protobuf, bad_json, pieces_and_resets, gateway_watch_keeps_connection))
+    run("etcd_hostile", __doc__, (unread_gets, unread_late_responses, unread_ranges, unread_watches, unread_streams,
+                                  progress_and_cut_off, large_ranges, small_memory, bad_protobuf, bad_json, pieces_and_resets,
+                                  gateway_watch_keeps_connection))
 
 
 if __name__ == "__main__":

@@ -143,10 +143,12 @@ size_t exchange_held_bytes(const struct exchange *exchange)
 bool exchange_reserve_growth(const struct exchange *exchange, size_t old_bytes, size_t bytes)
 {
     /* An HTTP/2 connection may have thousands of streams, and one write may add output to all of
-     * them. Their memory is therefore checked against the limit even if it is small. */
-    bool is_one_of_many = exchange->stream != NULL && exchange->protocol->peek != NULL;
-    if ((bytes <= HTTP_SMALL_BYTES && !is_one_of_many) || bytes <= old_bytes) return true;
+     * them, or complete all their etcd calls. Their memory is therefore checked against the limit
+     * even if it is small. */
     enum http_family family = exchange->family;
+    bool is_one_of_many =
+        (exchange->stream != NULL || family == FAMILY_ETCD) && exchange->protocol->peek != NULL;
+    if ((bytes <= HTTP_SMALL_BYTES && !is_one_of_many) || bytes <= old_bytes) return true;
     size_t bytes_max = exchange->server->options.held_bytes_max;
     if (family == FAMILY_STATUS || family == FAMILY_CLUSTER || family == FAMILY_METRICS) {
         bytes_max += HTTP_MONITORING_BYTES;
