@@ -21,13 +21,13 @@ import os
 import re
 import signal
 import subprocess
-import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from lib import disk
 from lib.cluster import Cluster, program, wait_for
 from lib.load import Load
-from shards import replicas
+from shards import TABLET_REPLICAS, TABLETS, replicas
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "src")
 TRANSFER = {"Content-Type": "application/json"}
@@ -111,11 +111,24 @@ class Run:
                 node.start()
         return not self.armed
 
-    def wait_deaths(self):
-        try:
-            wait_for(self.revive, 30, "deaths")
-        except AssertionError as error:
-            raise AssertionError(f"{error}: {list(self.armed.values())}") from None
+    def revive_during(self, procedure):
+        """Runs `procedure`, and meanwhile starts the nodes that are killed. Afterwards no node has a crash point.
+        Returns the roles and points of the nodes that the procedure did not lead to their points."""
+        with ThreadPoolExecutor(1) as pool:
+            future = pool.submit(procedure)
+            while not future.done():
+                self.revive()
+                time.sleep(0.02)
+            future.result()
+        missed = []
+        for node in list(self.armed):
+            if node.kill(signal.SIGTERM) == 0:
+                missed.append(self.armed.pop(node))
+                node.start()
+        self.revive()
+        if missed:
+            print(f"crash_points: not reached: {missed}", flush=True)
+        return missed
 
     def settle(self):
         """Checks the conditions that hold after any crash."""
@@ -237,32 +250,45 @@ def make_leader(run, node):
         wait_for(leads, 20, f"{node.address} to lead group {group}", node)
 
 
-def change(run, newcomer, at_leader, at_follower, at_newcomer):
-    """Adds a member, or removes the last one that was added, while a node is killed at each of these points."""
+def change(run, newcomer, at_leader=None, at_follower=None, at_newcomer=None):
+    """Adds a member, or removes the last one that was added, while a node is killed at each of these points.
+    Returns the new member or None, and the points that were not reached."""
     cluster = run.cluster
     leader, follower = [n for n in cluster.nodes if n is not newcomer][:2]
     for node, role, point in ((follower, "follower", at_follower), (leader, "leader", at_leader)):
-        node.kill(signal.SIGTERM)         # flushed: nothing is applied again when it starts
-        run.arm(node, role, point)
-        cluster.wait_ready([node])
+        if point is not None:
+            node.kill(signal.SIGTERM)     # flushed: nothing is applied again when it starts
+            run.arm(node, role, point)
+            cluster.wait_ready([node])
     make_leader(run, leader)
     if newcomer is None:
         newcomer = cluster.add(join=cluster.nodes[2])
-        run.arm(newcomer, "newcomer", at_newcomer)
+        if at_newcomer is None:
+            newcomer.start()
+        else:
+            run.arm(newcomer, "newcomer", at_newcomer)
+        missed = run.revive_during(lambda: cluster.wait_members(cluster.nodes))
     else:
         cluster.drop(newcomer)
-        asked = threading.Thread(target=remove, args=(cluster, newcomer))
-        asked.start()
-    run.wait_deaths()
-    if newcomer not in cluster.nodes:
-        asked.join()
+        missed = run.revive_during(lambda: remove(cluster, newcomer))
         wait_for(lambda: not newcomer.running, 30, f"{newcomer.address} to end")
         assert newcomer.process.returncode == 3, newcomer.process.returncode
         newcomer.empty()                  # the next one may get its port
         cluster.removed.remove(newcomer)
         newcomer = None
     run.settle()
-    return newcomer
+    return newcomer, missed
+
+
+def die_changing(run, newcomer, points):
+    """A node can pass a point less often than there are configurations: one commit may write several of them, a snapshot
+    may replace them, and another node may become the leader. The change is then undone and repeated."""
+    for _ in range(TRIES):
+        newcomer, missed = change(run, newcomer, *points)
+        if not missed:
+            return newcomer
+        newcomer, _ = change(run, newcomer)
+    raise AssertionError(f"no change reached {missed}")
 
 
 def remove(cluster, node):
@@ -278,22 +304,26 @@ def remove(cluster, node):
         return False
 
     wait_for(is_removed, 60, f"{node.address} to be removed")
+    cluster.wait_members(cluster.nodes)
 
 
 def reshard(run, count, points):
-    """Nodes die while they get replicas of tablets, or give them up."""
+    """Nodes die while they get replicas of tablets, or give them up. A request that is repeated after the first death
+    plans without the dead node, so the other node may keep its replicas. The reshard is then undone and repeated."""
     cluster = run.cluster
-    for node, point in zip(cluster.nodes, points):
-        node.kill(signal.SIGTERM)
-        run.arm(node, "holder", point)
-        cluster.wait_ready([node])
-    asked = threading.Thread(target=ask_to_reshard, args=(cluster, count))
-    asked.start()
-    run.wait_deaths()
-    asked.join()
-    cluster.wait_ready(timeout=30)
-    ask_to_reshard(cluster, count)        # a node that was dead then may have been left out
-    check_tablets(run)
+    for _ in range(TRIES):
+        for node, point in zip(cluster.nodes, points):
+            node.kill(signal.SIGTERM)
+            run.arm(node, "holder", point)
+            cluster.wait_ready([node])
+        missed = run.revive_during(lambda: ask_to_reshard(cluster, count))
+        cluster.wait_ready(timeout=30)
+        ask_to_reshard(cluster, count)    # a node that was dead then may have been left out
+        check_tablets(run)
+        if not missed:
+            return
+        ask_to_reshard(cluster, 2 if count == 1 else 1)
+    raise AssertionError(f"no reshard reached {missed}")
 
 
 def check_tablets(run):
@@ -325,7 +355,7 @@ def drain(run):
 
 
 def ask_to_reshard(cluster, count):
-    """Repeats the request until the node is removed, because the node that gets the request may be killed."""
+    """Repeats the request, because the node that gets it may be killed. Then waits until the old replicas are deleted."""
     def is_done():
         for node in cluster.nodes:
             try:
@@ -338,6 +368,8 @@ def ask_to_reshard(cluster, count):
         return False
 
     wait_for(is_done, 120, f"{count} shards")
+    tables_max = len(cluster.nodes) + TABLETS * (len(cluster.nodes) if count == 1 else TABLET_REPLICAS)
+    wait_for(lambda: sum(len(tables_of(node)) for node in cluster.nodes) <= tables_max, 60, "the old replicas to be deleted")
 
 
 def is_clean(cluster):
@@ -370,7 +402,7 @@ def main():
                 install(run, "stage-chunk", is_new=False, at_start=point)
             newcomer = None
             for points in AT_CHANGES:
-                newcomer = change(run, newcomer, *points)
+                newcomer = die_changing(run, newcomer, points)
     hits, acked = run.hits, load.acked
     with Cluster(4, options=["--shards", "2"]) as cluster, Load(cluster, clients=2, seed=args.seed) as load:
         run = Run(cluster, load)
