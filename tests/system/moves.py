@@ -140,11 +140,14 @@ def expect_named(cluster, node, reason):
 
 
 @contextlib.contextmanager
-def slow_disk(node):
-    """The node is up meanwhile, but needs seconds for each new replica."""
+def slow_disk(node, leader):
+    """The node is up meanwhile, but needs seconds for each new replica. Another node is made the leader of group 0,
+    because with such a disk a change of the placement would take as long as the request's timeout."""
     def set_delay(ms):
         assert node.request("POST", "/v1/faults/slow-disk", body=json.dumps({"ms": ms})).status == 200
 
+    body = json.dumps({"group": 0, "address": leader.address})
+    wait_for(lambda: leader.request("POST", "/v1/cluster/leader", body=body).status == 200, 20, "the leader of group 0")
     set_delay(2000)
     yield
     if node.running:
@@ -161,7 +164,7 @@ def waiting():
             images[target].release()
             wait_for(lambda: all(m["space"] == "ok" for n in cluster.nodes for m in view(n)["members"]), 30, "the free space")
 
-        with slow_disk(target):
+        with slow_disk(target, asked):
             assert asked.request("DELETE", f"/v1/cluster/members/{gone.address}").status == 202
             images[target].leave(100 * MIB)
         expect_named(cluster, target, r"lacks \d+ MiB of free space")
@@ -171,8 +174,9 @@ def waiting():
         assert "Nothing to do" in trilith(cluster, "members", "keep", gone.address).stdout
         assert trilith(cluster, "members", "keep", "127.0.0.1:1").returncode == 1
 
-        with slow_disk(target):
-            assert asked.request("POST", "/v1/cluster/reshard", body='{"shards":1}').status == 202
+        with slow_disk(target, asked):
+            response = asked.request("POST", "/v1/cluster/reshard", body='{"shards":1}')
+            assert response.status == 202, response
             images[target].leave(100 * MIB)
         expect_named(cluster, target, r"lacks \d+ MiB of free space")
         done = trilith(cluster, "reshard", "1", "--timeout", "2")
@@ -181,7 +185,7 @@ def waiting():
         assert done.returncode == 0, done
         expect_as_before()
 
-        with slow_disk(target):
+        with slow_disk(target, asked):
             assert asked.request("DELETE", f"/v1/cluster/members/{gone.address}").status == 202
             target.kill()
         expect_named(cluster, target, "is down")
