@@ -215,6 +215,11 @@ def forms(node):
             b"id: %d@%s\n" % (revision, node.request("GET", "/v1/status").json()["cluster_id"][:16].encode()),
             b'data: {"position":"%d","events":[]}\n' % revision, b"\n"]
     assert Watch(node, f"since={revision + 1}").error == "position_ahead"
+    other = "0123456789abcdef"
+    for position in (f"1@{other}", ".".join("1" * 24) + f"@{other}"):
+        assert Watch(node, f"since={position}").error == "wrong_cluster", position
+    for position in (f"@{other}", f"x@{other}", f"1.2@{other}", f"1@{other[1:]}", "1@" + "z" * 16):
+        assert Watch(node, f"since={position}").error == "bad_request", position
 
 
 def open_raw(node, query):

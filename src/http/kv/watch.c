@@ -281,14 +281,20 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
     return NULL;
 }
 
-/* Checks and removes the cluster's id at the end of a tied position. */
+/* Checks and removes the cluster's id at the end of a tied position. A position of another cluster
+ * is well-formed if it fits any cluster, with or without shards. */
 static const struct failure *take_cluster(struct exchange *exchange, struct bytes *position)
 {
     const uint8_t *sign = position->count > 0 ? memchr(position->data, '@', position->count) : NULL;
     if (sign == NULL) return NULL;
     size_t revisions_bytes = (size_t)(sign - position->data);
     struct bytes cluster = bytes_skip(*position, revisions_bytes + 1);
-    if (cluster.count != RAFT_ID_TEXT_BYTES - 1) return failure_of_refusal(REFUSAL_POSITION);
+    struct bytes revisions = bytes_make(position->data, revisions_bytes);
+    uint64_t numbers[TABLETS_COUNT];
+    bool is_valid = cluster.count == RAFT_ID_TEXT_BYTES - 1 && parse_hex_u64(cluster, numbers) &&
+                    (watch_position_parse(revisions, 1, numbers) ||
+                     watch_position_parse(revisions, TABLETS_COUNT, numbers));
+    if (!is_valid) return failure_of_refusal(REFUSAL_POSITION);
     struct watch_lines *lines = &exchange->watch->lines;
     raft_id_format(exchange->server->cluster_number, lines->cluster);
     if (!text_is(cluster, lines->cluster)) return failure_of_refusal(REFUSAL_WRONG_CLUSTER);
