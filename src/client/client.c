@@ -46,6 +46,8 @@
 #define PAUSE_MS_MAX 200u
 /* A 503 that takes at least this long means that the node waited for a leader or a quorum. */
 #define WAITED_MS_MIN 400u
+/* The time that must be left to repeat a write after 429, or a quarter of a shorter timeout. */
+#define RETRY_MS_MIN 500u
 /* The minimum time for which nodes keep an idempotency key (docs/api.md). */
 #define KEY_REMEMBERED_MS 60000u
 /* Timeout for reading the cluster id of an endpoint that is not in use yet. */
@@ -830,6 +832,12 @@ bool client_is_over(uint64_t elapsed_ms, uint64_t timeout_ms, bool is_unknown)
     return elapsed_ms >= timeout_ms || (is_unknown && elapsed_ms >= KEY_REMEMBERED_MS);
 }
 
+bool client_is_retry_too_late(uint64_t elapsed_ms, uint64_t timeout_ms)
+{
+    uint64_t needed_ms = timeout_ms / 4 < RETRY_MS_MIN ? timeout_ms / 4 : RETRY_MS_MIN;
+    return elapsed_ms + needed_ms >= timeout_ms;
+}
+
 /* The last 503 from a node that had already waited for a leader or a quorum. */
 struct refusal {
     uint64_t waited_ms; /* how long the node took to respond with 503; 0 if there was no 503 */
@@ -951,8 +959,10 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             return TRILITH_UNAVAILABLE;
         }
         uint64_t elapsed_ms = clock_ms() - request->begin_ms + (is_round_over ? pause : 0);
+        bool is_refused = request->is_write && !is_unknown && response->http_status == 429;
         if (client->is_single_attempt || (request->is_once && is_unknown) ||
             client_is_stopped(client) ||
+            (is_refused && client_is_retry_too_late(elapsed_ms, client->timeout_ms)) ||
             client_is_over(elapsed_ms, client->timeout_ms, is_unknown)) {
             /* An earlier TLS error is more informative than the last endpoint's failure to
              * respond. */

@@ -201,6 +201,10 @@ enum client_verdict client_classify(int http_status, const char *outcome);
  * repeated once the cluster may have forgotten its idempotency key, because it could be executed
  * twice. */
 bool client_is_over(uint64_t elapsed_ms, uint64_t timeout_ms, bool is_unknown);
+/* Returns whether too little time is left to repeat a write that has been refused with 429. The
+ * write is certainly not executed, whereas a retry that timed out would leave its outcome
+ * unknown. */
+bool client_is_retry_too_late(uint64_t elapsed_ms, uint64_t timeout_ms);
 
 #define CLIENT_CAUSAL_HEADER "Trilith-Causal-Token"
 #define CLIENT_OLD_CAUSAL_HEADER "Trilith-Token" /* the causal token header of older nodes */

@@ -65,6 +65,14 @@ Test(client, unknown_write_is_repeated_only_while_its_key_is_remembered)
     cr_assert(client_is_over(100000, 100000, false));
 }
 
+Test(client, refused_write_is_not_repeated_just_before_its_deadline)
+{
+    cr_assert(!client_is_retry_too_late(9499, 10000));
+    cr_assert(client_is_retry_too_late(9500, 10000));
+    cr_assert(!client_is_retry_too_late(299, 400));
+    cr_assert(client_is_retry_too_late(300, 400));
+}
+
 Test(client, endpoints_without_a_port_are_refused)
 {
     cr_assert_null(trilith_client_create("localhost", 100));
