@@ -136,7 +136,7 @@ static bool names(const struct raft_conf *conf, raft_id id)
     return is_voter(conf, id);
 }
 
-/* Invariant 91: a replica is not created twice. Invariant 89: a destroyed replica is in no
+/* Invariant 104: a replica is not created twice. Invariant 102: a destroyed replica is in no
  * configuration. */
 void tablets_on_log_op(struct sim *sim, uint32_t node, const struct log_op *op)
 {
@@ -151,7 +151,7 @@ void tablets_on_log_op(struct sim *sim, uint32_t node, const struct log_op *op)
         counters->replicas_created++;
         counters->replicas_returned += past->has_destroyed;
         if (!past->has_destroyed || op->joined > past->destroyed) return;
-        sim_fail(sim, "[91] group %" PRIu32 ": node %u creates a replica that it has destroyed",
+        sim_fail(sim, "[104] group %" PRIu32 ": node %u creates a replica that it has destroyed",
                  op->group, node);
         return;
     }
@@ -169,13 +169,13 @@ void tablets_check_conf(struct sim *sim, raft_group group, const struct raft_con
         if (!past->has_destroyed) continue;
         if (!names(conf, raft_id_of_replica(store->id, past->destroyed))) continue;
         sim_fail(sim,
-                 "[89] group %" PRIu32 ": the committed configuration names a replica that node %u "
-                 "destroys, or has destroyed",
+                 "[102] group %" PRIu32 ": the committed configuration names a replica that node "
+                 "%u destroys, or has destroyed",
                  group, store->node);
     }
 }
 
-/* Invariant 90: every member of a tablet's shard is to hold it. */
+/* Invariant 103: every member of a tablet's shard is to hold it. */
 void tablets_check_placement(struct sim *sim)
 {
     const struct placement *placement = sim->placement;
@@ -189,7 +189,7 @@ void tablets_check_placement(struct sim *sim)
             const struct tablet_replica *replica = placement_replica(placement, g, store);
             if (replica != NULL && replica->left == 0) continue;
             sim_fail(sim,
-                     "[90] placement %" PRIu64
+                     "[103] placement %" PRIu64
                      ": a member of shard %u is not to hold group %" PRIu32,
                      placement->epoch, shard, g);
         }

@@ -1,6 +1,6 @@
-/* tentative.c - the checks of writes that a node accepts without a quorum (invariants 89 to 92 of
- * docs/correctness.md). Each such write takes effect once, or is dropped for a reason that the
- * committed log shows, and it never overwrites a later write. */
+/* tentative.c - the checks of writes that a node accepts without a quorum (invariants 89 to 92).
+ * Each such write takes effect once, or is dropped for a reason that the committed log shows, and
+ * it never overwrites a later write. */
 
 #include "sim_internal.h"
 
