@@ -9,7 +9,8 @@ get    64 connections with gets of 1 MB, at all three nodes
 mixed  64 connections with small puts and gets
 
 Under each load every response must be correct. On a quiet machine there is no election, and the 99.9th percentile of the
-CPU time of a turn, as trilith_loop_turn_cpu_seconds counts it, is at most CPU_MS_MAX on every node.
+CPU time of a turn, as trilith_loop_turn_cpu_seconds counts it, is at most CPU_MS_MAX on every node, or TXN_CPU_MS_MAX
+for transactions.
 """
 
 import argparse
@@ -25,6 +26,7 @@ from limits import at_most
 
 MB = 1000 * 1000
 CPU_MS_MAX = 5.12                # a bound of the histogram's buckets
+TXN_CPU_MS_MAX = 7.168           # higher, because one log entry is not divided among turns
 BUCKET = 'trilith_loop_turn_cpu_seconds_bucket{le="'
 
 
@@ -161,7 +163,8 @@ def run(cluster, name, load, args):
           + " ".join(f"{s:.2f}" for i, s in enumerate(slow) if i != at) + " ms", flush=True)
     assert statuses and set(statuses) <= {200, 201, 429, 503, 504}, statuses
     at_most(f"requests of kind {name}: elections", elections, 0)
-    at_most(f"requests of kind {name}: CPU time of a turn, p99.9", max(slow), CPU_MS_MAX, " ms")
+    at_most(f"requests of kind {name}: CPU time of a turn, p99.9", max(slow),
+            TXN_CPU_MS_MAX if name == "txn" else CPU_MS_MAX, " ms")
 
 
 def main():

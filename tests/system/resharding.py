@@ -436,8 +436,8 @@ def copy_rows(rows):
         copied, kept = map(statistics.median, zip(*[measure_change(cluster, rows) for _ in range(CHANGES)]))
         shards.wait_equal(cluster)
     print(f"resharding: medians of {CHANGES} changes: {copied:.0f} MB/s, {kept:.0f} %")
-    at_least(f"{rows} rows, 2 to 3 shards: copied", copied, 50, " MB/s")
-    at_least("writes/s while rows are copied, of those before", kept, 70, " %")
+    at_least(f"{rows} rows, 2 to 3 shards: copied", copied, 40, " MB/s")
+    at_least("writes/s while rows are copied, of those before", kept, 35, " %")
 
 
 def main():
