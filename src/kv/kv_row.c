@@ -37,6 +37,7 @@ static void add_event(struct kv_apply *apply, struct bytes key, struct bytes row
         apply->previous_bytes += old->row.count;
         event.is_previous_dropped = apply->previous_bytes > EVENT_PREVIOUS_BYTES_MAX;
         if (!event.is_previous_dropped) event.previous = old->row;
+        view_request_value(event.previous);
     }
     apply->cost_bytes += event_bytes(&event);
     history_add(apply->history, &event);
@@ -161,6 +162,7 @@ enum tl_err kv_row_value(struct kv_apply *apply, const struct kv_row *row, struc
 {
     TL_ASSERT(row->exists);
     apply->cost_bytes += row->header.value_bytes;
+    view_request_value(row->row);
     if (!row_value_is_valid(row->row, &row->header)) {
         return kv_apply_corrupt(apply, "a row's value failed its check");
     }

@@ -52,7 +52,14 @@ TL_MUST_CHECK enum tl_err thread_start(pthread_t *out_thread, const char *name,
 
 /* ---- jobs, which the event loop gives to a worker thread and gets back ---- */
 
-enum job_kind { JOB_LOG_COMMIT, JOB_FLUSH, JOB_LOG_READ, JOB_SNAPSHOT, JOB_WORKER_ENDED };
+enum job_kind {
+    JOB_LOG_COMMIT,
+    JOB_FLUSH,
+    JOB_LOG_READ,
+    JOB_SNAPSHOT,
+    JOB_PREFETCH,
+    JOB_WORKER_ENDED
+};
 
 /* A unit of work for a worker thread. Unused jobs are kept in a free list, and only the event
  * loop's thread acquires and releases them. */
@@ -66,7 +73,9 @@ struct job {
         struct node_flush_job *flush;
         struct node_log_read *read;
         struct node_snapshot_job *snapshot;
+        struct node_prefetch_job *prefetch;
     };
+    bool has_read_disk; /* for JOB_PREFETCH, true if a page was not in memory */
     enum tl_err err;
     /* For JOB_LOG_COMMIT, the duration of the disk transaction that wrote the job's log changes. */
     uint64_t duration_ns;
@@ -145,7 +154,9 @@ void flusher_execute(struct worker *worker, struct job_list *jobs);
 #define SNAPSHOTS_NICENESS 5
 void snapshots_execute(struct worker *worker, struct job_list *jobs);
 
-#define PUMP_WORKERS_COUNT 4u
+void prefetcher_execute(struct worker *worker, struct job_list *jobs);
+
+#define PUMP_WORKERS_COUNT (4u + NODE_PREFETCH_JOBS_MAX)
 
 struct background {
     struct worker worker;
@@ -645,6 +656,8 @@ struct pump {
     uint32_t pause_ms;
     /* The event loop thread's CPU time at the start of this iteration; initially 0. */
     uint64_t cpu_ns;
+    uint64_t faults_checked_ns; /* when the loop thread's major page faults were last counted */
+    uint64_t cold_until_ns;     /* the time until which the page cache counts as cold */
 
     struct job *jobs_free;
     struct completions completions;
@@ -652,6 +665,8 @@ struct pump {
     struct worker flusher;
     struct background background;
     struct worker snapshots;
+    struct worker prefetchers[NODE_PREFETCH_JOBS_MAX];
+    struct worker *workers[PUMP_WORKERS_COUNT]; /* all of the above */
     uint32_t workers_ended_count;
 
     struct transport transport;
@@ -686,6 +701,11 @@ void turns_close(struct pump *pump);
 void turns_set_timer(struct pump *pump, uint64_t deadline_ns);
 void pump_on_worker_ended(struct pump *pump);
 void pump_on_drained(struct pump *pump);
+
+/* ---- prefetching (prefetcher.c) ---- */
+/* Implements node_io.is_cold, and updates the metric of the loop thread's major page faults. */
+bool pump_is_cold(struct pump *pump);
+void pump_on_prefetch_done(struct pump *pump, const struct job *job);
 
 /* ---- the node's I/O callbacks and the clocks (pump_io.c) ---- */
 struct node_io pump_io(struct pump *pump);

@@ -30,10 +30,7 @@ static void pump_check(const struct pump *pump)
     TL_ASSERT((pump->on_stopped != NULL) == (pump->stage != PUMP_RUNNING));
     if (pump->stage == PUMP_CLOSED) {
         TL_ASSERT(pump->holds_count == 0);
-        TL_ASSERT(!pump->log_writer.worker.is_started);
-        TL_ASSERT(!pump->flusher.is_started);
-        TL_ASSERT(!pump->background.worker.is_started);
-        TL_ASSERT(!pump->snapshots.is_started);
+        for (uint32_t i = 0; i < PUMP_WORKERS_COUNT; i++) TL_ASSERT(!pump->workers[i]->is_started);
     }
 }
 
@@ -75,6 +72,20 @@ void pump_close_handle(struct pump *pump, uv_handle_t *handle)
     }
 }
 
+static void workers_init(struct pump *pump)
+{
+    struct completions *completions = &pump->completions;
+    struct worker **next = pump->workers;
+    worker_init(*next++ = &pump->log_writer.worker, "log writer", completions, log_writer_execute);
+    worker_init(*next++ = &pump->flusher, "flusher", completions, flusher_execute);
+    worker_init(*next++ = &pump->background.worker, "background", completions, background_execute);
+    worker_init(*next++ = &pump->snapshots, "snapshots", completions, snapshots_execute);
+    pump->snapshots.niceness = SNAPSHOTS_NICENESS;
+    for (uint32_t i = 0; i < NODE_PREFETCH_JOBS_MAX; i++)
+        worker_init(*next++ = &pump->prefetchers[i], "prefetcher", completions, prefetcher_execute);
+    TL_ASSERT(next == pump->workers + PUMP_WORKERS_COUNT);
+}
+
 static struct pump *pump_create(struct uv_loop_s *loop)
 {
     /* The struct is zeroed, because a libuv handle whose data is NULL counts as not open. */
@@ -87,11 +98,7 @@ static struct pump *pump_create(struct uv_loop_s *loop)
     pump->armed_ns = UINT64_MAX;
     int rc = pthread_mutex_init(&pump->completions.lock, NULL);
     TL_ASSERT(rc == 0);
-    worker_init(&pump->log_writer.worker, "log writer", &pump->completions, log_writer_execute);
-    worker_init(&pump->flusher, "flusher", &pump->completions, flusher_execute);
-    worker_init(&pump->background.worker, "background", &pump->completions, background_execute);
-    worker_init(&pump->snapshots, "snapshots", &pump->completions, snapshots_execute);
-    pump->snapshots.niceness = SNAPSHOTS_NICENESS;
+    workers_init(pump);
     pump->transport.magic = TRANSPORT_MAGIC;
     pump->transport.pump = pump;
     pump->transport.loop = loop;
@@ -122,16 +129,8 @@ static enum tl_err start(struct pump *pump, struct listen_sockets *sockets,
         return err;
     }
     pump->log_writer.store = node_log_store(pump->node);
-    err = worker_start(&pump->log_writer.worker);
-    if (err == TL_OK) {
-        err = worker_start(&pump->flusher);
-    }
-    if (err == TL_OK) {
-        err = worker_start(&pump->background.worker);
-    }
-    if (err == TL_OK) {
-        err = worker_start(&pump->snapshots);
-    }
+    for (uint32_t i = 0; i < PUMP_WORKERS_COUNT && err == TL_OK; i++)
+        err = worker_start(pump->workers[i]);
     if (err != TL_OK) {
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "cannot start a thread");
     }
@@ -141,18 +140,12 @@ static enum tl_err start(struct pump *pump, struct listen_sockets *sockets,
 static void workers_stop(struct pump *pump)
 {
     fault_slow_disk(pump, 0);
-    worker_stop(&pump->log_writer.worker);
-    worker_stop(&pump->flusher);
-    worker_stop(&pump->background.worker);
-    worker_stop(&pump->snapshots);
+    for (uint32_t i = 0; i < PUMP_WORKERS_COUNT; i++) worker_stop(pump->workers[i]);
 }
 
 static void workers_join(struct pump *pump)
 {
-    worker_join(&pump->log_writer.worker);
-    worker_join(&pump->flusher);
-    worker_join(&pump->background.worker);
-    worker_join(&pump->snapshots);
+    for (uint32_t i = 0; i < PUMP_WORKERS_COUNT; i++) worker_join(pump->workers[i]);
 }
 
 static void handles_close(struct pump *pump)
@@ -355,15 +348,11 @@ void pump_destroy(struct pump *pump)
     TL_ASSERT(pump->holds_count == 0);
     log_reader_destroy(TL_TAKE(&pump->background.reader));
     node_close(TL_TAKE(&pump->node));
-    jobs_discard(&pump->log_writer.worker.queue);
-    jobs_discard(&pump->flusher.queue);
-    jobs_discard(&pump->background.worker.queue);
-    jobs_discard(&pump->snapshots.queue);
     jobs_discard(&pump->completions.done);
-    worker_deinit(&pump->log_writer.worker);
-    worker_deinit(&pump->flusher);
-    worker_deinit(&pump->background.worker);
-    worker_deinit(&pump->snapshots);
+    for (uint32_t i = 0; i < PUMP_WORKERS_COUNT; i++) {
+        jobs_discard(&pump->workers[i]->queue);
+        worker_deinit(pump->workers[i]);
+    }
     for (struct job *job; (job = pump->jobs_free) != NULL;) {
         pump->jobs_free = job->next;
         free(job);

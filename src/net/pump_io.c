@@ -114,6 +114,20 @@ static void io_snapshot(void *context, struct node_snapshot_job *snapshot)
     worker_submit(is_short ? &pump->background.worker : &pump->snapshots, job);
 }
 
+static void io_prefetch(void *context, struct node_prefetch_job *prefetch)
+{
+    struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
+    struct job *job = pump_job_acquire(pump, JOB_PREFETCH);
+    job->prefetch = prefetch;
+    worker_submit(&pump->prefetchers[prefetch->number], job);
+}
+
+static bool io_is_cold(void *context)
+{
+    struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
+    return pump_is_cold(pump);
+}
+
 static bool io_send(void *context, raft_id peer, enum peer_class class, struct buf *frame)
 {
     struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
@@ -181,6 +195,8 @@ struct node_io pump_io(struct pump *pump)
                             .flush = io_flush,
                             .log_read = io_log_read,
                             .snapshot = io_snapshot,
+                            .prefetch = io_prefetch,
+                            .is_cold = io_is_cold,
                             .send = io_send,
                             .send_urgent = io_send_urgent,
                             .backlog = io_backlog,

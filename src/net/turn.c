@@ -65,6 +65,7 @@ static void turn(struct pump *pump)
         record_work(pump);
         pump->is_turn_due = false;
         node_turn(pump->node);
+        (void)pump_is_cold(pump); /* keeps the count of faults current */
     }
     transport_work(&pump->transport);
     if (pump->on_handed_over != NULL && node_is_handed_over(pump->node)) {
@@ -183,6 +184,9 @@ static void complete(struct pump *pump, struct job *job)
         break;
     case JOB_SNAPSHOT:
         node_on_snapshot_done(pump->node, job->snapshot, job->err, &job->fault);
+        break;
+    case JOB_PREFETCH:
+        pump_on_prefetch_done(pump, job);
         break;
     case JOB_WORKER_ENDED: /* this job is embedded in its worker, so it is not released */
         pump_on_worker_ended(pump);

@@ -174,6 +174,12 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     }
 }
 
+void node_on_prefetch_done(struct node *node, struct node_prefetch_job *job)
+{
+    TL_ASSERT(job == &node->prefetches.slots[job->number].job);
+    node->prefetches.slots[job->number].is_done = true;
+}
+
 /* ---- frames and connections ---- */
 
 /* Asserts the invariants of a peer's state, which changes only with its connections and frames. */

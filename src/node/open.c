@@ -336,6 +336,7 @@ void node_close(struct node *node)
     node_fetches_close(node);
     node_backups_close(node);
     node_reads_close(node);
+    node_prefetches_close(node);
     node_snapshot_job_clear(&node->scrub.job);
     node_send_close(node);
     node_receive_close(node);

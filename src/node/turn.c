@@ -8,7 +8,8 @@
  *   3. write one log batch for all groups, and send the Raft messages (host/core.c);
  *   4. apply committed entries;
  *   5. answer the writes and reads that are now complete;
- *   6. flush memtables to disk if that is due.
+ *   6. flush memtables to disk if that is due;
+ *   7. let other threads prefetch the pages that waiting reads and new entries need.
  */
 
 #include "cluster/cluster.h"
@@ -71,7 +72,20 @@ static void route_writes(struct node_group *group)
     node_group_push_writes(group);
 }
 
-static void run_pass(struct node *node)
+/* Applies the committed entries of all groups. While some are left over, the groups take turns at
+ * being the first, because the last ones may get little time. */
+static void apply_groups(struct node *node, uint64_t limit_ns)
+{
+    bool has_more = false;
+    for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
+        struct node_group *group = node->groups[(node->first_applied + i) % node->groups_count];
+        node_group_apply(group, limit_ns);
+        has_more = has_more || group->apply.has_more;
+    }
+    node->first_applied = has_more ? node->first_applied + 1 : 0;
+}
+
+static void run_pass(struct node *node, uint64_t apply_limit_ns)
 {
     TL_ASSERT(!node->is_failed);
     node_fetches_seek(node);
@@ -94,9 +108,7 @@ static void run_pass(struct node *node)
         update_leader(node->groups[i]);
         node_group_writes_committed(node->groups[i]);
     }
-    for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
-        node_group_apply(node->groups[i]);
-    }
+    apply_groups(node, apply_limit_ns);
     if (!node->is_failed) node_member_refresh(node);
     if (node->is_failed) return;
     for (uint32_t i = 0; i < node->groups_count; i++) {
@@ -199,6 +211,7 @@ static uint64_t next_deadline(const struct node *node)
     deadline_ns = TL_MIN(deadline_ns, node_backups_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_scrub_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_watches_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node_prefetches_deadline(node));
     if (node->requests.has_new) deadline_ns = node->now_ns;
     return deadline_ns;
 }
@@ -207,6 +220,8 @@ static void turn_groups(struct node *node)
 {
     TL_ASSERT(node->groups_count > 0);
     uint32_t passes_count = 0;
+    node_prefetches_deliver(node);
+    if (node->is_failed) return;
     node_delegations_step(node);
     node_send_step(node);
     node_receive_step(node);
@@ -217,9 +232,10 @@ static void turn_groups(struct node *node)
         node->groups[i]->writes.turn_bytes = 0;
     }
     node_share_memtables(node);
+    uint64_t apply_limit_ns = node_monotonic_ns(node) + NODE_APPLY_TURN_NS;
     do {
         node->requests.has_new = false;
-        run_pass(node);
+        run_pass(node, apply_limit_ns);
         passes_count++;
     } while (!node->is_failed && node->requests.has_new && passes_count < NODE_TURN_PASSES_MAX);
     if (node->is_failed) return;
@@ -234,6 +250,7 @@ static void turn_groups(struct node *node)
     for (uint32_t i = 0; i < node->groups_count; i++) {
         node_group_maybe_freeze(node->groups[i]);
         views_collect(node->groups[i]->storage.views);
+        node_group_prefetch_entries(node->groups[i]);
     }
     node_backups_step(node);
     node_scrub_step(node);
@@ -245,6 +262,7 @@ static void turn_groups(struct node *node)
     node_space_step(node);
     node_digests_step(node);
     if (!node->is_failed) node_reports_step(node);
+    if (!node->is_failed) node_prefetches_submit(node);
 }
 
 static void set_peers(struct node *node)

@@ -3,12 +3,14 @@ libstore_a_CPPFLAGS = $(AM_CPPFLAGS) $(LMDB_CFLAGS)
 libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/memtable.h \
     include/trilith/store/history.h include/trilith/store/kv_table.h \
     include/trilith/store/log_store.h include/trilith/store/outbox.h \
-    include/trilith/store/revision_scan.h include/trilith/store/scan.h \
+    include/trilith/store/prefetch.h include/trilith/store/revision_scan.h \
+    include/trilith/store/scan.h \
     include/trilith/store/snapshot.h include/trilith/store/table.h \
     include/trilith/store/table_sums.h include/trilith/store/view.h src/store/data_dir.c \
     src/store/data_dir_aside.c src/store/data_dir_aside.h src/store/data_dir_mark.c \
     src/store/data_dir_tables.c
-libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h
+libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/store/env/lmdb_tree.c \
+    src/store/env/lmdb_tree.h
 libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c \
     src/store/log/log_store_file.c src/store/log/log_store_install.c \
     src/store/log/log_store_internal.h src/store/log/log_store_outbox.c \
@@ -26,7 +28,7 @@ libstore_a_SOURCES += src/store/table/history_table.c src/store/table/history_ta
     src/store/table/table_verify.c
 libstore_a_SOURCES += src/store/view/kv_table.c src/store/view/revision_scan.c \
     src/store/view/scan.c src/store/view/view.c src/store/view/view_internal.h \
-    src/store/view/view_walk.c
+    src/store/view/view_walk.c src/store/view/prefetch.c
 EXTRA_DIST += src/store/FORMAT.md
 
 include tests/lib/local.mk
@@ -64,6 +66,13 @@ tests_unit_test_memtable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$
 tests_unit_test_memtable_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) \
     $(CRITERION_LIBS)
 tests_unit_test_memtable_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
+
+check_PROGRAMS += tests/unit/test_prefetch
+tests_unit_test_prefetch_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c \
+    tests/unit/store/test_prefetch.c tests/lib/rows.h tests/lib/tmpdir.h
+tests_unit_test_prefetch_CPPFLAGS = $(tests_unit_test_memtable_CPPFLAGS)
+tests_unit_test_prefetch_LDADD = $(tests_unit_test_memtable_LDADD)
+tests_unit_test_prefetch_LDFLAGS = -Wl,--wrap=madvise
 
 check_PROGRAMS += tests/unit/test_snapshot
 tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \

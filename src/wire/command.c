@@ -226,9 +226,14 @@ void command_set_stamp(struct buf *entry, uint64_t stamp_us)
     put_u64(payload + HEAD_BYTES, stamp_us);
 }
 
+uint8_t command_type_of(struct bytes payload)
+{
+    return payload.count > TYPE_AT ? payload.data[TYPE_AT] : 0;
+}
+
 bool command_is_renewal(const struct buf *entry)
 {
-    uint8_t type = entry->data[ENTRY_HEADER_BYTES + TYPE_AT];
+    uint8_t type = command_type_of(entry_payload(entry));
     return type == COMMAND_TOUCH || type == COMMAND_RENEW;
 }
 

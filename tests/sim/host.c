@@ -134,6 +134,20 @@ static void io_log_read(void *context, struct node_log_read *job)
     push(sim_of, context, latency, EVENT_LOG_READ, job);
 }
 
+static void io_prefetch(void *context, struct node_prefetch_job *job)
+{
+    sim_of->result->counters.prefetches++;
+    uint64_t latency = draw_latency(sim_of, 20 * SIM_US, sim_of->swarm.log_read_mean_ns);
+    push(sim_of, context, latency, EVENT_PREFETCH, job);
+}
+
+/* Each node's page cache is cold for two of three seconds. */
+static bool io_is_cold(void *context)
+{
+    const struct sim_node *node = context;
+    return (sim_of->now_ns / SIM_S + node->number) % 3 != 0;
+}
+
 static void start_snapshot(struct sim *sim, struct sim_node *node)
 {
     uint64_t latency = draw_latency(sim, 20 * SIM_US, sim->swarm.snapshot_mean_ns);
@@ -295,6 +309,8 @@ static struct node_io node_io_of(struct sim_node *node)
         .flush = io_flush,
         .log_read = io_log_read,
         .snapshot = io_snapshot,
+        .prefetch = sim_of->swarm.has_prefetch ? io_prefetch : NULL,
+        .is_cold = io_is_cold,
         .send = io_send,
         .send_urgent = io_send_urgent,
         .backlog = io_backlog,
@@ -902,6 +918,15 @@ static void on_log_read(struct sim *sim, struct sim_node *node, struct node_log_
     host_wake(sim, node);
 }
 
+static void on_prefetch(struct sim *sim, struct sim_node *node, struct node_prefetch_job *job)
+{
+    prefetch_run(job->prefetch);
+    sim_trace(sim, "n%u prefetches %" PRIu32 " keys and ranges", node->number,
+              prefetch_count(job->prefetch));
+    node_on_prefetch_done(node->node, job);
+    host_wake(sim, node);
+}
+
 static void on_snapshot(struct sim *sim, struct sim_node *node)
 {
     sim->at_disk = node;
@@ -984,6 +1009,9 @@ void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_even
         break;
     case EVENT_LOG_READ:
         on_log_read(sim, node, event->data);
+        break;
+    case EVENT_PREFETCH:
+        on_prefetch(sim, node, event->data);
         break;
     case EVENT_SNAPSHOT:
         on_snapshot(sim, node);

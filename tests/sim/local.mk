@@ -17,7 +17,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c 
     src/store/table/spool.h src/store/table/table_builder.h src/store/table/table_sums.c \
     src/store/memtable/history.c src/store/table/history_table.c src/store/table/history_table.h \
     src/store/table/table_verify.c src/store/view/view.c src/store/view/view_internal.h \
-    src/store/view/view_walk.c
+    src/store/view/view_walk.c src/store/view/prefetch.c src/store/env/lmdb_tree.c
 libsim_a_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(LMDB_CFLAGS)
 
 # This library is the LMDB log store under other names, so that it can run beside the memory model.

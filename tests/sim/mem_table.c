@@ -399,6 +399,22 @@ struct table *table_reader_table(const struct table_reader *reader)
     return reader->table;
 }
 
+/* The model has no pages. */
+const struct lmdb_tree *table_reader_tree(const struct table_reader *reader)
+{
+    static const struct lmdb_tree empty;
+    TL_ASSERT(reader->version != NULL);
+    return &empty;
+}
+
+void table_reader_set_read_ahead(struct table_reader *reader, bool is_enabled,
+                                 size_t value_bytes_max)
+{
+    (void)reader;
+    (void)is_enabled;
+    (void)value_bytes_max;
+}
+
 uint32_t table_readers_count(const struct table *table)
 {
     return table->readers_count;

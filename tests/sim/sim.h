@@ -92,6 +92,7 @@
     X(records_evicted)          \
     X(log_reads_peer)           \
     X(log_reads_apply)          \
+    X(prefetches)               \
     X(outcomes_refused)         \
     X(outcomes_replaced)        \
     X(outcomes_unknown)         \

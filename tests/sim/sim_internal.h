@@ -58,6 +58,7 @@ enum event_kind {
     EVENT_FLUSH_COMMIT,
     EVENT_FLUSH_DONE, /* a: the error as a positive number, or 0 */
     EVENT_LOG_READ,
+    EVENT_PREFETCH, /* data: the job */
     EVENT_SNAPSHOT, /* the job at the head of the queue is executed */
     EVENT_SNAPSHOT_DONE,
     EVENT_FRAME, /* data: buf; a: connection generation; b: class */
@@ -123,7 +124,8 @@ struct swarm {
     uint64_t commit_min_ns;
     uint64_t commit_mean_ns;
     uint64_t flush_mean_ns;
-    uint64_t log_read_mean_ns;
+    uint64_t log_read_mean_ns; /* also the mean duration of a prefetch */
+    bool has_prefetch;
     uint64_t snapshot_mean_ns; /* per job */
     uint32_t stall_ppm;
     uint64_t stall_mean_ns;

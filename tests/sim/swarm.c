@@ -808,4 +808,5 @@ void swarm_draw(struct swarm *swarm, uint64_t seed, const char *profile)
     if (swarm->rollback_weight > 0 || swarm->wipes_most) swarm->full_weight = 0;
     if (swarm->full_weight > 0) swarm->free_bytes_min = 16u << 20;
     maybe_mirror(swarm, seed);
+    swarm->has_prefetch = seed % 4 == 3;
 }

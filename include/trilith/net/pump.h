@@ -65,8 +65,9 @@ struct pump_metrics {
     uint64_t frames_dropped_count;
     uint64_t bytes_sent_count;
     uint64_t bytes_received_count;
-    struct histogram loop_lag_us; /* length of loop turns, poll excluded */
-    struct histogram loop_cpu_us; /* thread CPU time of loop turns, poll included */
+    struct histogram loop_lag_us;     /* length of loop turns, poll excluded */
+    struct histogram loop_cpu_us;     /* thread CPU time of loop turns, poll included */
+    uint64_t loop_major_faults_count; /* page faults of the loop thread that have read the disk */
     /* Duration of log_store_commit(), without the time in the writer's queue. */
     struct histogram log_commit_us;
     uint64_t log_queue_depth;   /* batches that wait for their commit */

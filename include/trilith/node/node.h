@@ -30,6 +30,7 @@
 #include "trilith/kv/kv_state.h"
 #include "trilith/base/log.h"
 #include "trilith/store/log_store.h"
+#include "trilith/store/prefetch.h"
 #include "trilith/node/placement_change.h"
 
 #define NODE_GROUPS_MAX LOG_STORE_GROUPS_MAX
@@ -37,6 +38,8 @@
 #define NODE_APPLY_TURN_MAX 512u /* limit of entries applied in one turn */
 /* The limit of the total cost, in bytes, of the entries applied in one turn. */
 #define NODE_APPLY_TURN_BYTES (512u * 1024u)
+/* The time after which a turn applies at most one more entry of each group. */
+#define NODE_APPLY_TURN_NS 5000000ull
 /* The limit of the bytes of writes that one turn proposes or forwards. */
 #define NODE_PUSH_TURN_BYTES (512u * 1024u)
 #define NODE_BOOTSTRAP_ASK_INTERVAL_NS 100000000ull
@@ -67,6 +70,14 @@ struct node_flush_job {
     raft_group group;
     struct table *table;
     const struct memtable *memtable;
+};
+
+/* A job that calls prefetch_run(prefetch). The node owns the job, which stays valid until
+ * node_on_prefetch_done(). */
+#define NODE_PREFETCH_JOBS_MAX 4u
+struct node_prefetch_job {
+    uint32_t number; /* below NODE_PREFETCH_JOBS_MAX; differs between the jobs that are in flight */
+    struct prefetch *prefetch;
 };
 
 /* A read of log entries, for a lagging peer, a replay, the check of one record, or a query. */
@@ -115,6 +126,11 @@ struct node_io {
      * a time, in order, and on a thread of their own, because taking a snapshot reads the whole
      * table. Short jobs (node_snapshot_job_is_short()) may run concurrently with the others. */
     void (*snapshot)(void *context, struct node_snapshot_job *job);
+    /* Runs the job concurrently with all others. NULL to do without prefetches. */
+    void (*prefetch)(void *context, struct node_prefetch_job *job);
+    /* Returns whether pages of the tables have recently had to be read from the disk. Is called
+     * before every read of a table, if there is a `prefetch` function. */
+    bool (*is_cold)(void *context);
     /* Sends a sealed frame and takes ownership of it. Returns false if the frame was dropped for
      * lack of a connection, so that the peer certainly does not receive it. */
     bool (*send)(void *context, raft_id peer, enum peer_class class, struct buf *frame);
@@ -236,6 +252,7 @@ void node_on_log_read_done(struct node *node, struct node_log_read *job, enum tl
                            const struct tl_fault *fault);
 void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enum tl_err err,
                            const struct tl_fault *fault);
+void node_on_prefetch_done(struct node *node, struct node_prefetch_job *job);
 /* Executes a snapshot job. May be called on any thread, and accesses only the job. */
 TL_MUST_CHECK enum tl_err node_snapshot_job_run(struct node_snapshot_job *job,
                                                 struct tl_fault *out_fault);

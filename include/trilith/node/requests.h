@@ -175,6 +175,38 @@ struct history *node_history(const struct node *node, raft_group group);
  * to be caught up with a leader. */
 uint64_t node_age_ms(const struct node *node, raft_group group);
 
+/* ---- prefetches ---- */
+
+/* A request that another thread reads a part of a local replica, so that the loop thread does not
+ * wait for the disk when it reads the same part afterwards. The struct begins zeroed and may be
+ * used repeatedly. A request that waits must be cancelled before node_close(). */
+struct node_prefetch {
+    raft_group group;
+    bool is_scan; /* true if the request has a range, so that lookups should not wait for it */
+    /* True to prefetch even while the page cache is warm, because the read that follows has many
+     * items and cannot be interrupted. */
+    bool is_required;
+    /* The callback that adds the keys and ranges to a new unit, when a thread is free. It may begin
+     * further units. It is not called if the replica cannot be read, and is called again if the
+     * first unit is deferred. */
+    void (*describe)(struct node_prefetch *request, struct prefetch *prefetch);
+    void (*on_done)(struct node_prefetch *request);
+    /* Set by the node. */
+    uint32_t units_count; /* the number of the request's units before the first deferred one */
+    uint32_t items_max;   /* prefetch_items_count() of the first unit, or PREFETCH_UNLIMITED */
+    /* Private to the node. */
+    uint32_t state;
+    uint32_t first_unit;
+    struct prefetch_list *list;
+    struct node_prefetch *next;
+    struct node_prefetch *previous;
+};
+/* Called before each read of a view. Returns true if the request has started: the caller then waits
+ * for on_done, and calls this function again. Returns false if the caller should read now, because
+ * the page cache is warm or the request has just completed. */
+bool node_prefetch_begin(struct node *node, struct node_prefetch *request);
+void node_prefetch_cancel(struct node *node, struct node_prefetch *request);
+
 /* ---- tablets ---- */
 
 /* Counts a request that a client has sent to this node for keys of the tablet. */
@@ -206,8 +238,9 @@ struct node_fetch {
     uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
     struct node_read read; /* the local read, while this node executes the fetch */
-    uint64_t rows_count;   /* the rows counted so far */
-    uint32_t seen_bytes;   /* length of `seen`, the last key that this node has read; 0 if none */
+    struct node_prefetch prefetch;
+    uint64_t rows_count; /* the rows counted so far */
+    uint32_t seen_bytes; /* length of `seen`, the last key that this node has read; 0 if none */
     uint8_t seen[KEY_BYTES_MAX];
     struct node_fetch *next;
     struct node_fetch *previous;

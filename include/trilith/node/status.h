@@ -257,6 +257,8 @@ struct node_metrics {
     uint64_t entries_appended_count;
     uint64_t bytes_appended_count;
     uint64_t flushes_count;
+    uint64_t prefetch_jobs_count;
+    uint64_t prefetch_queue_depth; /* requests that wait for a prefetch to start or to end */
     uint64_t frames_sent_count;
     uint64_t frames_received_count;
     uint64_t frames_invalid_count;

@@ -10,7 +10,7 @@
 #ifndef TL_SCAN_H
 #define TL_SCAN_H
 
-#include "trilith/store/view.h"
+#include "trilith/store/prefetch.h"
 #include "trilith/wire/lease.h"
 
 /* The range of a scan. The bounds are user keys of at most KEY_BYTES_MAX bytes; an empty bound is
@@ -55,6 +55,9 @@ TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id
 /* Sets header->ttl_s of a row that was read from the view. */
 TL_MUST_CHECK enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
                                         struct row_header *header, struct tl_fault *out_fault);
+
+/* Adds the rows that scan_run() would read to a prefetch, but at most PREFETCH_SLICE_ITEMS. */
+void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch);
 
 /* Reads a page, between view_begin() and view_end(). Errors are those of view_walk(); on_row may
  * have been called before an error. */

@@ -47,8 +47,8 @@ void views_flushed(struct views *views);
 
 /* Replaces the table and drops all memtables. New readers see `table`, which is borrowed like
  * that of views_create(), at its index. This index becomes the applied index. It may be lower than
- * before only if no other thread reads. No kv_table may exist and no flush may run during the call.
- * Reads that have begun finish on the view that they have pinned. */
+ * before only if no other thread is in view_begin(). No kv_table may exist and no flush may run
+ * during the call. Reads that have begun finish on the view that they have pinned. */
 void views_install(struct views *views, struct table *table);
 
 /* Returns a replaced table that no view and no reader uses any more to the caller, to be closed and
@@ -99,6 +99,10 @@ typedef bool (*view_on_item)(void *context, struct bytes env_key, struct bytes v
 TL_MUST_CHECK enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
                                     view_on_item on_item, void *context,
                                     struct tl_fault *out_fault);
+
+/* Asks the kernel for all pages of a large value at once. Called before a value from view_walk()
+ * or kv_table_get() is read, which would otherwise wait for one page after another. */
+void view_request_value(struct bytes value);
 
 /* A hook of the unit test that changes the view between every two steps of view_begin(); NULL in
  * production. step: 0 before the pin, 1 after it, 2 after the applied index was read, 3 after the

@@ -103,6 +103,9 @@ void command_set_records_max(struct buf *entry, uint32_t records_max);
 /* Sets stamp_us in the entry of a command with is_timed, before the entry is proposed. stamp_us
  * must be below LEASE_TIME_LIMIT. */
 void command_set_stamp(struct buf *entry, uint64_t stamp_us);
+/* Returns the type byte of a command without checking the command, or 0 if the payload is too
+ * short. */
+uint8_t command_type_of(struct bytes payload);
 /* Returns whether an entry from command_encode() is a COMMAND_TOUCH or COMMAND_RENEW. */
 bool command_is_renewal(const struct buf *entry);
 

@@ -344,6 +344,26 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     return !listing->is_damaged;
 }
 
+static void describe_listing(struct exchange *exchange, struct prefetch *prefetch)
+{
+    static const uint8_t kinds[] = {ENV_KEY_LEASE, ENV_KEY_LEASE + 1};
+    const struct etcd_call *call = exchange->etcd_call;
+    const struct listing *listing = call->state;
+    struct bytes next = bytes_make(listing->next, listing->next_bytes);
+    if (call->request_type == &etcd__time_to_live_request__descriptor) {
+        const Etcd__TimeToLiveRequest *request = call->request;
+        prefetch_add_lease(prefetch, TL_MAX((uint64_t)request->id, 1u),
+                           next.count > 0 ? bytes_skip(next, LEASE_KEY_BYTES) : next,
+                           request->keys ? SLICE_ITEMS + 1 : 1, false);
+        return;
+    }
+    const struct prefetch_range range = {.start = next.count > 0 ? next : bytes_make(&kinds[0], 1),
+                                         .end = bytes_make(&kinds[1], 1),
+                                         .items_max = SLICE_ITEMS + 1,
+                                         .bytes_max = SIZE_MAX};
+    prefetch_add_range(prefetch, &range);
+}
+
 static void list(struct etcd_call *call, struct view_reader *reader)
 {
     struct exchange *exchange = call->exchange;
@@ -373,7 +393,7 @@ static void list(struct etcd_call *call, struct view_reader *reader)
 
 /* Fills in the TimeToLive response. Returns true if the lease's keys still have to be listed;
  * otherwise responds and returns false. */
-static bool describe_lease(struct etcd_call *call, struct view_reader *reader)
+static bool fill_time_to_live(struct etcd_call *call, struct view_reader *reader)
 {
     struct exchange *exchange = call->exchange;
     const Etcd__TimeToLiveRequest *request = call->request;
@@ -415,7 +435,7 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
     }
     (void)call_header(call, exchange->revision);
     bool is_for_lease = call->request_type == &etcd__time_to_live_request__descriptor;
-    if (!is_for_lease || listing->next_bytes > 0 || describe_lease(call, reader))
+    if (!is_for_lease || listing->next_bytes > 0 || fill_time_to_live(call, reader))
         list(call, reader);
 }
 
@@ -426,6 +446,8 @@ static void start_listing(struct etcd_call *call, ProtobufCMessage *response)
     *listing = (struct listing){.call = call, .response = response};
     call->state = listing;
     call->rows = respond_make_text(call->exchange, ROWS_BYTES);
+    exchange_set_prefetch(call->exchange, describe_listing, true);
+    call->exchange->prefetch.is_required = true;
     exchange_view(call->exchange, on_view);
 }
 

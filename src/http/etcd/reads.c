@@ -17,8 +17,8 @@
 
 #define SLICE_NS 1000000u
 #define SLICE_BYTES (1024u * 1024u)
-#define STEPS_PER_CLOCK_READ 32u /* steps between two readings of the clock */
-#define STEP_COST_BYTES 32u      /* the cost of a step, charged to the turn's budget */
+#define STEPS_PER_CLOCK_READ 8u /* steps between two readings of the clock */
+#define STEP_COST_BYTES 32u     /* the cost of a step, charged to the turn's budget */
 #define PAGE_BYTES_MAX (32u * 1024u * 1024u)
 /* A page uses at most this fraction of --client-memory, because a page that can never fit would
  * always fail. */
@@ -52,9 +52,11 @@ struct reads {
     uint64_t matched_count; /* rows that have passed the filters */
     uint64_t added_count;   /* rows in the response */
     /* These fields belong to the current slice, the work of one turn. */
-    uint64_t limit_ns; /* the end of the slice; 0 until the clock is first read */
+    uint64_t limit_ns; /* the end of the slice */
     uint32_t steps_count;
     size_t slice_bytes;
+    uint32_t slice_rows_count;
+    uint32_t prefetched_end; /* the index after the last prefetched read; 0 without a prefetch */
 };
 
 static struct read_state *present(const struct reads *reads)
@@ -65,10 +67,11 @@ static struct read_state *present(const struct reads *reads)
 static bool is_time_up(void *context)
 {
     struct reads *reads = context;
+    if (reads->slice_rows_count >= reads->call->exchange->prefetch.items_max)
+        reads->slice_bytes = SLICE_BYTES;
     if (reads->slice_bytes >= SLICE_BYTES) return true;
     if (++reads->steps_count % STEPS_PER_CLOCK_READ != 0) return false;
     uint64_t now_ns = http_now_ns();
-    if (reads->limit_ns == 0) reads->limit_ns = now_ns + SLICE_NS;
     if (now_ns >= reads->limit_ns) reads->slice_bytes = SLICE_BYTES;
     return now_ns >= reads->limit_ns;
 }
@@ -102,11 +105,17 @@ static bool is_page_full(const struct reads *reads)
            reads->call->rows.count >= state->rows_at + page_bytes;
 }
 
+static bool reads_values(const Etcd__RangeRequest *request)
+{
+    return !request->keys_only || request->sort_target == ETCD__SORT_TARGET__VALUE;
+}
+
 static bool on_row(void *context, struct bytes key, struct bytes row)
 {
     struct reads *reads = context;
     const Etcd__RangeRequest *request = present(reads)->read.request;
     reads->rows_count++;
+    reads->slice_rows_count++;
     bool has_more = reads->matched_count > reads->added_count && is_page_full(reads);
     if (request->count_only || has_more) return true;
     struct row_header header;
@@ -120,10 +129,11 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
     if (is_page_full(reads)) return true;
     Etcd__KeyValue message;
     key_value_init(&message, key, row, &header);
-    if (request->keys_only && request->sort_target != ETCD__SORT_TARGET__VALUE) {
+    if (!reads_values(request)) {
         message.value.len = 0;
-    } else if (!row_value_is_valid(row, &header)) {
-        return false;
+    } else {
+        view_request_value(row);
+        if (!row_value_is_valid(row, &header)) return false;
     }
     reads->slice_bytes += message.value.len;
     if (reads->sorter.rows_max > 0) {
@@ -304,6 +314,45 @@ static void attach_rows(struct reads *reads)
     }
 }
 
+/* Adds the next rows of a read of a range to a prefetch. */
+static void describe_range(const struct reads *reads, const struct read_state *state,
+                           struct prefetch *prefetch)
+{
+    const struct key_range *keys = &state->read.range;
+    const Etcd__RangeRequest *request = state->read.request;
+    bool has_begun = state == present(reads) && reads->stage == READ_SCANNING;
+    struct bytes last = bytes_make(reads->scan.last, has_begun ? reads->scan.last_bytes : 0);
+    const struct prefetch_range range = {
+        .start = last.count > 0 ? last : keys->start,
+        .skips_start = last.count > 0,
+        .end = keys->end,
+        .items_max = PREFETCH_SLICE_ITEMS,
+        .bytes_max = SLICE_BYTES,
+        .has_no_values =
+            request->count_only || !reads_values(request) || (has_begun && is_page_full(reads)),
+    };
+    prefetch_add_rows(prefetch, range);
+}
+
+/* Adds the next reads to a prefetch, up to and including the first read of a range. */
+static void describe_reads(struct exchange *exchange, struct prefetch *prefetch)
+{
+    struct reads *reads = exchange->etcd_call->reads;
+    reads->prefetched_end = reads->done_count;
+    if (reads->stage == READ_SORTING) {
+        reads->prefetched_end++; /* the rows of the current read have all been read */
+        return;
+    }
+    while (reads->prefetched_end < reads->count) {
+        const struct read_state *state = &reads->all[reads->prefetched_end++];
+        if (!state->read.range.is_single) {
+            describe_range(reads, state, prefetch);
+            return;
+        }
+        prefetch_add_row(prefetch, state->read.range.start);
+    }
+}
+
 static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
     struct etcd_call *call = exchange->etcd_call;
@@ -314,16 +363,19 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
         return;
     }
     if (reads->revision == 0) reads->revision = exchange->revision;
-    reads->limit_ns = reads->slice_bytes = reads->steps_count = 0;
+    reads->limit_ns = http_now_ns() + SLICE_NS;
+    reads->slice_bytes = reads->steps_count = reads->slice_rows_count = 0;
+    uint32_t reads_end = reads->prefetched_end > 0 ? reads->prefetched_end : reads->count;
+    reads->prefetched_end = 0;
     /* A replica may go back to an older table when it is repaired. */
     bool is_behind = exchange->revision <
                      TL_MAX(reads->revision, reads->scan.revision + reads->scan.undone_count);
     enum etcd_status status = is_behind ? ETCD_NOT_EXECUTED : ETCD_OK;
     bool is_cut = false;
-    while (status == ETCD_OK && !is_cut && reads->done_count < reads->count) {
+    while (status == ETCD_OK && !is_cut && reads->done_count < reads_end) {
         status = continue_read(reads, reader, &is_cut);
         if (status == ETCD_OK) status = check_memory(reads);
-        is_cut = is_cut || reads->slice_bytes >= SLICE_BYTES;
+        is_cut = is_cut || is_time_up(reads);
     }
     exchange_use_turn(exchange, TL_MIN(reads->slice_bytes + reads->steps_count * STEP_COST_BYTES,
                                        HTTP_TURN_BYTES));
@@ -352,6 +404,7 @@ void reads_begin(struct etcd_call *call, uint32_t count)
     }
     reads->count = reads->done_count = 0;
     reads->first_at = call->rows.count;
+    exchange_set_prefetch(exchange, describe_reads, false);
 }
 
 void reads_add(struct etcd_call *call, struct read read)
@@ -359,6 +412,7 @@ void reads_add(struct etcd_call *call, struct read read)
     struct reads *reads = call->reads;
     TL_ASSERT(reads->count < reads->capacity);
     reads->all[reads->count++] = (struct read_state){.read = read};
+    if (!read.range.is_single) exchange_set_prefetch(call->exchange, describe_reads, true);
 }
 
 void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t events_count,

@@ -44,6 +44,9 @@ static void stop_waiting(struct exchange *exchange)
     case EXCHANGE_READING:
         node_read_cancel(node, &exchange->read);
         return;
+    case EXCHANGE_PREFETCHING:
+        node_prefetch_cancel(node, &exchange->prefetch);
+        return;
     case EXCHANGE_FETCHING:
         fetching_cancel(exchange->fetching, node);
         return;

@@ -38,6 +38,9 @@
 /* The number of response bytes that one turn of the event loop may create or write to sockets. This
  * much work takes a few tenths of a millisecond. */
 #define HTTP_TURN_BYTES (128u * 1024u)
+/* The time in a view that is charged to HTTP_TURN_BYTES as one byte. So a turn reads views for at
+ * most about 4 ms, even if the reads wait for the disk. */
+#define HTTP_VIEW_NS_PER_BYTE 32u
 /* The cost of a pipelined request, charged to HTTP_TURN_BYTES in addition to its body. Without this
  * charge one client could have hundreds of requests served in a turn while others wait. */
 #define HTTP_AHEAD_BYTES 2048u
@@ -302,6 +305,8 @@ typedef void (*exchange_on_row)(struct exchange *exchange, enum tl_err err,
  * pinned until the callback returns. The reader is NULL unless err is TL_OK. */
 typedef void (*exchange_on_view)(struct exchange *exchange, enum tl_err err,
                                  struct view_reader *reader);
+/* Adds the keys and ranges that the next call of on_view will read to a prefetch. */
+typedef void (*exchange_describe_view)(struct exchange *exchange, struct prefetch *prefetch);
 /* Receives the result of a write. `result` is NULL unless err is TL_OK. */
 typedef void (*exchange_on_written)(struct exchange *exchange, enum tl_err err,
                                     const struct kv_result *result);
@@ -348,6 +353,7 @@ enum exchange_waiting {
     EXCHANGE_IDLE,
     EXCHANGE_WRITING,
     EXCHANGE_READING,
+    EXCHANGE_PREFETCHING,
     EXCHANGE_FETCHING,
     EXCHANGE_CHANGING,
     EXCHANGE_TRANSFERRING,
@@ -452,6 +458,8 @@ struct exchange {
     };
     exchange_on_written on_written;
     exchange_on_view on_view;
+    exchange_describe_view describe_view; /* NULL if the view is not prefetched */
+    struct node_prefetch prefetch;        /* on_view reads at most items_max items of a range */
     exchange_on_row on_row;
     exchange_on_changed on_changed; /* the callback of a membership change or leader transfer */
     exchange_on_log on_log;
@@ -743,6 +751,10 @@ bool exchange_is_elsewhere(const struct exchange *exchange);
 /* Reads the exchange's key with its consistency, from another node if the group has no replica on
  * this node. */
 void exchange_read(struct exchange *exchange, exchange_on_row on_row);
+/* Makes the exchange's next views wait for a prefetch of what `describe` adds, while the page cache
+ * is cold. is_scan must be true if `describe` may add a range. */
+void exchange_set_prefetch(struct exchange *exchange, exchange_describe_view describe,
+                           bool is_scan);
 /* Calls on_view with a view in which any key of exchange->group can be read. The node must have a
  * replica of the group, or no cluster yet. */
 void exchange_view(struct exchange *exchange, exchange_on_view on_view);

@@ -113,6 +113,12 @@ static void view_now(struct exchange *exchange)
         exchange->on_view(exchange, TL_ERR_STARTING, NULL);
         return;
     }
+    exchange->prefetch.group = exchange->group;
+    if (exchange->describe_view != NULL && node_prefetch_begin(server->node, &exchange->prefetch)) {
+        exchange_wait_begin(exchange, EXCHANGE_PREFETCHING);
+        return;
+    }
+    uint64_t began_ns = http_now_ns();
     raft_index applied;
     struct tl_fault fault;
     enum tl_err err = view_begin(reader, &applied, &fault);
@@ -126,6 +132,27 @@ static void view_now(struct exchange *exchange)
     exchange->applied = applied;
     exchange->on_view(exchange, TL_OK, reader);
     view_end(reader);
+    server->turn_bytes += (http_now_ns() - began_ns) / HTTP_VIEW_NS_PER_BYTE;
+}
+
+static void describe_view(struct node_prefetch *request, struct prefetch *prefetch)
+{
+    struct exchange *exchange = TL_CONTAINER_OF(request, struct exchange, prefetch);
+    exchange->describe_view(exchange, prefetch);
+}
+
+static void on_prefetched(struct node_prefetch *request)
+{
+    struct exchange *exchange = TL_CONTAINER_OF(request, struct exchange, prefetch);
+    exchange_wait_end(exchange);
+    view_now(exchange);
+}
+
+void exchange_set_prefetch(struct exchange *exchange, exchange_describe_view describe, bool is_scan)
+{
+    exchange->describe_view = describe;
+    exchange->prefetch = (struct node_prefetch){
+        .is_scan = is_scan, .describe = describe_view, .on_done = on_prefetched};
 }
 
 static void on_read_ready(struct node_read *read, enum tl_err err)
@@ -376,6 +403,11 @@ static void fetch_row(struct exchange *exchange)
     exchange_fetch(exchange, &header, 1, on_header_fetched);
 }
 
+static void describe_row(struct exchange *exchange, struct prefetch *prefetch)
+{
+    prefetch_add_row(prefetch, exchange->key);
+}
+
 void exchange_read(struct exchange *exchange, exchange_on_row on_row)
 {
     if (!exchange_authorize_key(exchange, RIGHT_READ)) return;
@@ -386,6 +418,7 @@ void exchange_read(struct exchange *exchange, exchange_on_row on_row)
     if (exchange_is_elsewhere(exchange)) {
         fetch_row(exchange);
     } else {
+        exchange_set_prefetch(exchange, describe_row, false);
         exchange_view(exchange, on_view_of_row);
     }
 }

@@ -84,6 +84,11 @@ static enum tl_err add_keys(struct exchange *exchange, struct view_reader *reade
     return err;
 }
 
+static void describe_lease(struct exchange *exchange, struct prefetch *prefetch)
+{
+    prefetch_add_lease(prefetch, exchange->lease->id, exchange->key, KEYS_MAX + 2, false);
+}
+
 static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
 {
     if (err != TL_OK) {
@@ -168,6 +173,8 @@ void lease_serve(struct exchange *exchange)
     } else if (after.value.count > KEY_BYTES_MAX) {
         respond_refusal(exchange, REFUSAL_KEY_LONG);
     } else if (is_get) {
+        exchange_set_prefetch(exchange, describe_lease, true);
+        exchange->prefetch.is_required = true;
         exchange_view(exchange, on_view);
     } else {
         start_write(exchange, exchange->method == METHOD_POST ? COMMAND_RENEW : COMMAND_REVOKE);

@@ -181,6 +181,11 @@ static enum tl_err run(struct exchange *exchange, struct view_reader *reader, ui
     return err == TL_OK ? TL_OK : exchange_view_failed(exchange, err, &fault);
 }
 
+static void describe_page(struct exchange *exchange, struct prefetch *prefetch)
+{
+    scan_prefetch(&exchange->scan->page, prefetch);
+}
+
 static void serve_tablets(struct exchange *exchange);
 
 /* Handles a failed local read. If the local replica has stopped serving, another replica executes
@@ -231,7 +236,9 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
         respond_count_of_all(exchange);
         return;
     }
+    page->rows_max = exchange->prefetch.items_max;
     if (err == TL_OK) err = run(exchange, reader, COUNT_TIME_NS);
+    page->rows_max = UINT32_MAX;
     if (err != TL_OK) {
         fail_here(exchange, err);
         return;
@@ -488,9 +495,12 @@ void scan_serve(struct exchange *exchange)
         serve_tablets(exchange);
     } else if (scan->is_count) {
         scan->page.rows_max = UINT32_MAX;
+        if (!scan_range_is_all(&scan->page.range))
+            exchange_set_prefetch(exchange, describe_page, true);
         exchange_view(exchange, on_count_view);
     } else {
         scan->page.on_row = on_row;
+        exchange_set_prefetch(exchange, describe_page, true);
         exchange_view(exchange, on_page_view);
     }
 }

@@ -115,6 +115,11 @@ static void add_disk(struct text *text, const struct node_metrics *metrics,
     add_buckets(text, "log_batch_entries", "", &metrics->log_batch_entries, 1);
     add_seconds(text, "flush_seconds", "Duration of table flushes.", &metrics->flush_us);
     add_counter(text, "flushes_total", "Memtables flushed to the table.", metrics->flushes_count);
+    add_counter(text, "prefetch_jobs_total", "Batches of reads passed to the prefetch threads.",
+                metrics->prefetch_jobs_count);
+    add_gauge(text, "prefetch_queue_depth",
+              "Reads and batches of log entries that wait for the prefetch threads.",
+              metrics->prefetch_queue_depth);
     add_counter(text, "log_queries_total", "Queries of the log by clients.",
                 metrics->log_queries_count);
     add_counter(text, "log_entries_verified_total", "Log records read back and checked.",
@@ -480,6 +485,9 @@ static void add_transport(struct text *text, const struct pump_metrics *metrics)
     add_head(text, "loop_turn_cpu_seconds", "histogram",
              "CPU time of the loop's thread in each of its turns.");
     add_buckets_of(text, "loop_turn_cpu_seconds", "", &metrics->loop_cpu_us, 1e-6, true);
+    add_counter(text, "loop_major_faults_total",
+                "Page faults for which the loop's thread has waited for the disk.",
+                metrics->loop_major_faults_count);
     add_gauge(text, "log_queue_depth", "Batches that wait for the log writer.",
               metrics->log_queue_depth);
 }

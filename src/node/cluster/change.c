@@ -26,7 +26,7 @@
  *   3. only the addition of a node is ASKING.
  */
 
-#include "../requests/list.h"
+#include "../host/list.h"
 #include "cluster.h"
 
 #include <stdlib.h>

@@ -8,6 +8,7 @@
  *             key range, otherwise READY. Returns to SEEKING if no read index arrives in time.
  *   READY     Is read from the local replica in one step.
  *   SCANNING  Is read from the local replica in several short steps.
+ *   PREFETCH  Waits for a prefetch before a step of READY or SCANNING, if the cache is cold.
  *   ASKED     Waits for a peer's reply. Returns to SEEKING if the peer refuses, disconnects or
  *             stops responding.
  *
@@ -27,7 +28,7 @@
  *   3. only key ranges are read in several steps.
  */
 
-#include "../requests/list.h"
+#include "../host/list.h"
 #include "fetch.h"
 
 #include <stdlib.h>
@@ -41,8 +42,9 @@ enum fetch_state {
     /* Reading a key range from the local replica, in time slices that alternate with other
      * reads. */
     FETCH_SCANNING = 4,
-    FETCH_ASKED = 5,  /* sent to a peer; waiting for the reply */
-    FETCH_ENDING = 6, /* failed; the event loop has yet to report the error to the caller */
+    FETCH_PREFETCH = 5, /* waiting for another thread to read the rows of the next step */
+    FETCH_ASKED = 6,    /* sent to a peer; waiting for the reply */
+    FETCH_ENDING = 7,   /* failed; the event loop has yet to report the error to the caller */
 };
 _Static_assert(FETCH_ENDING + 1 == NODE_FETCH_STATES_COUNT, "each state has its list");
 
@@ -108,6 +110,7 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
         break;
     case FETCH_SEEKING:
     case FETCH_READING:
+    case FETCH_PREFETCH:
         break;
     case FETCH_IDLE:
         TL_ASSERT(false); /* a read request is idle only before submission and after its end */
@@ -119,6 +122,8 @@ static void leave_state(struct node *node, struct node_fetch *fetch)
     TL_ASSERT(fetch->state != FETCH_IDLE);
     list_remove(&node->fetches.lists[fetch->state], fetch);
     if (fetch->state == FETCH_ASKED) *slot_of(node, fetch->fetch.request_id) = NULL;
+    if (fetch->state == FETCH_PREFETCH && node_prefetch_is_waiting(&fetch->prefetch))
+        node_prefetch_cancel(node, &fetch->prefetch);
     if (fetch->state == FETCH_READING) {
         node_read_cancel(node, &fetch->read); /* no effect if the wait for a read index has ended */
         take_place(node, fetch);
@@ -173,6 +178,18 @@ static void try_again(struct node *node, struct node_fetch *fetch)
     enter_state(node, fetch, FETCH_SEEKING);
 }
 
+static void make_ready(struct node *node, struct node_fetch *fetch)
+{
+    leave_state(node, fetch);
+    enter_state(node, fetch, fetch_has_range(&fetch->fetch) ? FETCH_SCANNING : FETCH_READY);
+}
+
+static void on_prefetched(struct node_prefetch *prefetch)
+{
+    struct node_fetch *fetch = TL_CONTAINER_OF(prefetch, struct node_fetch, prefetch);
+    make_ready(fetch->read.context, fetch);
+}
+
 /* ---- arrival ---- */
 
 static enum tl_err submit(struct node *node, struct node_fetch *fetch)
@@ -182,6 +199,10 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     TL_ASSERT(fetch->on_done != NULL);
     if (!node_begin_request(node, fetch->fetch.group, 0)) return TL_ERR_FULL;
     fetch->submitted_ns = node->now_ns;
+    fetch->prefetch = (struct node_prefetch){.group = fetch->fetch.group,
+                                             .is_scan = fetch_has_range(&fetch->fetch),
+                                             .describe = node_fetch_describe,
+                                             .on_done = on_prefetched};
     fetch->asked = RAFT_ID_NONE;
     fetch->retry_ns = 0;
     fetch->compacted_count = 0;
@@ -338,12 +359,6 @@ static void ask(struct node *node, struct node_fetch *fetch)
         return;
     }
     node->metrics.frames_sent_count++;
-}
-
-static void make_ready(struct node *node, struct node_fetch *fetch)
-{
-    leave_state(node, fetch);
-    enter_state(node, fetch, fetch_has_range(&fetch->fetch) ? FETCH_SCANNING : FETCH_READY);
 }
 
 static void on_read_ready(struct node_read *read, enum tl_err err)
@@ -511,6 +526,11 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
     /* The local replica was removed or damaged after the read index was obtained. */
     if (!is_valid) {
         try_again(node, fetch);
+        return;
+    }
+    if (node_prefetch_begin(node, &fetch->prefetch)) {
+        leave_state(node, fetch);
+        enter_state(node, fetch, FETCH_PREFETCH);
         return;
     }
     struct fetch_result result;

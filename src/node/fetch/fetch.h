@@ -19,6 +19,8 @@ void node_fetches_link_lost(struct node *node, raft_id peer);
 void node_fetches_close(struct node *node);
 
 /* ---- view.c ---- */
+/* Adds what the next node_group_fetch() will read to a prefetch. `request` belongs to a fetch. */
+void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch);
 /* Reads the rows for a read request until node_monotonic_ns() reaches limit_ns. If *out_is_done is
  * false, the next call continues after the last key read. The result is valid until the next call.
  * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if the group's LMDB table has too

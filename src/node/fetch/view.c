@@ -95,12 +95,9 @@ static struct scan_range range_of(const struct node_fetch *fetch)
     };
 }
 
-/* Reads the next portion of a key range, for a request that lists or counts rows. */
-static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fetch,
-                              struct slice *slice, bool *out_is_done, struct tl_fault *out_fault)
+static void page_init(struct scan_page *page, const struct node_fetch *fetch)
 {
     const struct fetch *asked = &fetch->fetch;
-    struct scan_page *page = &slice->page;
     TL_ASSERT(fetch_has_range(asked));
     bool is_page = asked->kind == FETCH_PAGE;
     *page = (struct scan_page){
@@ -109,11 +106,43 @@ static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fet
         .bytes_max = FETCH_PAGE_BYTES,
         .has_no_values = asked->has_no_values,
         .value_bytes_max = asked->omits_large_values ? FETCH_SMALL_VALUE_BYTES : 0,
-        .lease_time_us = slice->lease_time_us,
         .on_row = is_page ? on_row : NULL,
         .is_time_up = is_time_up,
-        .context = slice,
     };
+}
+
+/* Returns whether the fetch counts all rows. That needs no scan, because the replica maintains the
+ * total. */
+static bool is_count_of_all(const struct node_fetch *fetch)
+{
+    const struct scan_range range = range_of(fetch);
+    return fetch->fetch.kind == FETCH_COUNT && scan_range_is_all(&range);
+}
+
+void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch)
+{
+    const struct node_fetch *fetch = TL_CONTAINER_OF(request, struct node_fetch, prefetch);
+    if (!fetch_has_range(&fetch->fetch)) {
+        uint8_t buffer[ENV_KEY_BYTES_MAX];
+        enum env_key_kind kind = fetch->fetch.kind == FETCH_ROW ? ENV_KEY_ROW : ENV_KEY_RECORD;
+        prefetch_add_key(prefetch, env_key_make(kind, fetch->fetch.key, buffer));
+    } else if (!is_count_of_all(fetch)) {
+        struct scan_page page;
+        page_init(&page, fetch);
+        scan_prefetch(&page, prefetch);
+    }
+}
+
+/* Reads the next portion of a key range, for a request that lists or counts rows. */
+static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fetch,
+                              struct slice *slice, bool *out_is_done, struct tl_fault *out_fault)
+{
+    struct scan_page *page = &slice->page;
+    bool is_page = fetch->fetch.kind == FETCH_PAGE;
+    page_init(page, fetch);
+    page->lease_time_us = slice->lease_time_us;
+    page->context = slice;
+    if (!is_page) page->rows_max = fetch->prefetch.items_max;
     enum tl_err err = scan_run(reader, page, out_fault);
     if (err != TL_OK) return err;
     fetch->rows_count += page->rows_count;
@@ -170,9 +199,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     struct tl_fault fault;
     enum tl_err err = TL_OK;
     *out_is_done = true;
-    const struct scan_range range = range_of(fetch);
-    if (fetch->fetch.kind == FETCH_COUNT && scan_range_is_all(&range)) {
-        /* Counting all rows needs no scan, because the replica maintains the total. */
+    if (is_count_of_all(fetch)) {
         fetch->rows_count = state->rows_count;
     } else {
         err = read_view(group, fetch, &slice, out_is_done, &fault);

@@ -23,7 +23,7 @@
  *      part, its client wants more events, and it is not waiting for a peer's reply.
  */
 
-#include "../requests/list.h"
+#include "../host/list.h"
 #include "fetch.h"
 
 #include <stdlib.h>

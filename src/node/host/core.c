@@ -39,6 +39,11 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         batch->log.ops[i].deletable = group->log.is_held ? 0 : group->flush.durable_index;
         batch->log.ops[i].keep_from = group->log.keep_from;
     }
+    if (op->truncate_from != 0) { /* the entries that replace these have other keys */
+        node_prefetch_cancel(group->node, &group->apply.prefetch);
+        group->apply.prefetched_index =
+            TL_MIN(group->apply.prefetched_index, op->truncate_from - 1);
+    }
     batch->sequences[i] = op->sequence;
     batch->entries_count += op->entries_count;
     TL_ASSERT(op->entries_count == 0 || op->entries != NULL);

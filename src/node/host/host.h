@@ -16,6 +16,18 @@ void node_execute(struct node *node);
  * this call. */
 struct raft *node_group_input(struct node_group *group);
 
+/* ---- prefetch.c ---- */
+/* Returns whether reads of the tables should be prefetched, because the page cache is cold. */
+bool node_is_cold(struct node *node);
+bool node_prefetch_is_waiting(const struct node_prefetch *request);
+/* Completes the requests of the jobs that are done. Called at the start of a turn. */
+void node_prefetches_deliver(struct node *node);
+/* Passes the queued requests to the free jobs. Called at the end of a turn. */
+void node_prefetches_submit(struct node *node);
+uint64_t node_prefetches_deadline(const struct node *node);
+/* Frees the jobs, which must not be running. */
+void node_prefetches_close(struct node *node);
+
 /* ---- host.c ---- */
 /* Asserts the invariants of the node's request counts, groups and peers. Called between two events
  * of a node that has not failed. */

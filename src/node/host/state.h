@@ -143,7 +143,29 @@ struct node_inbound {
     struct node_inbound *next_free;
 };
 
-#define NODE_FETCH_STATES_COUNT 7u
+#define NODE_FETCH_STATES_COUNT 8u
+
+struct prefetch_list {
+    struct node_prefetch *first;
+    struct node_prefetch *last;
+};
+
+/* A prefetch job and the requests that wait for it. The slot is free if job.prefetch is NULL. */
+struct prefetch_slot {
+    struct node_prefetch_job job;
+    struct prefetch_list requests;
+    bool has_scans;
+    bool is_done;
+    uint64_t stuck_ns; /* the time from which the job counts as stuck */
+};
+
+/* The state of prefetching (host/prefetch.c). */
+struct node_prefetches {
+    struct prefetch_list lookups; /* the queued requests without is_scan */
+    struct prefetch_list scans;
+    struct prefetch_slot slots[NODE_PREFETCH_JOBS_MAX];
+    bool is_stuck; /* true while a job is stuck; no request is accepted then */
+};
 
 struct fetch_list {
     struct node_fetch *first;
@@ -576,6 +598,9 @@ struct group_apply {
     raft_index replay_target;      /* the commit index known at startup */
     struct node_job *replay;       /* the log read whose entries are being applied */
     struct node_job *replay_ahead; /* the next log read, in progress or completed */
+    struct node_prefetch prefetch; /* the request for the items that the next entries will read */
+    raft_index prefetched_index;   /* the last entry whose items have been prefetched */
+    uint64_t prefetched_position;  /* the queue_position of kv_prefetch_add() */
 };
 
 /* The state of freezing and flushing the replica's memtables (replica/flush.c). */
@@ -1033,9 +1058,11 @@ struct node {
     uint32_t routes_count;
     struct node_group *groups[NODE_GROUPS_MAX];
     uint64_t replayed_count;
+    uint32_t first_applied; /* the position in `groups` (modulo) at which applying begins */
 
     struct node_commits commits;
     struct node_jobs jobs;
+    struct node_prefetches prefetches;
     struct node_flush flush;
     struct node_snapshots snapshots;
     struct node_scrub scrub;

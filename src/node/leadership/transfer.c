@@ -22,7 +22,7 @@
  *   2. a dry run, which only checks whether the transfer is possible, never enters MOVING.
  */
 
-#include "../requests/list.h"
+#include "../host/list.h"
 #include "leadership.h"
 
 #include <stdlib.h>

@@ -6,13 +6,19 @@
  * The entries are usually still in the Raft core's memory. After a restart, or if the core has
  * evicted them because applying is slow, they are read in batches from the log on disk. While one
  * batch is applied, the next is read in the background.
+ *
+ * While the page cache is cold, an entry is applied only after another thread has read the items
+ * that it needs (host/prefetch.c).
  */
 
 #include "replica.h"
 
 #include "trilith/base/crash_point.h"
+#include "trilith/kv/kv_prefetch.h"
 
 #define NODE_REPLAY_READ_BYTES (4u * 1024u * 1024u)
+#define PREFETCH_ENTRIES_MAX 1024u /* the limit of prefetched entries that are not applied yet */
+#define PREFETCH_KEYS_MAX 512u /* the number of keys after which a request takes no further entry */
 
 /* ---- reading entries from the log ---- */
 
@@ -95,6 +101,84 @@ static const struct buf *find_entry(struct node_group *group, raft_index index)
     return group->apply.replay->read.entries[index - group->apply.replay->read.first];
 }
 
+/* ---- prefetching ---- */
+
+/* Returns the next entry to prefetch after entry `index`. Returns NULL if the entry is not in
+ * memory, or is so far ahead that its pages might be evicted before it is applied. */
+static const struct buf *entry_to_prefetch(const struct node_group *group, raft_index index)
+{
+    if (index - group->state.group.index >= PREFETCH_ENTRIES_MAX) return NULL;
+    const struct node_job *replay = group->apply.replay;
+    if (replay == NULL || !job_holds(replay, index + 1)) return raft_entry(group->raft, index + 1);
+    return replay->read.entries[index + 1 - replay->read.first];
+}
+
+static raft_index prefetched_index(const struct node_group *group)
+{
+    return TL_MAX(group->apply.prefetched_index, group->state.group.index);
+}
+
+/* Adds a unit for each of the next entries. While the cache is warm, that ends before the first
+ * entry that does not require a prefetch. */
+static void describe_entries(struct node_prefetch *request, struct prefetch *prefetch)
+{
+    struct node_group *group = TL_CONTAINER_OF(request, struct node_group, apply.prefetch);
+    uint32_t keys_max = prefetch_count(prefetch) + PREFETCH_KEYS_MAX;
+    raft_index index = prefetched_index(group);
+    const struct buf *entry = entry_to_prefetch(group, index);
+    while (entry != NULL) {
+        kv_prefetch_add(&group->state, entry, &group->apply.prefetched_position, prefetch);
+        entry = entry_to_prefetch(group, ++index);
+        if (entry == NULL || prefetch_count(prefetch) >= keys_max ||
+            !kv_prefetch_is_possible(&group->state, entry) ||
+            (!node_is_cold(group->node) && !kv_prefetch_is_required(entry))) {
+            return;
+        }
+        (void)prefetch_begin_unit(prefetch);
+    }
+}
+
+static void on_entries_prefetched(struct node_prefetch *request)
+{
+    struct node_group *group = TL_CONTAINER_OF(request, struct node_group, apply.prefetch);
+    group->apply.prefetched_index = prefetched_index(group) + request->units_count;
+}
+
+/* Starts to prefetch the entries from `entry` on. Returns false if no prefetch is needed. */
+static bool start_prefetch(struct node_group *group, const struct buf *entry)
+{
+    TL_ASSERT(entry_index(entry) == prefetched_index(group) + 1);
+    if (!node_is_cold(group->node) && !kv_prefetch_is_required(entry)) return false;
+    group->apply.prefetch = (struct node_prefetch){.group = group->id,
+                                                   .is_required = true,
+                                                   .describe = describe_entries,
+                                                   .on_done = on_entries_prefetched};
+    return node_prefetch_begin(group->node, &group->apply.prefetch);
+}
+
+/* Returns whether the next entry to apply has to wait for a prefetch, and starts that prefetch. */
+static bool awaits_prefetch(struct node_group *group, const struct buf *entry)
+{
+    if (entry_index(entry) <= group->apply.prefetched_index) return false;
+    return node_prefetch_is_waiting(&group->apply.prefetch) || start_prefetch(group, entry);
+}
+
+void node_group_prefetch_entries(struct node_group *group)
+{
+    if (node_prefetch_is_waiting(&group->apply.prefetch) || !node_group_is_table_usable(group))
+        return;
+    const struct buf *entry = entry_to_prefetch(group, prefetched_index(group));
+    if (entry != NULL && node_is_cold(group->node) && kv_prefetch_is_possible(&group->state, entry))
+        (void)start_prefetch(group, entry);
+}
+
+void node_group_reset_prefetch(struct node_group *group)
+{
+    node_prefetch_cancel(group->node, &group->apply.prefetch);
+    group->apply.prefetched_index = 0;
+    group->apply.prefetched_position = 0;
+}
+
 /* ---- applying ---- */
 
 static void apply_failed(struct node_group *group, raft_index index, enum tl_err err)
@@ -123,14 +207,14 @@ void node_refuse_requests(struct node *node)
     }
 }
 
-/* Applies the next entry. Returns false if the entry is still being read, or if applying it has
- * failed, in which case the node may have failed too. */
+/* Applies the next entry. Returns false if the entry or its items are still being read, or if
+ * applying it has failed, in which case the node may have failed too. */
 static bool apply_next(struct node_group *group)
 {
     struct node *node = group->node;
     raft_index index = group->state.group.index + 1;
     const struct buf *entry = find_entry(group, index);
-    if (entry == NULL) return false;
+    if (entry == NULL || awaits_prefetch(group, entry)) return false;
     TL_ASSERT(entry_index(entry) == index);
     struct kv_result result;
     bool is_awaited = node_group_awaits(group, index);
@@ -164,9 +248,9 @@ static bool apply_next(struct node_group *group)
 }
 
 /* Applies entries that are committed and locally durable; the caller has called kv_table_begin().
- * Stops after about a millisecond of work, so that heartbeats are not delayed. An entry is never
- * split across calls. */
-static void apply_batch(struct node_group *group)
+ * Stops after about a millisecond of work, or at limit_ns, so that heartbeats are not delayed. An
+ * entry is never split across calls. */
+static void apply_batch(struct node_group *group, uint64_t limit_ns)
 {
     TL_ASSERT(group->snapshot.installing == NULL);
     for (uint32_t i = 0; i < NODE_APPLY_TURN_MAX && group->apply.turn_bytes < NODE_APPLY_TURN_BYTES;
@@ -178,6 +262,8 @@ static void apply_batch(struct node_group *group)
         group->apply.is_stalled = node_group_is_memtable_full(group);
         if (group->apply.is_stalled || !apply_next(group)) return;
         group->apply.turn_bytes += group->state.cost_bytes;
+        if (node_monotonic_ns(group->node) >= limit_ns)
+            group->apply.turn_bytes = NODE_APPLY_TURN_BYTES;
     }
     group->apply.has_more = group->state.group.index < group->core.applicable;
 }
@@ -197,7 +283,7 @@ static void drop_replay(struct node_group *group)
     }
 }
 
-void node_group_apply(struct node_group *group)
+void node_group_apply(struct node_group *group, uint64_t limit_ns)
 {
     node_group_check(group);
     raft_index applied = group->state.group.index;
@@ -208,7 +294,7 @@ void node_group_apply(struct node_group *group)
         node_group_fail(group, err, kv_table_fault(group->storage.kv));
         return;
     }
-    apply_batch(group);
+    apply_batch(group, limit_ns);
     kv_table_end(group->storage.kv);
     if (group->node->is_failed) return;
     if (group->state.group.index == applied) return;

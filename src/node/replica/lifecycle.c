@@ -434,6 +434,7 @@ static void close_retired(struct views *views)
 static void close_replica(struct node_group *group)
 {
     TL_ASSERT(group->core.output == NULL);
+    node_group_reset_prefetch(group);
     raft_destroy(group->raft);
     history_destroy(group->state.history);
     kv_state_deinit(&group->state);

@@ -16,7 +16,14 @@ static inline bool node_group_is_table_usable(const struct node_group *group)
 }
 
 /* ---- apply.c ---- */
-void node_group_apply(struct node_group *group);
+/* Applies committed entries. Once node_monotonic_ns() has reached limit_ns, at most one more entry
+ * is applied in this turn. */
+void node_group_apply(struct node_group *group, uint64_t limit_ns);
+/* Starts to prefetch the items that appended entries will read, if the page cache is cold. The disk
+ * reads then overlap the commit of the entries. */
+void node_group_prefetch_entries(struct node_group *group);
+/* Forgets which entries have been prefetched, because the table is replaced or closed. */
+void node_group_reset_prefetch(struct node_group *group);
 /* Fails all waiting reads and writes, because this node's state differs from that of the majority
  * of replicas. */
 void node_refuse_requests(struct node *node);

@@ -17,7 +17,7 @@
  *   2. at most one disk read is in progress.
  */
 
-#include "list.h"
+#include "../host/list.h"
 #include "requests.h"
 
 /* The amount of log that a verification reads in one step. A step takes a few milliseconds with a

@@ -21,7 +21,7 @@
  *   3. the linearizable reads of a group are ordered by round; reads without a round come last.
  */
 
-#include "list.h"
+#include "../host/list.h"
 #include "requests.h"
 
 enum read_state {

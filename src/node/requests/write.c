@@ -29,7 +29,7 @@
  *   4. the proposed writes of a group are listed in log order.
  */
 
-#include "list.h"
+#include "../host/list.h"
 #include "requests.h"
 
 enum write_state {

@@ -142,6 +142,7 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     group->core.commit = TL_MAX(group->core.commit, state->index);
     group->flush.memtable_began_ns = 0;
     group->apply.is_stalled = false;
+    node_group_reset_prefetch(group);
     memset(group->flush.frozen_order, 0, sizeof group->flush.frozen_order);
     node_group_reset_digests(group);
     return kv_table_create(group->storage.views, &group->storage.kv);

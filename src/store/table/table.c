@@ -8,6 +8,9 @@
  * transaction as if it had succeeded. So after a failed flush all later flushes return the same
  * error.
  *
+ * The kernel's read-ahead is off, because it would read hundreds of pages for each lookup. Cursors,
+ * flushes and reads of large values request their pages themselves (lmdb_tree.h).
+ *
  * Invariants:
  * (1) `state` is that of the last flush that has succeeded, and its index rises
  * (2) after a failed flush the table is never written again
@@ -23,6 +26,7 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 #include "history_table.h"
@@ -33,7 +37,8 @@
 #define RESERVED_BYTES (128 * 1024)
 #define FILE_MODE 0600
 #define FILE_NEW_NAME "new.mdb"
-#define PREFETCH_BYTES 4096u /* the smallest memory page size of any machine */
+#define FLUSH_CHECK_KEYS 8u /* keys between two checks whether a flush has waited for the disk */
+#define FLUSH_PREFETCH_KEYS 512u /* keys whose pages a flush then requests together */
 
 struct table {
     /* Constant after open. */
@@ -43,6 +48,7 @@ struct table {
     MDB_env *env; /* NULL in the stand-in for a damaged table */
     MDB_dbi dbi;
     struct table_map map;
+    size_t page_bytes;
 
     /* Owned by the flusher thread during a flush, and otherwise by the thread that opened the
      * table. */
@@ -51,6 +57,7 @@ struct table {
     uint64_t leaf_pages;
     _Atomic uint64_t data_bytes;
     _Atomic uint64_t file_bytes;
+    _Atomic uint64_t root; /* the root page of the last commit */
     enum tl_err latched;
 
     /* Shared. */
@@ -63,6 +70,9 @@ struct table_reader {
     MDB_cursor *cursor; /* cursor for lookups */
     bool is_begun;
     raft_index index; /* log index of the state that the transaction sees */
+    struct lmdb_tree tree;
+    bool reads_ahead;
+    size_t read_ahead_value_bytes_max;
 };
 
 static const uint8_t meta_key[] = {ENV_KEY_META};
@@ -178,7 +188,8 @@ static int env_open(const struct table_options *options, const char *path, unsig
         env, lmdb_env_map_bytes(options->dir, options->map_bytes, options->map_headroom_bytes));
     if (rc == MDB_SUCCESS) rc = mdb_env_set_maxreaders(env, options->readers_max);
     /* With MDB_NOTLS, a reader's slot belongs to its transaction, not to its thread. */
-    if (rc == MDB_SUCCESS) rc = mdb_env_open(env, path, flags | MDB_NOTLS, FILE_MODE);
+    flags |= MDB_NOTLS | MDB_NORDAHEAD;
+    if (rc == MDB_SUCCESS) rc = mdb_env_open(env, path, flags, FILE_MODE);
     if (rc != MDB_SUCCESS) {
         mdb_env_close(env);
         return rc;
@@ -286,7 +297,7 @@ static uint64_t bytes_of_pages(const MDB_stat *stat)
     return (stat->ms_branch_pages + stat->ms_leaf_pages + stat->ms_overflow_pages) * stat->ms_psize;
 }
 
-/* Records the sizes of the table after a commit, or at open. */
+/* Records the sizes and the root of the table after a commit, or at open. */
 static int record_sizes(struct table *table, const MDB_stat *stat)
 {
     MDB_envinfo info;
@@ -295,11 +306,25 @@ static int record_sizes(struct table *table, const MDB_stat *stat)
     table->leaf_pages = stat->ms_leaf_pages;
     table->data_bytes = bytes_of_pages(stat);
     table->file_bytes = ((uint64_t)info.me_last_pgno + 1) * stat->ms_psize;
+    table->root = lmdb_tree_newest_root((const uint8_t *)table->map.begin, table->page_bytes);
     return MDB_SUCCESS;
 }
 
+/* Returns the tree of the last commit. If the caller's transaction has just begun, that may be the
+ * commit before the transaction's, or a later one. Neither's pages are reused during the
+ * transaction. */
+static struct lmdb_tree tree_of(const struct table *table)
+{
+    uint64_t root = table->root; /* loaded first, so that the file is large enough for this root */
+    return (struct lmdb_tree){.map = (const uint8_t *)table->map.begin,
+                              .page_bytes = table->page_bytes,
+                              .pages_count = table->file_bytes / table->page_bytes,
+                              .root = root};
+}
+
 /* Finds the address range of the table's memory map. LMDB does not reveal the address of its map.
- * But the first key is in the map, and each page begins with its number. */
+ * But the first key is in the map, and each page begins with its number. That number may be
+ * damaged, so the page is compared with the file. */
 static int find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
 {
     MDB_envinfo info;
@@ -315,8 +340,17 @@ static int find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
     const uint8_t *page = (const uint8_t *)key.mv_data - (uintptr_t)key.mv_data % page_bytes;
     size_t number;
     memcpy(&number, page, sizeof number);
+    if (number > info.me_last_pgno) return MDB_CORRUPTED;
+    uint8_t *copy = malloc(page_bytes);
+    TL_ASSERT(copy != NULL);
+    ssize_t count = pread(table->fd, copy, page_bytes, (off_t)(number * page_bytes));
+    if (count != (ssize_t)page_bytes || memcmp(copy, page, page_bytes) != 0)
+        rc = count < 0 ? errno : MDB_CORRUPTED;
+    free(copy);
+    if (rc != MDB_SUCCESS) return rc;
     table->map.begin = (uintptr_t)page - number * page_bytes;
     table->map.bytes = info.me_mapsize;
+    table->page_bytes = page_bytes;
     return MDB_SUCCESS;
 }
 
@@ -340,8 +374,8 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     struct bytes conf;
     if (err == TL_OK) err = read_state(table, txn, &table->state, &conf, out_fault);
     if (err == TL_OK) {
-        rc = find_map(table, txn, stat.ms_psize);
-        if (rc == MDB_SUCCESS) rc = mdb_env_get_fd(table->env, &table->fd);
+        rc = mdb_env_get_fd(table->env, &table->fd);
+        if (rc == MDB_SUCCESS) rc = find_map(table, txn, stat.ms_psize);
         if (rc == MDB_SUCCESS) rc = record_sizes(table, &stat);
         if (rc != MDB_SUCCESS) err = table_fail(table, rc, "measuring the table", out_fault);
     }
@@ -479,9 +513,50 @@ struct flush {
     struct table *table;
     MDB_txn *txn;
     MDB_cursor *cursor;
+    const struct memtable *memtable;
+    long faults_count;   /* the thread's major page faults before the flush */
+    uint32_t keys_ahead; /* keys that are left until the next call of flush_prefetch() */
     enum tl_err err;
     struct tl_fault *fault;
 };
+
+static long thread_faults_count(void)
+{
+    struct rusage usage;
+    int rc = getrusage(RUSAGE_THREAD, &usage);
+    TL_ASSERT(rc == 0);
+    return usage.ru_majflt;
+}
+
+struct next_keys {
+    struct lmdb_tree tree;
+    uint32_t count;
+    struct lmdb_search searches[FLUSH_PREFETCH_KEYS];
+};
+
+static bool add_next_key(void *context, struct bytes env_key,
+                         const struct memtable_version *version)
+{
+    (void)version;
+    struct next_keys *next = context;
+    next->searches[next->count++] = (struct lmdb_search){.tree = &next->tree, .key = env_key};
+    return next->count < FLUSH_PREFETCH_KEYS;
+}
+
+/* Reads the pages of the next keys of a flush in parallel, if the flush has had to wait for a page.
+ * Returns the number of keys, from env_key on, that need no further call. */
+static uint32_t flush_prefetch(const struct flush *flush, struct bytes env_key)
+{
+    if (thread_faults_count() == flush->faults_count) return FLUSH_CHECK_KEYS;
+    struct next_keys *next = malloc(sizeof *next);
+    TL_ASSERT(next != NULL);
+    next->tree = tree_of(flush->table);
+    next->count = 0;
+    memtable_walk(flush->memtable, env_key, memtable_last(flush->memtable), add_next_key, next);
+    lmdb_tree_prefetch(next->searches, next->count);
+    free(next);
+    return FLUSH_PREFETCH_KEYS;
+}
 
 /* Writes or deletes one key of the memtable; returns false after an error. Rows are written in key
  * order, so that the cursor mostly stays on its leaf instead of descending from the root. Deletions
@@ -495,6 +570,8 @@ static bool flush_row(void *context, struct bytes env_key, const struct memtable
     struct flush *flush = context;
     TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* only put_state() writes the state row */
     TL_ASSERT(flush->err == TL_OK);             /* the first error ends the walk */
+    if (flush->keys_ahead == 0) flush->keys_ahead = flush_prefetch(flush, env_key);
+    flush->keys_ahead--;
     struct bytes old;
     enum tl_err err = seek(flush->table, flush->cursor, env_key, &old, flush->fault);
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) {
@@ -563,10 +640,10 @@ static void flush_history(struct flush *flush, const struct history_tail *tail)
 
 /* Writes the rows, the events and the state. The cursor is closed on return, as it must be before
  * the write transaction ends. */
-static enum tl_err flush_rows(struct flush *flush, const struct memtable *memtable,
-                              MDB_stat *out_stat)
+static enum tl_err flush_rows(struct flush *flush, MDB_stat *out_stat)
 {
     const struct table *table = flush->table;
+    const struct memtable *memtable = flush->memtable;
     const struct group_state *final = memtable_final(memtable);
     TL_ASSERT(final->index == memtable_last(memtable)); /* so all versions are written */
     int rc = mdb_cursor_open(flush->txn, table->dbi, &flush->cursor);
@@ -584,13 +661,16 @@ static enum tl_err flush_rows(struct flush *flush, const struct memtable *memtab
 static enum tl_err flush_steps(struct table *table, const struct memtable *memtable,
                                struct tl_fault *out_fault)
 {
-    struct flush flush = {.table = table, .fault = out_fault};
+    struct flush flush = {.table = table,
+                          .memtable = memtable,
+                          .faults_count = thread_faults_count(),
+                          .fault = out_fault};
     int rc = mdb_txn_begin(table->env, NULL, 0, &flush.txn);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_begin", out_fault);
     }
     MDB_stat stat;
-    enum tl_err err = flush_rows(&flush, memtable, &stat);
+    enum tl_err err = flush_rows(&flush, &stat);
     if (err != TL_OK) {
         mdb_txn_abort(flush.txn);
         return err;
@@ -652,6 +732,7 @@ enum tl_err table_reader_create(struct table *table, struct table_reader **out_r
     struct table_reader *reader = calloc(1, sizeof *reader);
     TL_ASSERT(reader != NULL);
     reader->table = table;
+    table_reader_set_read_ahead(reader, true, SIZE_MAX);
     int rc = table->env != NULL ? open_transaction(reader) : MDB_SUCCESS;
     if (rc != MDB_SUCCESS) {
         free(reader);
@@ -682,6 +763,19 @@ struct table *table_reader_table(const struct table_reader *reader)
     return reader->table;
 }
 
+const struct lmdb_tree *table_reader_tree(const struct table_reader *reader)
+{
+    TL_ASSERT(reader->is_begun); /* invariant 3 */
+    return &reader->tree;
+}
+
+void table_reader_set_read_ahead(struct table_reader *reader, bool is_enabled,
+                                 size_t value_bytes_max)
+{
+    reader->reads_ahead = is_enabled;
+    reader->read_ahead_value_bytes_max = value_bytes_max;
+}
+
 uint32_t table_readers_count(const struct table *table)
 {
     return atomic_load(&table->readers_count);
@@ -699,6 +793,7 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
         return table_fail(reader->table, rc, "mdb_txn_renew", out_fault);
     }
     reader->is_begun = true;
+    reader->tree = tree_of(reader->table);
     rc = mdb_cursor_renew(reader->txn, reader->cursor);
     if (rc != MDB_SUCCESS) {
         table_reader_end(reader);
@@ -781,6 +876,7 @@ static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
     struct bytes value;
     enum tl_err err = seek(reader->table, reader->cursor, env_key, &value, out_fault);
+    if (err == TL_OK && is_whole) lmdb_request_value(value);
     if (err == TL_OK) err = check_row(reader, env_key, value, is_whole, out_fault);
     if (err == TL_OK) *out_value = value;
     return err;
@@ -800,14 +896,15 @@ enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
 
 /* ---- Walking ------------------------------------------------------------------------------- */
 
-/* Prefetches the whole page of a key into the CPU cache when the cursor enters it. LMDB stores the
+/* Loads the whole page of a key into the CPU cache when the cursor enters it. LMDB stores the
  * rows of a page in any order, so the processor does not predict the next row, and would wait for
  * each. */
-static void prefetch_page(const void *key, const void *key_before)
+static void load_into_cpu_cache(const void *key, const void *key_before)
 {
-    const uint8_t *page = (const uint8_t *)key - (uintptr_t)key % PREFETCH_BYTES;
-    if ((uintptr_t)key_before - (uintptr_t)page < PREFETCH_BYTES) return;
-    for (size_t at = 0; at < PREFETCH_BYTES; at += CACHE_LINE_BYTES) __builtin_prefetch(page + at);
+    const uint8_t *page = (const uint8_t *)key - (uintptr_t)key % SMALLEST_PAGE_BYTES;
+    if ((uintptr_t)key_before - (uintptr_t)page < SMALLEST_PAGE_BYTES) return;
+    for (size_t at = 0; at < SMALLEST_PAGE_BYTES; at += CACHE_LINE_BYTES)
+        __builtin_prefetch(page + at);
 }
 
 static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cursor_op op,
@@ -824,9 +921,11 @@ static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cur
     if (rc != MDB_SUCCESS) {
         return table_fail(cursor->reader->table, rc, "mdb_cursor_get", out_fault);
     }
-    prefetch_page(key.mv_data, cursor->env_key.data);
+    load_into_cpu_cache(key.mv_data, cursor->env_key.data);
     cursor->env_key = bytes_of_val(&key);
     cursor->value = bytes_of_val(&value);
+    if (cursor->read_ahead.tree != NULL)
+        lmdb_read_ahead_step(&cursor->read_ahead, cursor->env_key, cursor->value);
     if (cursor->is_unchecked && key.mv_size > 0) return TL_OK;
     enum tl_err err = check_key(cursor->reader->table, &key, &value, out_fault);
     if (err != TL_OK) return err;
@@ -855,6 +954,12 @@ enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *
         if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
     }
     *cursor = (struct table_cursor){.reader = reader, .is_reverse = is_reverse};
+    if (reader->reads_ahead) {
+        cursor->read_ahead =
+            (struct lmdb_read_ahead){.tree = &reader->tree,
+                                     .is_reverse = is_reverse,
+                                     .value_bytes_max = reader->read_ahead_value_bytes_max};
+    }
     int rc = mdb_cursor_open(reader->txn, reader->table->dbi, &cursor->cursor);
     if (rc != MDB_SUCCESS) {
         return table_fail(reader->table, rc, "mdb_cursor_open", out_fault);

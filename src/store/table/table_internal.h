@@ -8,6 +8,7 @@
 
 #include <lmdb.h>
 
+#include "../env/lmdb_tree.h"
 #include "trilith/store/table.h"
 
 raft_group table_group(const struct table *table); /* may be called from any thread */
@@ -17,6 +18,15 @@ raft_group table_group(const struct table *table); /* may be called from any thr
 uint64_t table_leaf_pages(const struct table *table);
 
 struct table *table_reader_table(const struct table_reader *reader);
+
+/* Returns the tree of the reader's transaction, or of a neighbouring commit. Valid until the
+ * transaction ends. */
+const struct lmdb_tree *table_reader_tree(const struct table_reader *reader);
+
+/* Sets whether the reader's next cursors request the pages ahead of them, and the size above which
+ * they request only the first page of a value. A new reader reads ahead, with whole values. */
+void table_reader_set_read_ahead(struct table_reader *reader, bool is_enabled,
+                                 size_t value_bytes_max);
 
 /* Returns the number of readers, whether or not they are in a transaction. May be called from any
  * thread. A result of 0 is final once no thread can create another reader.
@@ -42,6 +52,7 @@ TL_MUST_CHECK enum tl_err table_get_whole(struct table_reader *reader, struct by
                                           struct bytes *out_value, struct tl_fault *out_fault);
 
 #define CACHE_LINE_BYTES 64u
+#define SMALLEST_PAGE_BYTES 4096u /* the smallest memory page size of any machine */
 
 /* An iterator over a table, valid during the reader's transaction. */
 struct table_cursor {
@@ -52,6 +63,7 @@ struct table_cursor {
     bool is_there;     /* false after the last key, or before the first */
     struct bytes env_key;
     struct bytes value;
+    struct lmdb_read_ahead read_ahead; /* private; `tree` is NULL without read-ahead */
 };
 
 /* Opens a cursor at the first key >= start, or with is_reverse at the last key < start, which must

@@ -26,7 +26,7 @@ struct kv_table {
 enum tl_err kv_table_create(struct views *views, struct kv_table **out_table)
 {
     struct table_reader *reader = NULL;
-    enum tl_err err = table_reader_create(views_table(views), &reader);
+    enum tl_err err = view_table_reader_create(views_table(views), &reader);
     if (err != TL_OK) {
         return err;
     }

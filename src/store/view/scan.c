@@ -6,7 +6,8 @@
 
 #include "trilith/store/scan.h"
 
-#define STEPS_PER_CHECK 16u /* keys visited between two calls of is_time_up() */
+#define STEPS_PER_CHECK 16u   /* keys visited between two calls of is_time_up() */
+#define LARGE_ROW_BYTES 2048u /* a row with pages of its own, after which the time is checked */
 
 struct walk_state {
     struct view_reader *reader;
@@ -15,6 +16,7 @@ struct walk_state {
     struct bytes high; /* exclusive upper bound, as an env key */
     size_t bytes;      /* total size of the keys and values in the page */
     uint64_t steps_count;
+    bool was_large; /* true if the previous row was large */
     enum tl_err err;
     uint8_t low_buffer[ENV_KEY_BYTES_MAX];
     uint8_t high_buffer[ENV_KEY_BYTES_MAX];
@@ -43,9 +45,8 @@ static struct bytes prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES
     return end;
 }
 
-static void set_bounds(struct walk_state *state)
+static void set_bounds(struct walk_state *state, const struct scan_range *range)
 {
-    const struct scan_range *range = &state->page->range;
     struct bytes first = larger(range->prefix, range->start);
     if (!range->is_reverse) first = larger(first, range->after);
     state->low = env_key_make(ENV_KEY_ROW, first, state->low_buffer);
@@ -83,7 +84,8 @@ static bool is_time_up(const struct walk_state *state)
 {
     const struct scan_page *page = state->page;
     return page->is_time_up != NULL && state->steps_count > 0 &&
-           state->steps_count % STEPS_PER_CHECK == 0 && page->is_time_up(page->context);
+           (state->was_large || state->steps_count % STEPS_PER_CHECK == 0) &&
+           page->is_time_up(page->context);
 }
 
 /* Remembers the last key seen, after which the next page begins. */
@@ -136,6 +138,7 @@ static bool take_row(struct walk_state *state, struct bytes key, struct bytes ro
     bool is_large = page->value_bytes_max > 0 && header.value_bytes > page->value_bytes_max;
     if (!page->has_no_values && !is_large) {
         value = row_value(row, &header);
+        view_request_value(value);
         if (!row_value_is_valid(row, &header)) state->err = TL_ERR_CORRUPT;
         if (state->err != TL_OK) return false;
     }
@@ -164,11 +167,31 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
         return false;
     }
     state->steps_count++;
+    state->was_large = row.count >= LARGE_ROW_BYTES;
     set_next(page, key);
     if (!is_row) return true;
     if (page->on_row != NULL && !take_row(state, key, row)) return false;
     page->rows_count++;
     return true;
+}
+
+void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch)
+{
+    struct walk_state state;
+    set_bounds(&state, &page->range);
+    if (bytes_compare(state.low, state.high) >= 0) return;
+    bool is_reverse = page->range.is_reverse;
+    const struct prefetch_range range = {
+        .start = is_reverse ? state.high : state.low,
+        .end = is_reverse ? state.low : state.high,
+        .is_reverse = is_reverse,
+        .skips_start = !is_reverse && bytes_equal(bytes_skip(state.low, 1), page->range.after),
+        .items_max = TL_MIN(page->rows_max, PREFETCH_SLICE_ITEMS),
+        .bytes_max = page->bytes_max,
+        .has_no_values = page->has_no_values || page->on_row == NULL,
+        .value_bytes_max = page->value_bytes_max,
+    };
+    prefetch_add_range(prefetch, &range);
 }
 
 enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct tl_fault *out_fault)
@@ -179,7 +202,7 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     TL_ASSERT(page->range.end.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.after.count <= KEY_BYTES_MAX);
     struct walk_state state = {.reader = reader, .page = page, .err = TL_OK};
-    set_bounds(&state);
+    set_bounds(&state, &page->range);
     TL_ASSERT(state.low.data[0] == ENV_KEY_ROW);
     TL_ASSERT(state.high.count > 0);
     page->rows_count = 0;

@@ -438,6 +438,13 @@ static struct view *pin_current(struct views *views, struct slot *slot)
     return view;
 }
 
+enum tl_err view_table_reader_create(struct table *table, struct table_reader **out_reader)
+{
+    enum tl_err err = table_reader_create(table, out_reader);
+    if (err == TL_OK) table_reader_set_read_ahead(*out_reader, false, 0);
+    return err;
+}
+
 enum tl_err view_reader_create(struct views *views, struct view_reader **out_reader)
 {
     struct slot *slot = slot_take(views);
@@ -446,7 +453,7 @@ enum tl_err view_reader_create(struct views *views, struct view_reader **out_rea
     }
     TL_ASSERT(atomic_load(&slot->pinned) == NULL);
     struct table_reader *table = NULL;
-    enum tl_err err = table_reader_create(pin_current(views, slot)->use->table, &table);
+    enum tl_err err = view_table_reader_create(pin_current(views, slot)->use->table, &table);
     atomic_store(&slot->pinned, NULL);
     if (err != TL_OK) {
         atomic_store(&slot->is_taken, false);
@@ -494,7 +501,7 @@ static enum tl_err take_table_reader(struct view_reader *reader, struct tl_fault
     if (reader->table != NULL) {
         return TL_OK;
     }
-    enum tl_err err = table_reader_create(table, &reader->table);
+    enum tl_err err = view_table_reader_create(table, &reader->table);
     if (err != TL_OK) {
         tl_fault_set(out_fault, table_dir(table), UINT32_MAX, 0, "no reader: %s", tl_err_text(err));
     }
@@ -612,6 +619,11 @@ enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
         if (err != TL_OK) return err;
     }
     return row_decode(row, true, out_header);
+}
+
+void view_request_value(struct bytes value)
+{
+    lmdb_request_value(value);
 }
 
 const struct view *view_reader_view(const struct view_reader *reader)

@@ -33,6 +33,11 @@ void views_apply_end(struct views *views);
 void views_kv_table_opened(struct views *views);
 void views_kv_table_closed(struct views *views);
 
+/* Creates a table reader without read-ahead, which would cost system calls even if all pages are in
+ * memory. Long walks over views are prefetched instead (prefetch.h). */
+TL_MUST_CHECK enum tl_err view_table_reader_create(struct table *table,
+                                                   struct table_reader **out_reader);
+
 /* These functions return the state of a read, between view_begin() and view_end(). */
 const struct view *view_reader_view(const struct view_reader *reader);
 raft_index view_reader_applied(const struct view_reader *reader);

@@ -3,6 +3,7 @@
 #include "fake_node.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 #include "trilith/store/view.h"
@@ -862,6 +863,56 @@ enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
     (void)out_fault;
     const struct buf *row = find_row(env_key);
     return row != NULL ? row_decode(buf_bytes(row), true, out_header) : TL_ERR_NOT_FOUND;
+}
+
+/* The page cache of the fake node is never cold, so no prefetch is described. */
+bool node_prefetch_begin(struct node *node, struct node_prefetch *request)
+{
+    (void)node;
+    request->items_max = PREFETCH_UNLIMITED;
+    return false;
+}
+
+void node_prefetch_cancel(struct node *node, struct node_prefetch *request)
+{
+    (void)node, (void)request;
+    abort();
+}
+
+void prefetch_add_row(struct prefetch *prefetch, struct bytes key)
+{
+    (void)prefetch, (void)key;
+    abort();
+}
+
+void prefetch_add_range(struct prefetch *prefetch, const struct prefetch_range *range)
+{
+    (void)prefetch, (void)range;
+    abort();
+}
+
+void prefetch_add_rows(struct prefetch *prefetch, struct prefetch_range range)
+{
+    (void)prefetch, (void)range;
+    abort();
+}
+
+void prefetch_add_lease(struct prefetch *prefetch, uint64_t id, struct bytes after,
+                        uint32_t items_max, bool follows_references)
+{
+    (void)prefetch, (void)id, (void)after, (void)items_max, (void)follows_references;
+    abort();
+}
+
+void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch)
+{
+    (void)page, (void)prefetch;
+    abort();
+}
+
+void view_request_value(struct bytes value)
+{
+    (void)value;
 }
 
 /* The fake node has neither leases nor rows that expire. */

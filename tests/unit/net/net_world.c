@@ -236,6 +236,19 @@ enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault
     return job->is_short ? TL_OK : stores_use(0, out_fault);
 }
 
+void prefetch_run(struct prefetch *prefetch)
+{
+    (void)pthread_barrier_wait(prefetch->barrier);
+}
+
+void node_on_prefetch_done(struct node *node, struct node_prefetch_job *job)
+{
+    (void)job;
+    enter(node);
+    node->prefetches_done_count++;
+    leave(node);
+}
+
 void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enum tl_err err,
                            const struct tl_fault *fault)
 {

@@ -6,6 +6,7 @@
 #ifndef TL_TEST_NET_WORLD_H
 #define TL_TEST_NET_WORLD_H
 
+#include <pthread.h>
 #include <uv.h>
 
 #include "trilith/net/pump.h"
@@ -53,9 +54,15 @@ struct node {
     enum tl_err flush_err;
     uint32_t reads_done_count;
     uint32_t snapshots_done_count;
+    uint32_t prefetches_done_count;
     enum tl_err read_err;
     enum tl_err snapshot_err;
     char fault_reason[160];
+};
+
+/* A prefetch that ends only when all prefetches with the same barrier have begun. */
+struct prefetch {
+    pthread_barrier_t *barrier;
 };
 
 /* The real one is the node's own; this one counts how often it was carried out. */

@@ -253,6 +253,25 @@ Test(net_turn, failed_flush_and_read_are_reported)
     world_stores_fail(TL_OK, "");
 }
 
+static bool are_prefetches_done(void *context)
+{
+    (void)context;
+    return node->prefetches_done_count == NODE_PREFETCH_JOBS_MAX;
+}
+
+Test(net_turn, all_prefetch_jobs_run_at_the_same_time)
+{
+    static pthread_barrier_t barrier;
+    static struct prefetch prefetch = {&barrier};
+    static struct node_prefetch_job jobs[NODE_PREFETCH_JOBS_MAX];
+    cr_assert_eq(pthread_barrier_init(&barrier, NULL, NODE_PREFETCH_JOBS_MAX), 0);
+    for (uint32_t i = 0; i < NODE_PREFETCH_JOBS_MAX; i++) {
+        jobs[i] = (struct node_prefetch_job){.number = i, .prefetch = &prefetch};
+        node->io.prefetch(node->io.context, &jobs[i]);
+    }
+    cr_assert(world_run(are_prefetches_done, NULL, 20000));
+}
+
 static bool are_snapshots_done(void *context)
 {
     return node->snapshots_done_count == *(const uint32_t *)context;

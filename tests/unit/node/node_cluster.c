@@ -249,6 +249,18 @@ static void io_set_timer(void *context, uint64_t deadline_ns)
     site->timer_ns = deadline_ns;
 }
 
+static void io_prefetch(void *context, struct node_prefetch_job *job)
+{
+    struct site *site = context;
+    cr_assert_null(site->prefetches[job->number]);
+    site->prefetches[job->number] = job;
+}
+
+static bool io_is_cold(void *context)
+{
+    return ((const struct site *)context)->is_cold;
+}
+
 static bool io_delays_fetch(void *context, const struct fetch *fetch)
 {
     (void)fetch;
@@ -385,6 +397,8 @@ enum tl_err site_try_start(struct site *site)
         .flush = io_flush,
         .log_read = io_log_read,
         .snapshot = io_snapshot,
+        .prefetch = io_prefetch,
+        .is_cold = io_is_cold,
         .send = io_send,
         .send_urgent = io_send_urgent,
         .backlog = io_backlog,
@@ -446,6 +460,7 @@ void site_kill(struct site *site)
     log_reader_destroy(TL_TAKE(&site->reader));
     site->batches_count = 0;
     site->reads_count = 0;
+    memset(site->prefetches, 0, sizeof site->prefetches);
     site->snapshots_count = 0;
     site->flush = NULL;
     node_close(node);
@@ -666,6 +681,12 @@ static bool work(struct site *site)
     }
     while (site->reads_count > 0 && !site->holds_reads) {
         run_read(site);
+        has_worked = true;
+    }
+    for (uint32_t i = 0; i < NODE_PREFETCH_JOBS_MAX && !site->holds_prefetches; i++) {
+        if (site->prefetches[i] == NULL) continue;
+        prefetch_run(site->prefetches[i]->prefetch);
+        node_on_prefetch_done(site->node, TL_TAKE(&site->prefetches[i]));
         has_worked = true;
     }
     bool holds_snapshots =

@@ -51,12 +51,15 @@ struct site {
     uint32_t reads_count;
     struct node_snapshot_job *snapshots[8];
     uint32_t snapshots_count;
+    struct node_prefetch_job *prefetches[NODE_PREFETCH_JOBS_MAX]; /* by number; NULL if free */
 
     /* What a test may set. */
     bool holds_log;
     bool holds_flush;
     bool holds_reads;
     bool holds_fetches;
+    bool holds_prefetches;
+    bool is_cold;
     bool holds_snapshots;
     bool holds_finish;     /* ... only those that finish a table */
     bool skews_rows;       /* the site diverges: its rows get a later time than their entries */

@@ -635,3 +635,104 @@ Test(node_fetch, as_many_may_wait_as_there_may_be_requests)
     free(queries);
     cluster_destroy(cluster);
 }
+
+/* ---- prefetches ---- */
+
+static uint32_t count_prefetch_jobs(const struct site *site)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < NODE_PREFETCH_JOBS_MAX; i++) count += site->prefetches[i] != NULL;
+    return count;
+}
+
+static struct site *form_cold_site(void)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[0];
+    struct kv_result result;
+    cluster_form(cluster);
+    site->holds_prefetches = true; /* a warm node needs no prefetch */
+    cr_assert_eq(site_put(site, "key", "old", &result), TL_OK);
+    cr_assert_eq(count_prefetch_jobs(site), 0);
+    site->is_cold = true;
+    return site;
+}
+
+Test(node_fetch, a_cold_node_prefetches_an_entry_before_its_commit_and_applies_it_afterwards)
+{
+    struct site *site = form_cold_site();
+    struct effort put;
+    site->holds_log = true;
+    cr_assert_eq(effort_start(&put, site, effort_entry("key", "new", false, 1, 0), 9 * CLUSTER_S),
+                 TL_OK);
+    cluster_pass(site->cluster, CLUSTER_MS);
+    cr_assert_eq(count_prefetch_jobs(site), 1);
+    site->holds_log = false;
+    cluster_pass(site->cluster, CLUSTER_S);
+    cr_assert_str_eq(site_get(site, "key"), "old");
+    site->holds_prefetches = false;
+    cr_assert(cluster_run(site->cluster, CLUSTER_MS, effort_is_over, &put));
+    cr_assert_str_eq(site_get(site, "key"), "new");
+    cluster_destroy(site->cluster);
+}
+
+Test(node_fetch, scans_leave_prefetch_jobs_for_lookups_and_waiting_fetches_can_end)
+{
+    static struct query scans[NODE_PREFETCH_JOBS_MAX + 1];
+    static struct query get;
+    struct site *site = form_cold_site();
+    for (uint32_t i = 0; i < TL_COUNT_OF(scans); i++) {
+        const struct fetch page = {.kind = FETCH_PAGE, .rows_max = 10};
+        cr_assert_eq(start(&scans[i], site, page, i == 1 ? CLUSTER_S : 9 * CLUSTER_S), TL_OK);
+        cluster_pass(site->cluster, CLUSTER_MS);
+    }
+    uint32_t jobs_count = count_prefetch_jobs(site);
+    const struct fetch row = {.kind = FETCH_ROW, .key = bytes_of("key")};
+    cr_assert_eq(start(&get, site, row, 9 * CLUSTER_S), TL_OK);
+    cluster_pass(site->cluster, CLUSTER_MS);
+    cr_assert_eq(count_prefetch_jobs(site), jobs_count + 1);
+
+    node_fetch_cancel(site->node, &scans[0].fetch);                      /* in a job */
+    node_fetch_cancel(site->node, &scans[NODE_PREFETCH_JOBS_MAX].fetch); /* in the queue */
+    expect_end(site->cluster, &scans[1], TL_ERR_TIMEOUT);
+    site->holds_prefetches = false;
+    expect_end(site->cluster, &get, TL_OK);
+    expect_end(site->cluster, &scans[NODE_PREFETCH_JOBS_MAX - 1], TL_OK);
+    cr_assert_str_eq(scans[NODE_PREFETCH_JOBS_MAX - 1].rows, "key=old ");
+    cr_assert_eq(scans[0].calls_count + scans[NODE_PREFETCH_JOBS_MAX].calls_count, 0);
+    cluster_destroy(site->cluster);
+}
+
+Test(node_fetch, requests_proceed_without_a_prefetch_job_that_is_stuck)
+{
+    static struct query get;
+    struct site *site = form_cold_site();
+    const struct fetch row = {.kind = FETCH_ROW, .key = bytes_of("key")};
+    cr_assert_eq(start(&get, site, row, 15 * CLUSTER_S), TL_OK);
+    expect_end(site->cluster, &get, TL_OK);
+    struct kv_result result;
+    cr_assert_eq(site_put(site, "key", "new", &result), TL_OK);
+    cr_assert_eq(count_prefetch_jobs(site), 1);
+    cluster_destroy(site->cluster);
+}
+
+Test(node_fetch, a_turn_stops_applying_when_its_time_is_up)
+{
+    static struct effort puts[20];
+    struct site *site = form_cold_site();
+    site->is_cold = false;
+    site->holds_log = true;
+    for (uint32_t i = 0; i < TL_COUNT_OF(puts); i++) {
+        struct buf *entry = effort_entry("key", "new", false, 0, 0);
+        cr_assert_eq(effort_start(&puts[i], site, entry, 9 * CLUSTER_S), TL_OK);
+    }
+    cluster_pass(site->cluster, CLUSTER_MS);
+    raft_index before = site_applied(site);
+    site->holds_log = false;
+    site->tick_ns = NODE_APPLY_TURN_NS;
+    while (site_applied(site) == before) cr_assert(cluster_step(site->cluster));
+    cr_assert_leq(site_applied(site), before + 2);
+    site->tick_ns = 0;
+    cr_assert(cluster_run(site->cluster, CLUSTER_S, effort_is_over, &puts[TL_COUNT_OF(puts) - 1]));
+    cluster_destroy(site->cluster);
+}

@@ -1,7 +1,7 @@
 /* list.h - lists of requests, which are linked through the requests themselves. */
 
-#ifndef TL_NODE_REQUESTS_LIST_H
-#define TL_NODE_REQUESTS_LIST_H
+#ifndef TL_NODE_HOST_LIST_H
+#define TL_NODE_HOST_LIST_H
 
 #include "trilith/base/assert.h"
 

@@ -1,0 +1,173 @@
+/* kv_prefetch.c - the items that each command reads. */
+
+#include "trilith/kv/kv_prefetch.h"
+
+#include <stdlib.h>
+
+#include "kv_internal.h"
+#include "trilith/wire/restore.h"
+#include "trilith/wire/snapshot_chunk.h"
+
+#define SMALL_TXN_KEYS_MAX 8u
+#define QUEUE_STEP 64u /* the least number of queue items that are added at once */
+
+static struct txn *decode_txn(struct bytes source)
+{
+    struct txn *txn = malloc(sizeof *txn);
+    TL_ASSERT(txn != NULL);
+    enum tl_err err = txn_decode(source, txn);
+    TL_ASSERT(err == TL_OK); /* command_decode() has checked the transaction */
+    return txn;
+}
+
+/* What a command reads. */
+enum reads {
+    READS_FEW_KEYS,
+    READS_MANY_KEYS,
+    READS_RANGES, /* items that depend on what the entries before it delete */
+};
+
+static enum reads reads_of_txn(struct bytes source)
+{
+    struct txn *txn = decode_txn(source);
+    uint32_t ops_count = TL_MAX(txn->ops_count[TXN_THEN], txn->ops_count[TXN_ELSE]);
+    bool is_small = txn->conditions_count + ops_count <= SMALL_TXN_KEYS_MAX;
+    enum reads reads = is_small ? READS_FEW_KEYS : READS_MANY_KEYS;
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            enum command_type type = txn->ops[branch][i].type;
+            if (type == COMMAND_DELETE_RANGE || type == COMMAND_TXN) reads = READS_RANGES;
+        }
+    }
+    free(txn);
+    return reads;
+}
+
+static enum reads reads_of(const struct buf *entry)
+{
+    if (entry_type_of(entry) != ENTRY_COMMAND) return READS_FEW_KEYS;
+    struct command command;
+    switch (command_type_of(entry_payload(entry))) {
+    case COMMAND_TICK:
+    case COMMAND_REVOKE:
+    case COMMAND_DELETE_RANGE:
+        return READS_RANGES;
+    case COMMAND_TXN:
+        if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
+        return reads_of_txn(command.value);
+    default:
+        return READS_FEW_KEYS; /* the many keys of a load are neighbours */
+    }
+}
+
+bool kv_prefetch_is_required(const struct buf *entry)
+{
+    return reads_of(entry) != READS_FEW_KEYS;
+}
+
+/* Adds the items of one kind whose keys begin with a number in [first, end), and the items that
+ * they refer to. */
+static void add_numbered(struct prefetch *prefetch, enum env_key_kind kind, uint64_t first,
+                         uint64_t end)
+{
+    uint8_t keys[2][1 + sizeof(uint64_t)] = {{(uint8_t)kind}, {(uint8_t)kind}};
+    put_u64_be(keys[0] + 1, first);
+    put_u64_be(keys[1] + 1, end);
+    const struct prefetch_range range = {.start = bytes_make(keys[0], sizeof keys[0]),
+                                         .end = bytes_make(keys[1], sizeof keys[1]),
+                                         .items_max = KV_DELETION_KEYS_MAX + 1,
+                                         .bytes_max = SIZE_MAX,
+                                         .follows_references = true};
+    prefetch_add_range(prefetch, &range);
+}
+
+/* Adds the record of an idempotency key, and the oldest records, which the entries up to `index`
+ * may evict. */
+static void add_records(struct prefetch *prefetch, const struct kv_state *state, raft_index index,
+                        struct hash128 key, uint64_t *queue_position)
+{
+    uint8_t record_key[1 + HASH_BYTES] = {ENV_KEY_RECORD};
+    hash_put(record_key + 1, key);
+    prefetch_add_key(prefetch, bytes_make(record_key, sizeof record_key));
+    uint64_t oldest = TL_MAX(state->group.records_first, state->oldest_record_position);
+    uint64_t end = oldest + (index - state->group.index) * RECORD_EVICT_MAX;
+    uint64_t first = TL_MAX(*queue_position, oldest);
+    if (first >= end || first >= state->group.records_next) return;
+    *queue_position = TL_MIN(end + QUEUE_STEP, state->group.records_next);
+    add_numbered(prefetch, ENV_KEY_QUEUE, first, *queue_position);
+}
+
+static void add_txn(struct prefetch *prefetch, struct bytes source);
+
+static void add_op(struct prefetch *prefetch, const struct txn_op *op)
+{
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    if (op->lease != 0)
+        prefetch_add_key(prefetch, lease_key_make(op->lease, bytes_make(NULL, 0), buffer));
+    if (op->type == COMMAND_TXN) {
+        add_txn(prefetch, op->value);
+    } else if (op->type == COMMAND_DELETE_RANGE) {
+        prefetch_add_rows(prefetch, (struct prefetch_range){.start = op->key,
+                                                            .end = op->value,
+                                                            .items_max = KV_DELETION_KEYS_MAX + 1,
+                                                            .bytes_max = KV_DELETION_BYTES_MAX});
+    } else if (op->key.count > 0) {
+        prefetch_add_row(prefetch, op->key);
+    }
+}
+
+/* Adds the keys of both branches of a transaction. */
+static void add_txn(struct prefetch *prefetch, struct bytes source)
+{
+    struct txn *txn = decode_txn(source);
+    for (uint32_t i = 0; i < txn->conditions_count; i++)
+        prefetch_add_row(prefetch, txn->conditions[i].key);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++)
+            add_op(prefetch, &txn->ops[branch][i]);
+    }
+    free(txn);
+}
+
+static void add_load(struct prefetch *prefetch, struct bytes items)
+{
+    struct reader reader = reader_make(items);
+    struct bytes env_key;
+    struct bytes value;
+    while (reader_left(&reader) > 0 && snapshot_item_read(&reader, &env_key, &value))
+        prefetch_add_key(prefetch, env_key);
+}
+
+bool kv_prefetch_is_possible(const struct kv_state *state, const struct buf *entry)
+{
+    return entry_index(entry) == state->group.index + 1 || reads_of(entry) != READS_RANGES;
+}
+
+void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
+                     uint64_t *queue_position, struct prefetch *prefetch)
+{
+    raft_index index = entry_index(entry);
+    TL_ASSERT(index > state->group.index);
+    struct command command;
+    if (entry_type_of(entry) != ENTRY_COMMAND ||
+        command_decode(entry_payload(entry), &command) != TL_OK) {
+        return;
+    }
+    if (command.has_idempotency_key)
+        add_records(prefetch, state, index, command.idempotency_key, queue_position);
+    if (command.type == COMMAND_TICK) {
+        add_numbered(prefetch, ENV_KEY_DEADLINE, state->first_deadline_us,
+                     TL_MAX(state->group.lease_time_us, command.stamp_us) + 1);
+    } else if (command.type == COMMAND_REVOKE) {
+        prefetch_add_lease(prefetch, command.lease, bytes_make(NULL, 0), KV_DELETION_KEYS_MAX + 2,
+                           true);
+    } else if (command.type == COMMAND_LOAD) {
+        add_load(prefetch, command.value);
+    } else {
+        const struct txn_op op = {.type = command.type,
+                                  .lease = command.lease,
+                                  .key = command.key,
+                                  .value = command.value};
+        add_op(prefetch, &op);
+    }
+}

@@ -1,0 +1,368 @@
+/* lmdb_tree.c - reads the branch and leaf pages of LMDB to request pages in advance.
+ *
+ * Layout (lmdb 0.9, mdb.c "struct MDB_page" and "struct MDB_node"; 64-bit, native byte order): a
+ * page has its number u64, padding u16, flags u16, and the two bounds of its free space u16. The
+ * offsets u16 of its nodes follow, in the order of their keys. A node has a number u32, flags u16,
+ * the key's length u16, and the key. In a branch page, the number and the flags are the child's
+ * page number, and the first key is ignored. In a leaf, the number is the size of the value. The
+ * value follows the key, or the number of the first of the overflow pages that contain it.
+ *
+ * Pages may be damaged, so every offset and page number is checked before it is used.
+ */
+
+#include "lmdb_tree.h"
+
+#include <sys/mman.h>
+#include <unistd.h>
+
+#define PAGE_HEADER_BYTES 16u
+#define PAGE_FLAGS_AT 10u
+#define PAGE_LOWER_AT 12u
+#define PAGE_BRANCH 0x01u
+#define PAGE_LEAF 0x02u
+#define NODE_HEADER_BYTES 8u
+#define NODE_OVERFLOW 0x01u
+#define META_ROOT_AT (PAGE_HEADER_BYTES + 112u)
+#define META_TXN_ID_AT (PAGE_HEADER_BYTES + 128u)
+#define PAGE_NONE 0u /* page 0 is a meta page, so it is not part of a tree */
+
+/* The kernel ignores the part of a request that exceeds the device's read-ahead size, which is at
+ * least this large by default. */
+#define REQUEST_BYTES_MAX (128u * 1024u)
+#define LARGE_VALUE_BYTES (12u * 1024u) /* a smaller value costs at most four page faults */
+#define LEAVES_BEFORE_READ_AHEAD 4u
+#define LEAVES_AHEAD_MAX 512u
+#define VALUES_AHEAD_BYTES_MIN (64u * 1024u)
+#define VALUES_AHEAD_BYTES_MAX (4u * 1024u * 1024u)
+/* The limit of the values and following leaves that one call of lmdb_tree_prefetch() requests. */
+#define PREFETCH_BYTES_MAX (8u * 1024u * 1024u)
+
+/* ---- pages and nodes ---- */
+
+struct node {
+    uint32_t number;
+    uint16_t flags;
+    struct bytes key;
+};
+
+static uint16_t native_u16(const uint8_t *at)
+{
+    uint16_t value;
+    memcpy(&value, at, sizeof value);
+    return value;
+}
+
+static uint64_t native_u64(const uint8_t *at)
+{
+    uint64_t value;
+    memcpy(&value, at, sizeof value);
+    return value;
+}
+
+uint64_t lmdb_tree_newest_root(const uint8_t *map, size_t page_bytes)
+{
+    const uint8_t *second = map + page_bytes;
+    bool is_second = native_u64(second + META_TXN_ID_AT) > native_u64(map + META_TXN_ID_AT);
+    return native_u64((is_second ? second : map) + META_ROOT_AT);
+}
+
+static bool is_leaf(const uint8_t *page)
+{
+    return (native_u16(page + PAGE_FLAGS_AT) & PAGE_LEAF) != 0;
+}
+
+static uint32_t nodes_count_of(const uint8_t *page)
+{
+    return (native_u16(page + PAGE_LOWER_AT) - PAGE_HEADER_BYTES) / 2;
+}
+
+/* Reads a branch page or leaf. Returns NULL if the page is not valid or has no nodes. */
+static const uint8_t *read_page(const struct lmdb_tree *tree, uint64_t number)
+{
+    if (number == PAGE_NONE || number >= tree->pages_count) return NULL;
+    const uint8_t *page = tree->map + number * tree->page_bytes;
+    uint16_t lower = native_u16(page + PAGE_LOWER_AT);
+    bool is_valid = native_u64(page) == number &&
+                    (native_u16(page + PAGE_FLAGS_AT) & (PAGE_BRANCH | PAGE_LEAF)) != 0 &&
+                    lower >= PAGE_HEADER_BYTES + 2 && lower <= tree->page_bytes;
+    return is_valid ? page : NULL;
+}
+
+/* Returns a node of a page, or a zeroed node if the node does not lie within the page. */
+static struct node node_at(const struct lmdb_tree *tree, const uint8_t *page, uint32_t index)
+{
+    struct node node = {0};
+    size_t offset_at = PAGE_HEADER_BYTES + 2 * (size_t)index;
+    if (offset_at + 2 > tree->page_bytes) return node;
+    size_t at = native_u16(page + offset_at);
+    if (at + NODE_HEADER_BYTES > tree->page_bytes) return node;
+    size_t key_bytes = native_u16(page + at + 6);
+    uint16_t flags = native_u16(page + at + 4);
+    size_t link_bytes = is_leaf(page) && (flags & NODE_OVERFLOW) != 0 ? sizeof(uint64_t) : 0;
+    if (at + NODE_HEADER_BYTES + key_bytes + link_bytes > tree->page_bytes) return node;
+    memcpy(&node.number, page + at, sizeof node.number);
+    node.flags = flags;
+    node.key = bytes_make(page + at + NODE_HEADER_BYTES, key_bytes);
+    return node;
+}
+
+static uint64_t child_at(const struct lmdb_tree *tree, const uint8_t *branch, uint32_t index)
+{
+    struct node node = node_at(tree, branch, index);
+    return node.number | (uint64_t)node.flags << 32;
+}
+
+/* Returns the index of the first key >= `key` in a leaf, or of the child of a branch page that
+ * covers `key`. */
+static uint32_t find_node(const struct lmdb_tree *tree, const uint8_t *page, struct bytes key)
+{
+    uint32_t branch = is_leaf(page) ? 0 : 1;
+    uint32_t low = branch;
+    uint32_t high = nodes_count_of(page);
+    while (low < high) {
+        uint32_t middle = low + (high - low) / 2;
+        int order = bytes_compare(node_at(tree, page, middle).key, key);
+        if (order == 0) return middle;
+        if (order < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low - branch;
+}
+
+/* ---- requests ---- */
+
+static void request_bytes(const uint8_t *data, size_t count)
+{
+    uintptr_t end = (uintptr_t)data + count;
+    uintptr_t at = (uintptr_t)data - (uintptr_t)data % (uintptr_t)sysconf(_SC_PAGESIZE);
+    for (; at < end; at += REQUEST_BYTES_MAX) {
+        /* After a failure, the pages are read when they are accessed. */
+        (void)madvise((void *)at, TL_MIN(end - at, REQUEST_BYTES_MAX), MADV_WILLNEED);
+    }
+}
+
+void lmdb_request_value(struct bytes value)
+{
+    /* A larger size can come only from a damaged page. */
+    if (value.count >= LARGE_VALUE_BYTES)
+        request_bytes(value.data, TL_MIN(value.count, VALUES_AHEAD_BYTES_MAX));
+}
+
+/* Adjacent pages that are collected to be requested together. */
+struct run {
+    const uint8_t *first;
+    size_t bytes;
+    size_t total_bytes; /* the size of all pages that have been added to any run */
+};
+
+static void run_submit(struct run *run)
+{
+    if (run->bytes > 0) request_bytes(run->first, run->bytes);
+    run->bytes = 0;
+}
+
+static void run_add(struct run *run, const struct lmdb_tree *tree, uint64_t number, uint64_t count)
+{
+    if (number == PAGE_NONE || number >= tree->pages_count || count > tree->pages_count - number)
+        return;
+    const uint8_t *first = tree->map + number * tree->page_bytes;
+    size_t bytes = count * tree->page_bytes;
+    uintptr_t offset = (uintptr_t)first - (uintptr_t)run->first;
+    if (offset < run->bytes && bytes <= run->bytes - offset) return;
+    run->total_bytes += bytes;
+    if (run->bytes == 0 || offset != run->bytes) {
+        if (first + bytes != run->first) run_submit(run);
+        run->first = first;
+    }
+    run->bytes += bytes;
+}
+
+/* Adds the overflow pages of a leaf's node to the run, if the node has any. */
+static void add_value(struct run *run, const struct lmdb_tree *tree, struct node node,
+                      size_t value_bytes_max)
+{
+    if ((node.flags & NODE_OVERFLOW) == 0) return;
+    size_t bytes = node.number <= TL_MIN(value_bytes_max, VALUES_AHEAD_BYTES_MAX) ? node.number : 1;
+    run_add(run, tree, native_u64(node.key.data + node.key.count),
+            (PAGE_HEADER_BYTES + bytes - 1) / tree->page_bytes + 1);
+}
+
+/* ---- paths ---- */
+
+/* Adds a page to the path, at the node for `key`. Returns the number of the page's child for `key`,
+ * or PAGE_NONE if the page is a leaf. The path becomes empty if the page is not valid. */
+static uint64_t path_descend(struct lmdb_path *path, const struct lmdb_tree *tree, uint64_t number,
+                             struct bytes key)
+{
+    const uint8_t *page = path->depth < LMDB_TREE_DEPTH_MAX ? read_page(tree, number) : NULL;
+    if (page == NULL) {
+        path->depth = 0;
+        return PAGE_NONE;
+    }
+    uint32_t index = find_node(tree, page, key);
+    path->pages[path->depth] = page;
+    path->indexes[path->depth++] = index;
+    return is_leaf(page) ? PAGE_NONE : child_at(tree, page, index);
+}
+
+static void path_find(struct lmdb_path *path, const struct lmdb_tree *tree, struct bytes key)
+{
+    path->depth = 0;
+    for (uint64_t number = tree->root; number != PAGE_NONE;) {
+        number = path_descend(path, tree, number, key);
+    }
+}
+
+static bool has_next_node(const struct lmdb_path *path, uint32_t level, bool is_reverse)
+{
+    uint32_t index = path->indexes[level];
+    return is_reverse ? index > 0 : index + 1 < nodes_count_of(path->pages[level]);
+}
+
+/* Moves the branch pages of the path to the next leaf, and returns that leaf's number without
+ * reading it. Returns PAGE_NONE after the last leaf, or if the next leaf lies beyond `end`, unless
+ * `end` is empty. */
+static uint64_t path_next_leaf(struct lmdb_path *path, const struct lmdb_tree *tree,
+                               bool is_reverse, struct bytes end)
+{
+    uint32_t branches_count = path->depth > 0 ? path->depth - 1 : 0;
+    uint32_t level = branches_count;
+    while (level > 0 && !has_next_node(path, level - 1, is_reverse)) level--;
+    if (level-- == 0) return PAGE_NONE;
+    uint32_t *index = &path->indexes[level];
+    struct bytes boundary = node_at(tree, path->pages[level], *index + (is_reverse ? 0 : 1)).key;
+    int order = end.count > 0 ? bytes_compare(boundary, end) : 0;
+    if (is_reverse ? order < 0 : order > 0) return PAGE_NONE;
+    *index = is_reverse ? *index - 1 : *index + 1;
+    uint64_t number = child_at(tree, path->pages[level], *index);
+    while (++level < branches_count) {
+        const uint8_t *page = read_page(tree, number);
+        if (page == NULL || is_leaf(page)) {
+            path->depth = 0;
+            return PAGE_NONE;
+        }
+        path->pages[level] = page;
+        path->indexes[level] = is_reverse ? nodes_count_of(page) - 1 : 0;
+        number = child_at(tree, page, path->indexes[level]);
+    }
+    return number;
+}
+
+/* Adds up to `count` leaves that follow the path's leaf to the run, and moves the path to the last
+ * of them. */
+static void add_leaves(struct run *run, struct lmdb_path *path, const struct lmdb_tree *tree,
+                       bool is_reverse, struct bytes end, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        uint64_t number = path_next_leaf(path, tree, is_reverse, end);
+        if (number == PAGE_NONE) return;
+        run_add(run, tree, number, 1);
+    }
+}
+
+/* ---- searches ---- */
+
+/* Adds the pages that a search reads after its leaf to the run. */
+static void add_after_leaf(struct run *run, struct lmdb_search *search)
+{
+    const struct lmdb_tree *tree = search->tree;
+    struct lmdb_path *path = &search->path;
+    const uint8_t *leaf = path->pages[path->depth - 1];
+    uint32_t index = path->indexes[path->depth - 1];
+    uint32_t count = nodes_count_of(leaf);
+    bool is_found = index < count && bytes_equal(node_at(tree, leaf, index).key, search->key);
+    /* The lookup of an absent key checks both neighbours, which may be in other leaves. */
+    if (index < count) {
+        add_value(run, tree, node_at(tree, leaf, index), is_found ? search->value_bytes_max : 0);
+    }
+    if (!is_found && index > 0) add_value(run, tree, node_at(tree, leaf, index - 1), 0);
+    if (!is_found && (index == 0 || index == count)) {
+        struct lmdb_path copy = *path;
+        add_leaves(run, &copy, tree, index == 0, bytes_make(NULL, 0), 1);
+    }
+    if (search->end.count == 0 || count == 0) return;
+    uint32_t leaves_count = TL_MIN(search->items_count / count + 1, LEAVES_AHEAD_MAX);
+    add_leaves(run, path, tree, search->is_reverse, search->end, leaves_count);
+}
+
+void lmdb_tree_prefetch(struct lmdb_search *searches, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        searches[i].path.depth = 0;
+        searches[i].next_page = searches[i].tree->root;
+    }
+    struct run after_leaves = {0};
+    for (bool has_more = true; has_more;) {
+        struct run children = {0};
+        has_more = false;
+        for (struct lmdb_search *search = searches; search < searches + count; search++) {
+            if (search->next_page == PAGE_NONE) continue;
+            struct lmdb_path *path = &search->path;
+            search->next_page = path_descend(path, search->tree, search->next_page, search->key);
+            if (search->next_page != PAGE_NONE) {
+                run_add(&children, search->tree, search->next_page, 1);
+                has_more = true;
+            } else if (path->depth > 0 && is_leaf(path->pages[path->depth - 1]) &&
+                       after_leaves.total_bytes < PREFETCH_BYTES_MAX) {
+                add_after_leaf(&after_leaves, search);
+            }
+        }
+        run_submit(&children);
+        run_submit(&after_leaves);
+    }
+}
+
+/* ---- cursors ---- */
+
+static void enter_leaf(struct lmdb_read_ahead *ahead, struct bytes key)
+{
+    ahead->items_ahead = 0;
+    if (ahead->leaves_count < LEAVES_AHEAD_MAX) ahead->leaves_count++;
+    if (ahead->leaves_count < LEAVES_BEFORE_READ_AHEAD) return;
+    if (ahead->leaves_ahead == 0) {
+        path_find(&ahead->path, ahead->tree, key);
+    } else if (--ahead->leaves_ahead > ahead->leaves_count / 2) {
+        return;
+    }
+    struct run run = {0};
+    add_leaves(&run, &ahead->path, ahead->tree, ahead->is_reverse, bytes_make(NULL, 0),
+               ahead->leaves_count - ahead->leaves_ahead);
+    run_submit(&run);
+    ahead->leaves_ahead = ahead->leaves_count;
+}
+
+/* Requests the values of the current leaf, from that of `key` on. */
+static void request_values(struct lmdb_read_ahead *ahead, struct bytes key)
+{
+    const struct lmdb_tree *tree = ahead->tree;
+    const uint8_t *leaf = read_page(tree, (uint64_t)(ahead->leaf - tree->map) / tree->page_bytes);
+    if (leaf == NULL || !is_leaf(leaf)) return;
+    size_t bytes_max =
+        TL_MIN(TL_MAX(ahead->value_bytes, VALUES_AHEAD_BYTES_MIN), VALUES_AHEAD_BYTES_MAX);
+    struct run run = {0};
+    uint32_t index = find_node(tree, leaf, key);
+    while (index < nodes_count_of(leaf) && run.total_bytes < bytes_max) {
+        add_value(&run, tree, node_at(tree, leaf, index), ahead->value_bytes_max);
+        ahead->items_ahead++;
+        index = ahead->is_reverse ? index - 1 : index + 1; /* wraps around before the first node */
+    }
+    run_submit(&run);
+    ahead->value_bytes += run.total_bytes;
+}
+
+void lmdb_read_ahead_step(struct lmdb_read_ahead *ahead, struct bytes key, struct bytes value)
+{
+    const struct lmdb_tree *tree = ahead->tree;
+    if ((uintptr_t)key.data - (uintptr_t)ahead->leaf >= tree->page_bytes) {
+        uintptr_t offset = (uintptr_t)key.data - (uintptr_t)tree->map;
+        if (offset >= tree->pages_count * tree->page_bytes) return;
+        ahead->leaf = key.data - offset % tree->page_bytes;
+        enter_leaf(ahead, key);
+    }
+    bool is_in_leaf = (uintptr_t)value.data - (uintptr_t)ahead->leaf <= tree->page_bytes;
+    if (!is_in_leaf && ahead->items_ahead == 0) request_values(ahead, key);
+    if (ahead->items_ahead > 0) ahead->items_ahead--;
+}

@@ -1,0 +1,370 @@
+/* prefetch.c - reads keys and ranges in rounds.
+ *
+ * A round first requests the pages of all its tasks in parallel (lmdb_tree.h), and then executes
+ * each task as an ordinary read of the view. That maps the pages, and finds the items that the
+ * task's items refer to, which are the tasks of the next round. The longest chain of references is
+ * deadline -> keys of a lease -> row -> lease.
+ */
+
+#include "trilith/store/prefetch.h"
+
+#include <stdlib.h>
+
+#include "../table/table_internal.h"
+#include "trilith/wire/lease.h"
+#include "view_internal.h"
+
+#define READERS_MAX 32u /* more than the number of groups */
+/* The limits of a unit, which are larger than what one log entry can delete. */
+#define UNIT_ITEMS_MAX 8192u
+#define UNIT_BYTES_MAX (5u * 1024u * 1024u)
+#define DEFER_AFTER_BYTES (8u * 1024u * 1024u)
+/* The limits of the deleted items in a walk: within its range, and directly after it. A tick skips
+ * the latter to find the next deadline. */
+#define DELETED_MAX (4u * MEMTABLE_ROWS_MAX)
+#define DELETED_AFTER_MAX 1024u
+
+struct unit {
+    uint32_t items_count;       /* the items that have been read so far */
+    size_t bytes;               /* the size of these items */
+    uint32_t range_items_count; /* the result of prefetch_items_count() */
+    bool is_deferred;
+};
+
+/* A key or a range. A key is a range with an empty end. */
+struct task {
+    struct view_reader *reader;
+    uint32_t unit;
+    struct prefetch_range range;
+    uint8_t *keys; /* owned; the bytes of range.start and range.end */
+};
+
+struct prefetch {
+    struct views *views[READERS_MAX];
+    struct view_reader *readers[READERS_MAX];
+    uint32_t readers_count;
+    struct unit *units;
+    uint32_t units_count;
+    struct task *tasks;
+    uint32_t tasks_count;
+    /* The reader and the unit of the tasks that are added next. */
+    struct view_reader *reader;
+    uint32_t unit;
+    size_t bytes;        /* the size of the items that have been read so far */
+    uint64_t last_lease; /* the lease that was last added for a row; 0 if none */
+};
+
+/* Returns the array with capacity for one more element than `count`. The capacity is not stored,
+ * because it is the next power of two. */
+static void *grow(void *array, uint32_t count, size_t element_bytes)
+{
+    if ((count & (count - 1)) != 0) return array;
+    array = realloc(array, TL_MAX(2 * count, 1u) * element_bytes);
+    TL_ASSERT(array != NULL);
+    return array;
+}
+
+struct prefetch *prefetch_create(void)
+{
+    struct prefetch *prefetch = calloc(1, sizeof *prefetch);
+    TL_ASSERT(prefetch != NULL);
+    return prefetch;
+}
+
+void prefetch_destroy(struct prefetch *prefetch)
+{
+    if (prefetch == NULL) return;
+    for (uint32_t i = 0; i < prefetch->readers_count; i++)
+        view_reader_destroy(prefetch->readers[i]);
+    for (uint32_t i = 0; i < prefetch->tasks_count; i++) free(prefetch->tasks[i].keys);
+    free(prefetch->tasks);
+    free(prefetch->units);
+    free(prefetch);
+}
+
+bool prefetch_select(struct prefetch *prefetch, struct views *views)
+{
+    for (uint32_t i = 0; i < prefetch->readers_count; i++) {
+        prefetch->reader = prefetch->readers[i];
+        if (prefetch->views[i] == views) return true;
+    }
+    prefetch->reader = NULL;
+    struct view_reader *reader = NULL;
+    raft_index applied;
+    if (prefetch->readers_count == READERS_MAX || view_reader_create(views, &reader) != TL_OK)
+        return false;
+    if (view_begin(reader, &applied, NULL) != TL_OK) {
+        view_reader_destroy(reader);
+        return false;
+    }
+    prefetch->views[prefetch->readers_count] = views;
+    prefetch->readers[prefetch->readers_count++] = prefetch->reader = reader;
+    return true;
+}
+
+/* ---- adding tasks ---- */
+
+uint32_t prefetch_begin_unit(struct prefetch *prefetch)
+{
+    prefetch->units = grow(prefetch->units, prefetch->units_count, sizeof(struct unit));
+    prefetch->unit = prefetch->units_count++;
+    prefetch->units[prefetch->unit] = (struct unit){.range_items_count = PREFETCH_UNLIMITED};
+    return prefetch->unit;
+}
+
+uint32_t prefetch_units_count(const struct prefetch *prefetch)
+{
+    return prefetch->units_count;
+}
+
+void prefetch_add_range(struct prefetch *prefetch, const struct prefetch_range *range)
+{
+    TL_ASSERT(prefetch->reader != NULL && prefetch->units_count > 0);
+    TL_ASSERT(range->start.count > 0 && range->start.count <= ENV_KEY_BYTES_MAX);
+    prefetch->tasks = grow(prefetch->tasks, prefetch->tasks_count, sizeof(struct task));
+    uint8_t *keys = malloc(range->start.count + range->end.count);
+    TL_ASSERT(keys != NULL);
+    memcpy(keys, range->start.data, range->start.count);
+    if (range->end.count > 0) memcpy(keys + range->start.count, range->end.data, range->end.count);
+    struct task *task = &prefetch->tasks[prefetch->tasks_count++];
+    *task = (struct task){
+        .reader = prefetch->reader, .unit = prefetch->unit, .range = *range, .keys = keys};
+    task->range.start.data = keys;
+    task->range.end.data = keys + range->start.count;
+}
+
+void prefetch_add_rows(struct prefetch *prefetch, struct prefetch_range range)
+{
+    static const uint8_t next_kind = ENV_KEY_ROW + 1;
+    uint8_t start[ENV_KEY_BYTES_MAX];
+    uint8_t end[ENV_KEY_BYTES_MAX];
+    range.start = env_key_make(ENV_KEY_ROW, range.start, start);
+    range.end =
+        range.end.count > 0 ? env_key_make(ENV_KEY_ROW, range.end, end) : bytes_make(&next_kind, 1);
+    prefetch_add_range(prefetch, &range);
+}
+
+void prefetch_add_key(struct prefetch *prefetch, struct bytes env_key)
+{
+    prefetch_add_range(prefetch, &(struct prefetch_range){.start = env_key});
+}
+
+void prefetch_add_row(struct prefetch *prefetch, struct bytes key)
+{
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    prefetch_add_key(prefetch, env_key_make(ENV_KEY_ROW, key, buffer));
+}
+
+void prefetch_add_lease(struct prefetch *prefetch, uint64_t id, struct bytes after,
+                        uint32_t items_max, bool follows_references)
+{
+    static const uint8_t next_kind = ENV_KEY_LEASE + 1;
+    uint8_t start[ENV_KEY_BYTES_MAX];
+    uint8_t end[ENV_KEY_BYTES_MAX];
+    const struct bytes none = bytes_make(NULL, 0);
+    if (after.count > 0) prefetch_add_key(prefetch, lease_key_make(id, none, start));
+    const struct prefetch_range range = {
+        .start = lease_key_make(id, after, start),
+        .end = id < UINT64_MAX ? lease_key_make(id + 1, none, end) : bytes_make(&next_kind, 1),
+        .items_max = items_max,
+        .bytes_max = SIZE_MAX,
+        .follows_references = follows_references,
+    };
+    prefetch_add_range(prefetch, &range);
+}
+
+uint32_t prefetch_count(const struct prefetch *prefetch)
+{
+    return prefetch->tasks_count;
+}
+
+bool prefetch_is_deferred(const struct prefetch *prefetch, uint32_t unit)
+{
+    TL_ASSERT(unit < prefetch->units_count);
+    return prefetch->units[unit].is_deferred;
+}
+
+uint32_t prefetch_items_count(const struct prefetch *prefetch, uint32_t unit)
+{
+    TL_ASSERT(unit < prefetch->units_count);
+    return prefetch->units[unit].range_items_count;
+}
+
+/* ---- executing tasks ---- */
+
+struct walk {
+    struct prefetch *prefetch;
+    struct prefetch_range range; /* a copy, because adding a task may move the array */
+    uint32_t items_count;
+    uint32_t deleted_count;
+    uint32_t deleted_after_count;
+    size_t bytes; /* the amount that counts against range.bytes_max */
+    bool is_cut;
+};
+
+static bool is_unit_full(const struct unit *unit)
+{
+    return unit->items_count >= UNIT_ITEMS_MAX || unit->bytes >= UNIT_BYTES_MAX;
+}
+
+/* Returns the size above which a task reads only the first page of a value. */
+static size_t value_bytes_max_of(const struct prefetch_range *range)
+{
+    if (range->has_no_values) return 0;
+    return range->value_bytes_max > 0 ? range->value_bytes_max + SMALLEST_PAGE_BYTES : SIZE_MAX;
+}
+
+static void touch(struct bytes value)
+{
+    const volatile uint8_t *data = value.data;
+    for (size_t at = 0; at < value.count; at += SMALLEST_PAGE_BYTES) (void)data[at];
+    if (value.count > 0) (void)data[value.count - 1];
+}
+
+/* Adds a task for the item that a deadline, a key of a lease or a queue item refers to. */
+static void add_referenced(struct prefetch *prefetch, struct bytes env_key, struct bytes value)
+{
+    struct deadline deadline;
+    struct queue_item item;
+    uint64_t id;
+    struct bytes key;
+    if (deadline_key_parse(env_key, &deadline) && deadline.lease != 0) {
+        prefetch_add_lease(prefetch, deadline.lease, bytes_make(NULL, 0), UNIT_ITEMS_MAX, true);
+    } else if (deadline_key_parse(env_key, &deadline)) {
+        prefetch_add_row(prefetch, deadline.key);
+    } else if (lease_key_parse(env_key, &id, &key) && key.count > 0) {
+        prefetch_add_row(prefetch, key);
+    } else if (env_key.data[0] == ENV_KEY_QUEUE && queue_item_decode(value, &item) == TL_OK) {
+        uint8_t record_key[1 + HASH_BYTES] = {ENV_KEY_RECORD};
+        hash_put(record_key + 1, item.key);
+        prefetch_add_key(prefetch, bytes_make(record_key, sizeof record_key));
+    }
+}
+
+/* Counts an item of which read_bytes have been read, and adds a task for the lease of a row.
+ * `header` is zeroed unless the item is a row. */
+static void take_item(struct prefetch *prefetch, const struct row_header *header, size_t read_bytes)
+{
+    prefetch->units[prefetch->unit].items_count++;
+    prefetch->units[prefetch->unit].bytes += read_bytes;
+    prefetch->bytes += read_bytes;
+    if (header->expiry.lease == 0 || header->expiry.lease == prefetch->last_lease) return;
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    prefetch->last_lease = header->expiry.lease;
+    prefetch_add_key(prefetch, lease_key_make(header->expiry.lease, bytes_make(NULL, 0), buffer));
+}
+
+static bool on_item(void *context, struct bytes env_key, struct bytes value)
+{
+    struct walk *walk = context;
+    struct prefetch *prefetch = walk->prefetch;
+    const struct prefetch_range *range = &walk->range;
+    if ((bytes_compare(env_key, range->end) < 0) == range->is_reverse) {
+        return range->follows_references && value.data == NULL &&
+               ++walk->deleted_after_count < DELETED_AFTER_MAX;
+    }
+    if (value.data == NULL) return ++walk->deleted_count < DELETED_MAX;
+    if (range->skips_start && bytes_equal(env_key, range->start)) return true;
+    walk->is_cut = walk->items_count >= range->items_max || walk->bytes >= range->bytes_max ||
+                   is_unit_full(&prefetch->units[prefetch->unit]);
+    if (walk->is_cut) return false;
+    /* Only the size of a row has been checked. The other items are small. */
+    struct row_header header = {0};
+    bool is_row = env_key.data[0] == ENV_KEY_ROW && row_decode(value, true, &header) == TL_OK;
+    bool is_whole = is_row && value.count <= value_bytes_max_of(range);
+    if (is_whole) touch(value);
+    walk->items_count++;
+    walk->bytes += env_key.count - 1 + (range->has_no_values ? 0 : header.value_bytes);
+    take_item(prefetch, &header, is_whole ? value.count : TL_MIN(value.count, SMALLEST_PAGE_BYTES));
+    if (range->follows_references) add_referenced(prefetch, env_key, value);
+    return true;
+}
+
+static void read_range(struct prefetch *prefetch, struct prefetch_range range)
+{
+    struct walk walk = {.prefetch = prefetch, .range = range};
+    struct table_reader *table = view_reader_table(prefetch->reader);
+    table_reader_set_read_ahead(table, true, value_bytes_max_of(&range));
+    enum tl_err err =
+        view_walk(prefetch->reader, range.start, range.is_reverse, on_item, &walk, NULL);
+    table_reader_set_read_ahead(table, false, 0);
+    prefetch->units[prefetch->unit].range_items_count =
+        err == TL_OK && walk.is_cut ? TL_MAX(walk.items_count, 1u) : PREFETCH_UNLIMITED;
+}
+
+/* Reads an item. Returns false instead if the item is a large row and defers_large is true. */
+static bool read_key(struct prefetch *prefetch, struct bytes env_key, bool defers_large)
+{
+    struct row_header header = {0};
+    struct bytes value;
+    if (env_key.data[0] != ENV_KEY_ROW) {
+        if (view_get(prefetch->reader, env_key, &value, NULL) != TL_OK) return true;
+    } else if (view_get_header(prefetch->reader, env_key, &header, NULL) != TL_OK) {
+        return true;
+    }
+    /* A value of this size is in the same page as its header. */
+    bool is_small = header.value_bytes <= SMALLEST_PAGE_BYTES / 2;
+    if (!is_small && defers_large) return false;
+    bool is_whole = is_small || (!is_unit_full(&prefetch->units[prefetch->unit]) &&
+                                 view_get(prefetch->reader, env_key, &value, NULL) == TL_OK);
+    take_item(prefetch, &header, is_whole ? header.value_bytes : 0);
+    return true;
+}
+
+/* Executes a task. With may_defer, its unit is deferred instead if the task is large. */
+static void execute(struct prefetch *prefetch, struct task task, bool may_defer)
+{
+    struct unit *unit = &prefetch->units[task.unit];
+    if (prefetch->reader != task.reader) prefetch->last_lease = 0;
+    prefetch->reader = task.reader;
+    prefetch->unit = task.unit;
+    if (unit->is_deferred) return;
+    if (task.range.end.count == 0) {
+        unit->is_deferred = !read_key(prefetch, task.range.start, may_defer);
+    } else if (may_defer) {
+        unit->is_deferred = true;
+    } else if (!is_unit_full(unit)) {
+        read_range(prefetch, task.range);
+    }
+}
+
+/* Requests the pages of the tasks in [first, end), apart from keys that are in a memtable. */
+static void request_pages(const struct prefetch *prefetch, uint32_t first, uint32_t end)
+{
+    struct lmdb_search *searches = malloc((end - first) * sizeof *searches);
+    TL_ASSERT(searches != NULL);
+    uint32_t count = 0;
+    for (const struct task *task = &prefetch->tasks[first]; task < &prefetch->tasks[end]; task++) {
+        const struct prefetch_range *range = &task->range;
+        struct memtable_version version;
+        if (range->end.count == 0 && view_find(view_reader_view(task->reader), 0, range->start,
+                                               view_reader_applied(task->reader), &version)) {
+            continue;
+        }
+        searches[count++] = (struct lmdb_search){
+            .tree = table_reader_tree(view_reader_table(task->reader)),
+            .key = range->start,
+            .end = range->end,
+            .is_reverse = range->is_reverse,
+            .items_count = range->items_max,
+            .value_bytes_max = value_bytes_max_of(range),
+        };
+    }
+    lmdb_tree_prefetch(searches, count);
+    free(searches);
+}
+
+void prefetch_run(struct prefetch *prefetch)
+{
+    for (uint32_t first = 0, end; first < prefetch->tasks_count; first = end) {
+        end = prefetch->tasks_count;
+        request_pages(prefetch, first, end);
+        bool may_defer = false;
+        for (uint32_t i = first; i < end; i++) {
+            /* The decision is made between two units, before their references are followed. */
+            if (first == 0 && i > 0 && prefetch->tasks[i].unit != prefetch->tasks[i - 1].unit)
+                may_defer = prefetch->bytes >= DEFER_AFTER_BYTES;
+            execute(prefetch, prefetch->tasks[i], may_defer);
+        }
+    }
+}
