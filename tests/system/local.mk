@@ -41,9 +41,9 @@ TESTS += $(sanitized_system_tests) $(release_system_tests)
 # ---- tests of `make check-system` ----
 # Each test has a target system-NAME, so that `make -j` runs several at once. The longest tests start first.
 SYSTEM_TESTS = resharding readiness dashboard members
-SYSTEM_TESTS += admin_commands alerts archive backup balancer_cli clocks compat_causal compat_key_value_store compat_kvs \
-    crash demo deployment dns_names documents etcd_clients etcd_differential etcd_hostile experiments export failover \
-    fsync growth h2o handover hostile http2 image lab large_restart library locks loop_latency moves node_config \
+SYSTEM_TESTS += admin_commands alerts archive backup balancer_cli clocks cold_cache compat_causal compat_key_value_store \
+    compat_kvs crash demo deployment dns_names documents etcd_clients etcd_differential etcd_hostile experiments export \
+    failover fsync growth h2o handover hostile http2 image lab large_restart library locks loop_latency moves node_config \
     old_names overview power_cut quickstart repair routing security security_clients security_hostile security_procedures \
     service sessions shards shards_status slow_flush small_machines snapshot space tentative upgrade watches
 

@@ -16,7 +16,8 @@ import socket
 import subprocess
 
 from lib.cluster import Cluster, program, run_trilith, wait_for
-from lib.needs import need_root, skip
+from lib.memory import Cgroup
+from lib.needs import need_root
 
 MIB, GIB = 1 << 20, 1 << 30
 SMALL_ADDRESS_SPACE = ["prlimit", f"--as={512 * GIB}"]
@@ -71,39 +72,6 @@ def small_address_space(count, *options):
 
 
 # ---- memory ----
-
-class Cgroup:
-    """A cgroup with a memory limit and no swap. The node runs in a child of it, like a container in a pod."""
-
-    def __init__(self, name, limit):
-        if os.path.exists("/sys/fs/cgroup/memory/memory.limit_in_bytes"):
-            with open("/proc/self/cgroup") as file:
-                top = "/sys/fs/cgroup/memory" + re.search(r":memory:(.*)", file.read())[1]
-            settings = {"memory.limit_in_bytes": limit, "memory.swappiness": 0}
-        else:
-            top, settings = "/sys/fs/cgroup", {"memory.max": limit, "memory.swap.max": 0}
-        self.path = f"{top}/trilith-test-{os.getpid()}-{name}"
-        self.settings = settings
-        self.wrapper = ["sh", "-c", f'echo $$ >{self.path}/node/cgroup.procs && exec "$@"', "sh"]
-
-    def __enter__(self):
-        limit_name = next(iter(self.settings))
-        with contextlib.suppress(OSError):
-            os.makedirs(f"{self.path}/node")
-        if not os.path.exists(f"{self.path}/{limit_name}"):
-            self.__exit__()
-            skip("this machine does not allow a cgroup with a memory limit")
-        for name, value in self.settings.items():
-            if os.path.exists(f"{self.path}/{name}"):       # A kernel without swap lacks its setting.
-                with open(f"{self.path}/{name}", "w") as file:
-                    file.write(str(value))
-        return self
-
-    def __exit__(self, *_):
-        for path in (f"{self.path}/node", self.path):
-            with contextlib.suppress(OSError):
-                os.rmdir(path)
-
 
 @contextlib.contextmanager
 def limited_cluster(count, limit, options=()):
