@@ -136,14 +136,14 @@ def repeat(cluster, paths, pause, is_running):
 
 
 def load(cluster, modes, seconds, with_scans=False):
-    """Shares the connections among the modes, and returns the figures as text."""
+    """`modes` has the number of connections for each mode. Returns the figures as text."""
     def is_running():
         return any(process.poll() is None for process in processes)
 
     with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
         processes = []
-        for mode in modes:
-            command = cluster.bench("--mode", mode, "--seconds", str(seconds), "--connections", str(64 // len(modes)),
+        for mode, connections in modes.items():
+            command = cluster.bench("--mode", mode, "--seconds", str(seconds), "--connections", str(connections),
                                     "--seed", str(random.randrange(1, 1 << 30)))
             processes.append(stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE)))
             stack.callback(processes[-1].kill)
@@ -161,7 +161,7 @@ def load(cluster, modes, seconds, with_scans=False):
     for mode, result in zip(modes, map(json.loads, outputs)):
         assert result["not_found"] == 0, result
         figures.append(f"{result['ops_per_s']} {mode}s/s (p99 {result['p99_us'] / 1000:.1f} ms, {result['failed']} failed)")
-        if modes == ["get"] and cluster.disk_rate:
+        if list(modes) == ["get"] and cluster.disk_rate:
             figures.append(f"{result['ops_per_s'] / cluster.disk_rate:.3f} of the disk's parallel rate")
         if len(modes) == 1:
             figures.append(f"{read / result['ok'] / 1024:.1f} KiB read for a {mode}")
@@ -207,9 +207,11 @@ def measure(cluster, part):
             cluster.wait_preferred_leaders()
     before, faults, read, start = cluster.elections(), cluster.summed(loop_faults), cluster.summed(read_bytes), time.monotonic()
     if part == "mixed":
-        figures = load(cluster, ["get", "put"], seconds or 300, with_scans=True)
+        # The slow disk writes only about 1,000 pages a second. More puts would be refused, because the flushes could not keep up.
+        puts = 32 if cluster.arguments.read_delay is None else 8
+        figures = load(cluster, {"get": 64 - puts, "put": puts}, seconds or 300, with_scans=True)
     elif part in ("gets", "puts"):
-        figures = load(cluster, [part[:-1]], seconds or 30)
+        figures = load(cluster, {part[:-1]: 64}, seconds or 30)
     else:
         if part == "scan":
             scan(cluster)
