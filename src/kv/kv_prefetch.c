@@ -120,11 +120,14 @@ static void add_op(struct prefetch *prefetch, const struct txn_op *op)
 static void add_txn(struct prefetch *prefetch, struct bytes source)
 {
     struct txn *txn = decode_txn(source);
-    for (uint32_t i = 0; i < txn->conditions_count; i++)
-        prefetch_add_row(prefetch, txn->conditions[i].key);
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++)
             add_op(prefetch, &txn->ops[branch][i]);
+    }
+    /* These come last, so that their values do not use up the limit of the operations. */
+    for (uint32_t i = 0; i < txn->conditions_count; i++) {
+        const struct txn_condition *condition = &txn->conditions[i];
+        prefetch_add_condition(prefetch, condition->key, condition->type == TXN_IF_VALUE);
     }
     free(txn);
 }

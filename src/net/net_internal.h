@@ -657,6 +657,7 @@ struct pump {
     /* The event loop thread's CPU time at the start of this iteration; initially 0. */
     uint64_t cpu_ns;
     uint64_t faults_checked_ns; /* when the loop thread's major page faults were last counted */
+    long loop_blocks_count;     /* the blocks that the loop thread had read from disks by then */
     uint64_t cold_until_ns;     /* the time until which the page cache counts as cold */
 
     struct job *jobs_free;

@@ -46,9 +46,14 @@ bool pump_is_cold(struct pump *pump)
 {
     uint64_t now_ns = clock_boottime_ns();
     if (now_ns - pump->faults_checked_ns >= CHECK_INTERVAL_NS) {
-        uint64_t count = (uint64_t)thread_usage().ru_majflt;
-        if (count != pump->metrics.loop_major_faults_count) pump->cold_until_ns = now_ns + COLD_NS;
-        pump->metrics.loop_major_faults_count = count;
+        struct rusage usage = thread_usage();
+        /* The pages of a large value are requested together, and may cause no major fault. */
+        if ((uint64_t)usage.ru_majflt != pump->metrics.loop_major_faults_count ||
+            usage.ru_inblock != pump->loop_blocks_count) {
+            pump->cold_until_ns = now_ns + COLD_NS;
+        }
+        pump->metrics.loop_major_faults_count = (uint64_t)usage.ru_majflt;
+        pump->loop_blocks_count = usage.ru_inblock;
         pump->faults_checked_ns = now_ns;
     }
     return now_ns < pump->cold_until_ns;

@@ -182,6 +182,25 @@ def transactions(table):
     table.each(table.get, [row_key(tag, 10) for tag in tags])
 
 
+@contextlib.contextmanager
+def loops_read_at_most(table, size):
+    """The pages of a large value are requested together, so the loop thread could wait for them without a fault."""
+    before = [read_bytes(node.process.pid, loop_only=True) for node in table.nodes]
+    yield
+    table.wait_applied()
+    read = [read_bytes(node.process.pid, loop_only=True) - earlier for node, earlier in zip(table.nodes, before)]
+    assert max(read) <= size, f"the loop threads have read {read} bytes"
+
+
+def compared_values(table):
+    """One transaction compares more values than any other entry can read."""
+    compare = [{"key": base64.b64encode(key.encode()).decode(), "target": "VALUE", "result": "NOT_EQUAL", "value": "eA=="}
+               for key in table.rows if key.startswith("large/")]
+    with table.measured(), loops_read_at_most(table, 1 << 20):
+        response = table.nodes[0].request("POST", "/v3/kv/txn", json.dumps({"compare": compare}), timeout=60)
+        assert response.json().get("succeeded"), response
+
+
 def scan(table, reverse=False):
     found, after = [], ""
     with table.measured():
@@ -246,6 +265,7 @@ PARTS = {
     "session_puts": lambda table: puts(table, lambda part, n: {"Idempotency-Key": f"session-{part}", "Trilith-Sequence": str(n + 1)}),
     "keyed_puts": lambda table: puts(table, lambda part, n: None),
     "transactions": transactions,
+    "compared_values": compared_values,
     "scan": scan,
     "reverse_scan": lambda table: scan(table, reverse=True),
     "expiry": expiry,
@@ -254,7 +274,7 @@ PARTS = {
 }
 KINDS = {"plain": [], "shards": ["--shards", "1"]}
 # A cluster with shards lacks etcd's API, and idling does not depend on the kind of cluster.
-PLAIN_ONLY = ("etcd_gets", "after_idling")
+PLAIN_ONLY = ("etcd_gets", "compared_values", "after_idling")
 
 
 def need_eviction():

@@ -36,7 +36,8 @@ struct task {
     struct view_reader *reader;
     uint32_t unit;
     struct prefetch_range range;
-    uint8_t *keys; /* owned; the bytes of range.start and range.end */
+    bool is_unlimited; /* true for a key whose value is read even if the unit is full */
+    uint8_t *keys;     /* owned; the bytes of range.start and range.end */
 };
 
 struct prefetch {
@@ -153,6 +154,14 @@ void prefetch_add_row(struct prefetch *prefetch, struct bytes key)
 {
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     prefetch_add_key(prefetch, env_key_make(ENV_KEY_ROW, key, buffer));
+}
+
+void prefetch_add_condition(struct prefetch *prefetch, struct bytes key, bool compares_value)
+{
+    prefetch_add_row(prefetch, key);
+    struct task *task = &prefetch->tasks[prefetch->tasks_count - 1];
+    task->range.has_no_values = !compares_value;
+    task->is_unlimited = compares_value;
 }
 
 void prefetch_add_lease(struct prefetch *prefetch, uint64_t id, struct bytes after,
@@ -293,8 +302,9 @@ static void read_range(struct prefetch *prefetch, struct prefetch_range range)
 }
 
 /* Reads an item. Returns false instead if the item is a large row and defers_large is true. */
-static bool read_key(struct prefetch *prefetch, struct bytes env_key, bool defers_large)
+static bool read_key(struct prefetch *prefetch, const struct task *task, bool defers_large)
 {
+    struct bytes env_key = task->range.start;
     struct row_header header = {0};
     struct bytes value;
     if (env_key.data[0] != ENV_KEY_ROW) {
@@ -304,8 +314,10 @@ static bool read_key(struct prefetch *prefetch, struct bytes env_key, bool defer
     }
     /* A value of this size is in the same page as its header. */
     bool is_small = header.value_bytes <= SMALLEST_PAGE_BYTES / 2;
-    if (!is_small && defers_large) return false;
-    bool is_whole = is_small || (!is_unit_full(&prefetch->units[prefetch->unit]) &&
+    bool needs_pages = !is_small && !task->range.has_no_values;
+    if (needs_pages && defers_large) return false;
+    bool is_allowed = task->is_unlimited || !is_unit_full(&prefetch->units[prefetch->unit]);
+    bool is_whole = is_small || (needs_pages && is_allowed &&
                                  view_get(prefetch->reader, env_key, &value, NULL) == TL_OK);
     take_item(prefetch, &header, is_whole ? header.value_bytes : 0);
     return true;
@@ -320,7 +332,7 @@ static void execute(struct prefetch *prefetch, struct task task, bool may_defer)
     prefetch->unit = task.unit;
     if (unit->is_deferred) return;
     if (task.range.end.count == 0) {
-        unit->is_deferred = !read_key(prefetch, task.range.start, may_defer);
+        unit->is_deferred = !read_key(prefetch, &task, may_defer);
     } else if (may_defer) {
         unit->is_deferred = true;
     } else if (!is_unit_full(unit)) {

@@ -72,9 +72,9 @@ def wait_logs_verified(nodes):
     wait_for(lambda: all(map(has_verified, nodes)), 100, "the logs to be verified")
 
 
-def read_bytes(pid):
-    """Returns the number of bytes that all threads of the process have read from disks."""
-    with open(f"/proc/{pid}/io") as file:
+def read_bytes(pid, loop_only=False):
+    """Returns the number of bytes that all threads of a node, or its loop thread, have read from disks."""
+    with open(f"/proc/{pid}/task/{pid}/io" if loop_only else f"/proc/{pid}/io") as file:
         return int(re.search(r"^read_bytes: (\d+)", file.read(), re.MULTILINE)[1])
 
 

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "trilith/store/table_sums.h"
+#include "trilith/store/view.h"
 #include "trilith/wire/formats.h"
 
 #define ITEMS_MAX 4096u
@@ -64,6 +65,11 @@ void kv_table_end(struct kv_table *table)
         buf_release(table->borrows[i].value);
     }
     table->borrows_count = 0;
+}
+
+void view_request_value(struct bytes value)
+{
+    (void)value;
 }
 
 enum tl_err kv_table_get(struct kv_table *table, struct bytes env_key, struct bytes *out_value)
