@@ -2117,7 +2117,7 @@ paths:
                 type: object
                 required: [tokens]
                 properties:
-                  tokens: {type: array, items: {$ref: '#/components/schemas/TokenRights'}}
+                  tokens: {type: array, items: {$ref: '#/components/schemas/ListedToken'}}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -2147,6 +2147,7 @@ paths:
                     type: string
                     pattern: '^trl_[0-9a-f]{64}$'
                     description: It cannot be shown again; absent for a client certificate
+                  expires_ms: {$ref: '#/components/schemas/TokenExpiry'}
                   lagging: {$ref: '#/components/schemas/Lagging'}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
@@ -2183,6 +2184,48 @@ paths:
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
+  /v1/tokens/{name}/rotate:
+    post:
+      tags: [tokens]
+      summary: Gives an access token a new text, and keeps its earlier texts valid for an overlap
+      security: [{AccessToken: []}]
+      parameters:
+        - {name: name, in: path, required: true, schema: {$ref: '#/components/schemas/TokenName'}}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [overlap]
+              additionalProperties: false
+              properties:
+                overlap: {type: integer, minimum: 0, maximum: 315360000, description: Seconds for which the earlier texts stay valid at most}
+                expires_in: {type: integer, minimum: 1, maximum: 315360000, description: Seconds until the new text expires; by default the previous lifetime}
+      responses:
+        '200':
+          description: The token has a new text
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [name, token, lagging]
+                properties:
+                  name: {$ref: '#/components/schemas/TokenName'}
+                  token: {type: string, pattern: '^trl_[0-9a-f]{64}$', description: It cannot be shown again}
+                  expires_ms: {$ref: '#/components/schemas/TokenExpiry'}
+                  lagging: {$ref: '#/components/schemas/Lagging'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '409': {$ref: '#/components/responses/Error'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Unknown'}
+        '507': {$ref: '#/components/responses/Error'}
   /v1/faults/fail-link:
     post:
       tags: [faults]
@@ -3253,6 +3296,21 @@ components:
         write: {type: array, items: {type: string}, description: Prefixes of the keys that the token may read and write}
         admin: {type: boolean, default: false}
         certificate: {type: boolean, default: false, description: The token belongs to a client certificate with this name}
+        expires_in: {type: integer, minimum: 1, maximum: 315360000, description: Seconds until the token expires; by default it never does}
+    TokenExpiry: {type: integer, format: int64, description: Unix time in milliseconds at which the token expires; absent if it never does}
+    ListedToken:
+      type: object
+      required: [name, read, write, admin, certificate, expired]
+      properties:
+        name: {$ref: '#/components/schemas/TokenName'}
+        read: {type: array, items: {type: string}}
+        write: {type: array, items: {type: string}}
+        admin: {type: boolean}
+        certificate: {type: boolean}
+        expired: {type: boolean, description: The token has expired by the clock of this node}
+        created_ms: {type: integer, format: int64, description: Unix time in milliseconds of the creation or the last rotation; absent if unknown}
+        expires_ms: {$ref: '#/components/schemas/TokenExpiry'}
+        overlap_end_ms: {type: integer, format: int64, description: Unix time in milliseconds until which an earlier text is valid; absent if none is}
     Lagging:
       type: array
       items: {type: string}

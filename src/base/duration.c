@@ -9,7 +9,8 @@ static bool parse(struct bytes text, uint64_t default_unit_ms, uint64_t *out_ms)
     const struct {
         const char *name;
         uint64_t ms;
-    } units[] = {{"", default_unit_ms}, {"ms", 1}, {"s", 1000}, {"m", 60000}, {"h", 3600000}};
+    } units[] = {{"", default_unit_ms}, {"ms", 1},      {"s", 1000},
+                 {"m", 60000},          {"h", 3600000}, {"d", 86400000}};
     uint64_t number = 0;
     size_t at = 0;
     for (; at < text.count && text.data[at] >= '0' && text.data[at] <= '9'; at++) {

@@ -5,10 +5,11 @@ libhttp_a_SOURCES += src/http/syntax/failure.c src/http/syntax/failure.h src/htt
     src/http/syntax/json.c src/http/syntax/json.h src/http/syntax/json_reader.c \
     src/http/syntax/json_reader.h src/http/syntax/parse.c src/http/syntax/parse.h \
     src/http/syntax/syntax.h src/http/syntax/text.c src/http/syntax/text.h
-libhttp_a_SOURCES += src/http/exchange/access.c src/http/exchange/control.c \
-    src/http/exchange/exchange.c src/http/exchange/exchange.h src/http/exchange/read.c \
-    src/http/exchange/request.c src/http/exchange/respond.c src/http/exchange/shared.c \
-    src/http/exchange/stream.c src/http/exchange/token_cache.c src/http/exchange/write.c
+libhttp_a_SOURCES += src/http/exchange/access.c src/http/exchange/audit.c \
+    src/http/exchange/control.c src/http/exchange/exchange.c src/http/exchange/exchange.h \
+    src/http/exchange/read.c src/http/exchange/request.c src/http/exchange/respond.c \
+    src/http/exchange/shared.c src/http/exchange/stream.c src/http/exchange/token_cache.c \
+    src/http/exchange/write.c
 libhttp_a_SOURCES += src/http/status/cluster.c src/http/status/describe.c src/http/status/health.c \
     src/http/status/metrics.c src/http/status/shard_status.c src/http/status/shard_status.h \
     src/http/status/shards.c src/http/status/shards.h src/http/status/status.c \

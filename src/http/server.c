@@ -39,7 +39,7 @@ static void on_turn(uv_prepare_t *watch)
     /* First, because the pieces that this sends count toward the previous turn's budget. */
     http1_on_turn(server);
     http2_end_writes(server);
-    audit_maybe_end_interval(server);
+    audit_maybe_end_intervals(server);
     observer_on_turn(server);
     bool has_ticks = exchanges_resume(server);
     /* These two come last, to send all output of the turn. */
@@ -299,7 +299,7 @@ void http_server_destroy(struct http_server *server)
     TL_ASSERT(server->state == SERVER_CLOSED);
     http2_destroy(server);
     http1_destroy(server);
-    audit_maybe_end_interval(server);
+    audit_maybe_end_intervals(server);
     inquirer_destroy(server);
     observer_destroy(server);
     recorder_destroy(server);

@@ -123,6 +123,34 @@ void listen_sockets_close(struct listen_sockets *sockets)
     sockets->count = 0;
 }
 
+/* Formats an address as IP:PORT. An IPv4 client of an IPv6 socket gets its IPv4 address. */
+static void format_address(const union socket_address *address,
+                           char out_text[LISTEN_ADDRESS_TEXT_BYTES])
+{
+    bool is_v6 = address->any.sa_family == AF_INET6;
+    unsigned port = ntohs(is_v6 ? address->v6.sin6_port : address->v4.sin_port);
+    const void *binary = is_v6 ? (const void *)&address->v6.sin6_addr : &address->v4.sin_addr;
+    if (is_v6 && IN6_IS_ADDR_V4MAPPED(&address->v6.sin6_addr)) {
+        binary = &address->v6.sin6_addr.s6_addr[12];
+        is_v6 = false;
+    }
+    char host[INET6_ADDRSTRLEN] = "?";
+    /* If inet_ntop() cannot format the address, `host` keeps the placeholder "?". */
+    (void)inet_ntop(is_v6 ? AF_INET6 : AF_INET, binary, host, sizeof host);
+    (void)text_format(out_text, LISTEN_ADDRESS_TEXT_BYTES, is_v6 ? "[%s]:%u" : "%s:%u", host, port);
+}
+
+void listen_describe_client(const struct uv_tcp_s *tcp, char out_text[LISTEN_ADDRESS_TEXT_BYTES])
+{
+    union socket_address address;
+    int bytes = sizeof address;
+    if (uv_tcp_getpeername(tcp, &address.any, &bytes) == 0) {
+        format_address(&address, out_text);
+    } else {
+        (void)text_format(out_text, LISTEN_ADDRESS_TEXT_BYTES, "unknown");
+    }
+}
+
 void listen_sockets_describe(const struct listen_sockets *sockets, char out_text[LISTEN_TEXT_BYTES])
 {
     size_t at = 0;
@@ -130,14 +158,10 @@ void listen_sockets_describe(const struct listen_sockets *sockets, char out_text
     for (uint32_t i = 0; i < sockets->count; i++) {
         union socket_address address;
         socklen_t bytes = sizeof address;
-        char host[INET6_ADDRSTRLEN] = "?";
+        char text[LISTEN_ADDRESS_TEXT_BYTES];
         if (getsockname(sockets->fds[i], &address.any, &bytes) != 0) continue;
-        bool is_v6 = address.any.sa_family == AF_INET6;
-        const void *binary = is_v6 ? (const void *)&address.v6.sin6_addr : &address.v4.sin_addr;
-        /* If inet_ntop() cannot format the address, `host` keeps the placeholder "?". */
-        (void)inet_ntop(address.any.sa_family, binary, host, sizeof host);
-        at += text_format(out_text + at, LISTEN_TEXT_BYTES - at, is_v6 ? "%s[%s]:%u" : "%s%s:%u",
-                          at > 0 ? "," : "", host, (unsigned)bound_port(sockets->fds[i]));
+        format_address(&address, text);
+        at += text_format(out_text + at, LISTEN_TEXT_BYTES - at, "%s%s", at > 0 ? "," : "", text);
     }
 }
 

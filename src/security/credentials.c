@@ -220,7 +220,11 @@ static bool verify_client(const struct credentials *credentials, struct tls *tls
         X509_STORE_CTX_set_time(check, 0, now_s);
         is_verified = X509_verify_cert(check) == 1;
         tls->client_validity = validity_of(X509_STORE_CTX_get0_chain(check));
-        is_verified &= validity_phase_at(tls->client_validity, now_s) == VALIDITY_CURRENT;
+        tls->client_error = X509_STORE_CTX_get_error(check);
+        if (is_verified && validity_phase_at(tls->client_validity, now_s) != VALIDITY_CURRENT) {
+            tls->client_error = X509_V_ERR_CERT_HAS_EXPIRED;
+            is_verified = false;
+        }
     }
     X509_STORE_CTX_free(check);
     return is_verified;
@@ -257,6 +261,7 @@ const char *credentials_client_name(const struct credentials *credentials, struc
         return tls->client_name;
     }
     tls->client_name[0] = '\0';
+    tls->client_error = X509_V_ERR_UNSPECIFIED;
     if (credentials->clients != NULL && verify_client(credentials, tls, now_s)) {
         copy_common_name(certificate, tls->client_name);
     }
@@ -264,6 +269,12 @@ const char *credentials_client_name(const struct credentials *credentials, struc
     tls->verified_generation = credentials->status.generation;
     tls->verified_phase = validity_phase_at(tls->client_validity, now_s);
     return tls->client_name;
+}
+
+const char *credentials_client_problem(const struct tls *tls)
+{
+    return tls->client_error != X509_V_OK ? X509_verify_cert_error_string(tls->client_error)
+                                          : "the certificate must have exactly one common name";
 }
 
 bool credentials_has_client_expired(const struct tls *tls)

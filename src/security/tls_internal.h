@@ -53,6 +53,7 @@ struct tls {
     struct validity client_validity;    /* validity period of the client's chain */
     enum validity_phase verified_phase; /* the phase of client_validity at the verification */
     char client_name[CREDENTIALS_NAME_BYTES];
+    int client_error; /* the X509_V_ code of the verification of the client's chain */
 };
 
 /* Returns a context with the settings of all sessions. */

@@ -75,6 +75,9 @@ const struct argp_option command_options[] = {
     {"admin", OPTION_ADMIN, NULL, 0, "the token may do everything", 0},
     {"certificate", OPTION_CERTIFICATE, NULL, 0,
      "grant the rights to client certificates whose common name is NAME", 0},
+    {"expires", OPTION_EXPIRES, "TIME", 0,
+     "the token's lifetime, such as 90d (default: unlimited; for rotate: as before)", 0},
+    {"overlap", OPTION_OVERLAP, "TIME", 0, "how long the old text stays valid; 0 ends it now", 0},
     {"mode", OPTION_MODE, "MODE", 0, "put (the default), get or mixed", 0},
     {"idempotency", OPTION_IDEMPOTENCY, "KIND", 0, "session (the default), key or none", 0},
     {"connections", OPTION_CONNECTIONS, "N", 0,
@@ -96,6 +99,7 @@ void command_init(struct command *command, struct cli *cli)
     cli->load = &command->load;
     cli->by = 1;
     cli->group = -1;
+    cli->overlap_s = -1;
 }
 
 bool command_refuse(struct command *command, const char *format, ...)
@@ -204,6 +208,20 @@ static uint32_t parse_seconds(const struct value *value, uint32_t most_s)
     (void)command_refuse(value->command,
                          "--%s takes whole seconds from 1s to %us, such as 30s or 5m, not \"%s\"",
                          value->option, most_s, value->text);
+    return 1;
+}
+
+/* Parses the lifetime of a token, or an overlap, which may be 0. */
+static uint32_t parse_token_seconds(const struct value *value, uint32_t least_s)
+{
+    uint64_t ms;
+    if (duration_parse_s_as_ms(bytes_of(value->text), &ms) && ms % 1000u == 0 &&
+        ms / 1000u >= least_s && ms / 1000u <= CLI_TOKEN_SECONDS_MAX) {
+        return (uint32_t)(ms / 1000u);
+    }
+    (void)command_refuse(value->command,
+                         "--%s takes whole seconds from %us to %ud, such as 2h or 90d, not \"%s\"",
+                         value->option, least_s, CLI_TOKEN_SECONDS_MAX / 86400u, value->text);
     return 1;
 }
 
@@ -369,6 +387,12 @@ static void set_own_option(struct command *command, int key, const struct value 
     case OPTION_LEASE:
         cli->write.lease = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
+    case OPTION_EXPIRES:
+        cli->expires_s = parse_token_seconds(value, 1);
+        break;
+    case OPTION_OVERLAP:
+        cli->overlap_s = parse_token_seconds(value, 0);
+        break;
     case OPTION_SINCE:
         cli->since = value->text;
         break;
@@ -456,6 +480,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     }
     if (verb->run == cli_touch && !has_expiry) return "--ttl or --lease is missing";
     if (verb == verb_find("lease", "grant") && !has_expiry) return "--ttl is missing";
+    if (verb == verb_find("token", "rotate") && cli->overlap_s < 0) return "--overlap is missing";
     if (verb->run == cli_lock && cli->command == NULL) return "the command after -- is missing";
     return NULL;
 }

@@ -22,8 +22,8 @@ static const char epilogue[] =
     "the nodes and the credentials come from " NODE_CONFIG_PATH " if it\n"
     "can be read and has an address. Otherwise the endpoint is 127.0.0.1:8081.\n"
     "\n"
-    "A TIME is a whole number with a unit: 500ms, 30s, 5m or 2h. Without a unit it\n"
-    "is in seconds, or in milliseconds for `fault`.\n"
+    "A TIME is a whole number with a unit: 500ms, 30s, 5m, 2h or 7d. Without a unit\n"
+    "it is in seconds, or in milliseconds for `fault`.\n"
     "\n"
     "Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 condition failed,\n"
     "5 unavailable, 6 outcome unknown.";

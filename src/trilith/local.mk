@@ -11,7 +11,8 @@ trilith_SOURCES += src/trilith/common/cli.h src/trilith/common/connect.c \
     src/trilith/common/endpoints.c src/trilith/common/endpoints.h src/trilith/common/items.c \
     src/trilith/common/output.c src/trilith/common/output_file.c src/trilith/common/output_file.h \
     src/trilith/common/progress.c src/trilith/common/progress.h src/trilith/common/retry.c \
-    src/trilith/common/retry.h src/trilith/common/spelling.c src/trilith/common/spelling.h
+    src/trilith/common/retry.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
+    src/trilith/common/token_table.c
 trilith_SOURCES += src/trilith/keys/kv.c src/trilith/keys/lease.c src/trilith/keys/lock.c \
     src/trilith/keys/lock_guard.c src/trilith/keys/lock_guard.h src/trilith/keys/scan.c \
     src/trilith/keys/txn.c src/trilith/keys/watch.c
@@ -25,7 +26,8 @@ trilith_SOURCES += src/trilith/admin/bench.c src/trilith/admin/fault.c src/trili
     src/trilith/admin/maintenance.c src/trilith/admin/token.c
 trilith_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h \
     src/trilith/backup/backup_cluster.c src/trilith/backup/backup_dir.c \
-    src/trilith/backup/backup_file.c src/trilith/backup/backup_file.h src/trilith/backup/inspect.c \
+    src/trilith/backup/backup_file.c src/trilith/backup/backup_file.h \
+    src/trilith/backup/backup_tokens.c src/trilith/backup/inspect.c \
     src/trilith/backup/replay.c src/trilith/backup/replay.h src/trilith/backup/restore.c \
     src/trilith/backup/verify.c
 trilith_SOURCES += src/trilith/export/export.c src/trilith/export/import.c \

@@ -24,8 +24,9 @@
 #define OPTIONS_BENCH                                                                      \
     (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
      BIT(OPTION_VALUE_BYTES) | BIT(OPTION_IDEMPOTENCY) | BIT(OPTION_NO_ROUTING))
-#define OPTIONS_TOKEN_ADD \
-    (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE))
+#define OPTIONS_TOKEN_ADD                                                                 \
+    (BIT(OPTION_READ) | BIT(OPTION_WRITE) | BIT(OPTION_ADMIN) | BIT(OPTION_CERTIFICATE) | \
+     BIT(OPTION_EXPIRES))
 #define OPTIONS_LOG_SHOW (BIT(OPTION_GROUP) | BIT(OPTION_FROM) | BIT(OPTION_LIMIT))
 
 static int run_version(struct cli *cli)
@@ -121,7 +122,11 @@ const struct verb verbs[] = {
      cli_secret_wait, 2, 2, .options = 0},
     {"token", "add", "NAME", "create a token with the given rights, and print it", cli_token, 2, 2,
      .options = OPTIONS_TOKEN_ADD},
-    {"token", "list", "", "list the names and rights of all tokens", cli_token, 1, 1, .options = 0},
+    {"token", "list", "", "list the names, times and rights of all tokens", cli_token, 1, 1,
+     .options = 0},
+    {"token", "rotate", "NAME",
+     "give a token a new text, and print it; the old text stays valid for --overlap", cli_token, 2,
+     2, .options = BIT(OPTION_OVERLAP) | BIT(OPTION_EXPIRES)},
     {"token", "remove", "NAME", "revoke a token; exits with 5 if a member is lagging", cli_token, 2,
      2, .options = 0},
 

@@ -37,7 +37,7 @@ HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server"
 FORM = "application/x-www-form-urlencoded"
 VALUE_BYTES_MAX = 65536
 RESTORE_STEPS = ", ".join(f"post /v1/restore/{step}" for step in ("begin", "rows", "seal", "token", "end"))
-TOKEN_CHANGES = "post /v1/tokens, delete /v1/tokens/{name}"
+TOKEN_CHANGES = "post /v1/tokens, post /v1/tokens/{name}/rotate, delete /v1/tokens/{name}"
 LINK_FAULTS = "post /v1/faults/fail-link, post /v1/faults/fix-link"
 OTHER_FAULTS = ", ".join(f"post /v1/faults/{name}" for name in ("pause", "slow-disk", "full-disk", "fail-process"))
 ETCD_ROUTES = ("ETCD_GRPC_PREFIX", "/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")      # etcd defines them
@@ -467,9 +467,14 @@ def tokens(secured, isolated):
     shop = {"name": "shop", "read": ["prices/"], "write": ["shop/"], "admin": False, "certificate": False}
     return {
         "post /v1/tokens": [
-            ask(201, path, shop, secured), ask(201, path, {"name": "billing", "certificate": True}, secured),
+            ask(201, path, shop, secured), ask(201, path, {"name": "billing", "certificate": True, "expires_in": 3600}, secured),
             ask(400, path, {"name": "root"}, secured), ask(409, path, shop, secured), ask(503, path, shop, isolated),
             *on_full_disk(ask(507, path, {"name": "late"}, secured))],
+        "post /v1/tokens/{name}/rotate": [
+            ask(200, path + "/shop/rotate", {"overlap": 3600, "expires_in": 7200}, secured),
+            ask(400, path + "/shop/rotate", {}, secured), ask(404, path + "/absent/rotate", {"overlap": 0}, secured),
+            ask(409, path + "/billing/rotate", {"overlap": 0}, secured), ask(503, path + "/shop/rotate", {"overlap": 0}, isolated),
+            *on_full_disk(ask(507, path + "/shop/rotate", {"overlap": 0}, secured))],
         "get /v1/tokens": [ask(200, path, at=secured), ask(400, path + "?limit=1", at=secured), ask(403, path)],
         "delete /v1/tokens/{name}": [
             ask(200, path + "/shop", at=secured), ask(400, path + "/root", at=secured),

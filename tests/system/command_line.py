@@ -49,7 +49,7 @@ def test_suggestions():
                          (["members", "remvoe", "a:1"], "members remove"), (["fault", "faillink", "1"], "fault failLink")):
         assert f'did you mean "{meant}"?' in offline(*words, code=2)
     assert "did you mean" not in offline("fly", code=2)
-    assert "token add|list|remove" in offline("token", code=2)
+    assert "token add|list|rotate|remove" in offline("token", code=2)
     assert "usage: members add ADDRESS" in offline("members", "add", code=2)
 
 
@@ -121,7 +121,7 @@ def test_durations(node):
     assert int(node.get("expiring").headers["Trilith-TTL"]) > 7000
     online(node, "fault", "pause", "5ms")
     online(node, "fault", "pause", "2m", code=1)        # The node accepts at most a minute.
-    for text in ("0s", "1500ms", "1.5s", "1d", "s", "-1", "1000000001"):
+    for text in ("0s", "1500ms", "1.5s", "1w", "s", "-1", "1000000001"):
         assert "--ttl takes whole seconds" in offline("put", "k", "v", f"--ttl={text}", code=2)
     for text in ("0", "5 s", "278h"):
         assert "--timeout takes a time" in offline("get", "k", "--timeout", text, code=2)

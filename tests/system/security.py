@@ -20,7 +20,7 @@ import faults
 import set_aside
 
 from lib.cluster import Cluster, Keys, trusting, wait_for
-from lib.etcd_api import Grpc, expect_error
+from lib.etcd_api import Gateway, Grpc, expect_error
 from lib.load import Load
 from lib.needs import need_programs
 from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
@@ -30,6 +30,7 @@ from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, S
 JSON = {"Content-Type": "application/json"}
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 UNKNOWN_TOKEN = "trl_" + "0" * 64
+DURATION_MAX = 3650 * 86400
 
 
 # ---- rights ----
@@ -149,13 +150,16 @@ def check_token_requests(root):
                  {"name": "a" * 65}, {"name": "a b"}, {"name": "a/b"}, {"name": "é"}, {"name": "a", "other": 1},
                  {"name": "a", "read": "x"}, {"name": "a", "read": None}, {"name": "a", "write": [1]},
                  {"name": "a", "admin": "true"}, {"name": "a", "certificate": 1}, {"name": "a", "read": ["x" * 481]},
-                 {"name": "a", "read": ["x"] * 16, "write": ["y"] * 17}):
+                 {"name": "a", "read": ["x"] * 16, "write": ["y"] * 17},
+                 *({"name": "a", "expires_in": seconds} for seconds in (0, -1, 1.5, "1", None, DURATION_MAX + 1))):
         assert root.request("POST", "/v1/tokens", body).status == 400, body
     assert root.request("GET", "/v1/tokens").json() == {"tokens": []}
     largest = {"name": "Az09._:@-".ljust(64, "n"), "read": ['"\n\\é'] * 16, "write": ["y" * 480] * 16, "admin": False,
                "certificate": False}
+    before = time.time()
     assert re.fullmatch("trl_[0-9a-f]{64}", expect(root.request("POST", "/v1/tokens", largest), 201).json()["token"])
-    assert root.request("GET", "/v1/tokens").json() == {"tokens": [largest]}
+    listed, = root.request("GET", "/v1/tokens").json()["tokens"]
+    assert before - 0.001 <= listed.pop("created_ms") / 1000 <= time.time() and listed == {**largest, "expired": False}, listed
     expect(root.request("POST", "/v1/tokens", {"name": largest["name"]}), 409, "token_exists")
     expect(root.request("DELETE", "/v1/tokens/" + quote(largest["name"])), 200)
     expect(root.request("DELETE", "/v1/tokens/" + largest["name"]), 404)
@@ -203,6 +207,39 @@ def check_audit(node, admin):
         "name=root method=DELETE path=/v1/tokens/audited status=200 target=audited"], node.log_text()[since:]
 
 
+def check_audit_of_actions(node, writer):
+    """The lines have the client's address, and name dry runs and deletions of all keys."""
+    everything, since = {"key": b"\0", "range_end": b"\0"}, len(node.log_text())
+    reader = add_token(node, "reader", read=[""])
+    with Session(node, node.cluster.tls, node.cluster.headers) as root, Grpc(node, writer) as grpc, \
+            Grpc(node, reader) as refused, Gateway(node, writer) as gateway:
+        for query in ("?dry_run=1", "?dry_run=0"):
+            root.request("POST", "/v1/cluster/leader" + query, {})
+        root.request("POST", "/v1/cluster/reshard?dry_run=1", {"shards": 2})
+        root.request("DELETE", "/v1/cluster/members/nowhere:1?dry_run=1")
+        for query in ("prefix=a", "start=a", "end=a", "all=1", "start=%00"):
+            expect(root.request("DELETE", "/v1/kv?" + query), 200)
+        grpc.must("delete", key=b"\0", range_end=b"a")
+        grpc.must("put", key=b"\0")
+        grpc.must("range", **everything)
+        grpc.must("compact", revision=grpc.must("put", key=b"a")["header"]["revision"])
+        grpc.must("delete", **everything)
+        grpc.must("txn", success=[{"request_txn": {"success": [{"request_delete_range": everything}]}}])
+        expect_error(refused.call("delete", **everything), 7)
+        gateway.must("delete", **everything)
+        wait_logged(node, "event=audit .*path=/v3/", since)
+        lines = re.findall(r"event=audit .*?client=(\S+) name=(\S+) .*path=(\S+) status=(\d+)(?: action=(\S+))?",
+                           node.log_text()[since:])[1:]
+        own, other, third = ("%s:%d" % client.sock.getsockname() for client in (root, grpc, refused))
+    assert [(client, path, action) for client, _, path, _, action in lines[:4]] == [
+        (own, "/v1/cluster/leader", "dry_run"), (own, "/v1/cluster/leader", ""), (own, "/v1/cluster/reshard", "dry_run"),
+        (own, "/v1/cluster/members/nowhere:1", "dry_run")], lines
+    assert lines[4:] == [(*line, "delete_all") for line in (
+        *[(own, "root", "/v1/kv", "200")] * 2, (other, "writer", "/etcdserverpb.KV/DeleteRange", "200"),
+        (other, "writer", "/etcdserverpb.KV/Txn", "200"), (third, "reader", "/etcdserverpb.KV/DeleteRange", "403"),
+        (lines[-1][0], "writer", "/v3/kv/deleterange", "200"))], lines
+
+
 def check_audit_of_refusals(node, writer, admin):
     since = len(node.log_text())
     expect(ask(node, bearer(UNKNOWN_TOKEN), "POST", "/v1/scrub"), 401)
@@ -210,7 +247,7 @@ def check_audit_of_refusals(node, writer, admin):
         for _ in range(25):
             expect(session.request("DELETE", "/v1/tokens/operator"), 403)
     expect(ask(node, bearer(admin), "DELETE", "/v1/tokens/absent"), 404)
-    wait_logged(node, "event=audit_suppressed .*count=15", since)
+    wait_logged(node, "event=audit_suppressed .*kind=requests count=15", since)
     expect(ask(node, bearer(writer), "POST", "/v1/scrub"), 403)
     wait_logged(node, "event=audit .*name=writer method=POST path=/v1/scrub status=403", since)
     assert re.findall(r"event=audit .*?name=(\S+) .*status=(\d+)", node.log_text()[since:]) == [
@@ -244,6 +281,7 @@ def tokens():
             check_idempotency_keys(node, texts)
             check_audit(node, texts[1])
             check_audit_of_refusals(node, *texts[:2])
+            check_audit_of_actions(node, texts[0])
             check_nothing_leaks(node, texts)
             assert node.metrics()["trilith_auth_disabled"] == 0 and "event=auth_disabled" not in node.log_text()
         stop(node)
@@ -319,6 +357,89 @@ def revocation():
         wait_logged(first, "event=tokens_confirmed", since)
         assert "tokens" not in ask(first, bearer(kept), "GET", "/readyz?verbose").json()
         stop(first, second)
+
+
+def listed(node, name):
+    return next(token for token in node.request("GET", "/v1/tokens").json()["tokens"] if token["name"] == name)
+
+
+def rotate_token(node, name, **fields):
+    """Returns the new text of a token, once every node has it."""
+    text = expect(ask(node, node.cluster.headers, "POST", f"/v1/tokens/{name}/rotate", fields), 200).json()["token"]
+    for each in node.cluster.nodes:
+        wait_for(lambda: status_with(each, text) == 200, 20, "the new text", each)
+    return text
+
+
+def check_end(node, token, end_ms, message):
+    """The token is refused from the given time on, also on open connections and in watches."""
+    with Session(node, node.cluster.tls, bearer(token)) as session, Session(node, node.cluster.tls) as watcher, \
+            Grpc(node, token) as grpc:
+        watcher.sock.sendall(head("GET", "/v1/watch?prefix=shop/", f"Authorization: Bearer {token}", "Connection: close"))
+        stream = grpc.watch(key=b"shop/a")
+        while True:
+            sent = time.time()
+            if (response := session.request("GET", "/v1/status")).status != 200:
+                break
+            assert sent < end_ms / 1000
+            time.sleep(0.05)
+        assert time.time() >= end_ms / 1000 and message in response.body, response
+        expect_denial(response, 401, "unauthenticated")
+        watched = read_to_end(watcher.sock)
+        assert watched.startswith(b"HTTP/1.1 200") and message in watched, watched
+        expect_error(stream.read(), 16)
+        expect_error(grpc.call("put", key=b"shop/a"), 16)
+
+
+def token_expiry():
+    with Cluster(2, secured=True) as cluster:
+        first, second = cluster.nodes
+        old = add_token(first, "shop", write=["shop/"], expires_in=5)
+        token = listed(second, "shop")
+        assert token["expires_ms"] == token["created_ms"] + 5000, token
+        check_end(second, old, token["expires_ms"], b"has expired")
+        assert listed(first, "shop")["expired"] and status_with(first, old) == 401
+        rotate_token(first, "shop", overlap=3600, expires_in=1000)
+        new = rotate_token(second, "shop", overlap=0)
+        token = listed(second, "shop")
+        assert token["expires_ms"] == token["created_ms"] + 1000_000 and not token["expired"], token
+        stop(*cluster.nodes)
+        cluster.wait_ready([first.start(), second.start()])
+        assert (status_with(first, old), status_with(first, new), listed(first, "shop")) == (401, 200, token)
+        stop(*cluster.nodes)
+
+
+def token_rotation():
+    with Cluster(2, secured=True) as cluster, Session(cluster.nodes[0], cluster.tls, cluster.headers) as root:
+        first, second = cluster.nodes
+        texts, path = [add_token(first, "shop", write=["shop/"])], "/v1/tokens/shop/rotate"
+        add_token(first, "app", certificate=True)
+        for body in (b"", [], {}, {"expires_in": 1}, {"overlap": -1}, {"overlap": "1"}, {"overlap": DURATION_MAX + 1},
+                     {"overlap": 1, "expires_in": 0}, {"overlap": 1, "admin": True}):
+            expect(root.request("POST", path, body), 400, "bad_request")
+        for name, status, code in (("root", 400, None), ("", 400, None), ("absent", 404, None), ("app", 409, "cannot_rotate")):
+            expect(root.request("POST", f"/v1/tokens/{name}/rotate", {"overlap": 1}), status, code)
+        expect(root.request("DELETE", path), 405)
+        expect_denial(ask(first, bearer(texts[0]), "POST", path, {"overlap": 1}), 403, "forbidden")
+
+        texts += [rotate_token(first, "shop", overlap=DURATION_MAX) for _ in range(4)]
+        expect(root.request("POST", path, {"overlap": 1}), 409, "cannot_rotate")
+        for text in texts:                                    # All texts have the same name and the same rights.
+            headers = {**bearer(text), "Idempotency-Key": "same"}
+            assert ask(second, headers, "POST", "/v1/kv/shop/n?op=incr").json()["value"] == 1
+            expect_denial(ask(second, headers, "PUT", "/v1/kv/other"), 403, "forbidden")
+        old = rotate_token(first, "shop", overlap=0)
+        assert {status_with(node, text) for node in cluster.nodes for text in texts} == {401}
+
+        new = rotate_token(first, "shop", overlap=5)
+        token = listed(second, "shop")
+        assert token["overlap_end_ms"] == token["created_ms"] + 5000 and "expires_ms" not in token, token
+        check_end(second, old, token["overlap_end_ms"], b"has been replaced")
+        assert status_with(second, new) == 200 and "overlap_end_ms" not in listed(second, "shop")
+        newest = rotate_token(first, "shop", overlap=3600)
+        expect(root.request("DELETE", "/v1/tokens/shop"), 200)
+        assert [status_with(first, text) for text in (old, new, newest)] == [401] * 3
+        check_nothing_leaks(first, [*texts, old, new, newest])
 
 
 def joining_by_snapshot():
@@ -609,6 +730,11 @@ def client_certificates():
             expect_denial(answer, 401, "unauthenticated")
             assert (b"certificate is not accepted" in answer.body) == (context in rejected), answer
             expect(ask(node, bearer(bearer_token), "GET", "/v1/tokens", tls=context), 200)
+        wait_logged(node, "event=audit_certificate_refused .*name=root")
+        lines = re.findall(r'event=audit_certificate_refused .*?client=127\.0\.0\.1:\d+ (.*)', node.log_text())
+        reasons = ("", "self-signed", "has expired", "purpose", "one common name", "one common name",
+                   *(f'name={name} reason="no certificate token' for name in ("App", "text", "root")))
+        assert len(lines) == len(reasons) and all(reason in line for reason, line in zip(reasons, lines)), lines
         right = client("/O=shop/CN=app")
         expect(ask(node, {}, "PUT", "/v1/kv/app/large", bytes(MIB), tls=right), 201)
         right.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -622,6 +748,29 @@ def client_certificates():
             expect(node.request("DELETE", "/v1/tokens/app"), 200)
             expect_denial(session.request("GET", "/v1/status"), 401, "unauthenticated")
         stop(node)
+
+
+def refused_certificates():
+    """A connection causes one line of the log. Strangers can neither flood the log nor suppress other lines."""
+    with Cluster(1, secured=True, start=False) as cluster:
+        node, ca = cluster.nodes[0], Certificate(cluster.dir, "ca")
+        cluster.wait_ready([node.start(["--tls-client-ca", ca.file])])
+        certificate, context = Certificate(cluster.dir, "app", ca, "/CN=app"), trusting(cluster.keys.ca_file)
+        context.load_cert_chain(certificate.file, certificate.key_file)
+        reader = add_token(node, "reader")
+        add_token(node, "app", certificate=True, expires_in=1)
+        wait_for(lambda: listed(node, "app")["expired"], 20, "the token to expire", node)
+        with Grpc(node, tls=context) as grpc:
+            for _ in range(3):
+                expect_error(grpc.call("put", key=b"a"), 16)
+            address = "%s:%d" % grpc.sock.getsockname()
+        for _ in range(14):
+            expect_denial(ask(node, {}, "PUT", "/v1/kv/a", tls=context), 401, "unauthenticated")
+        expect(ask(node, bearer(reader), "POST", "/v1/scrub"), 403)
+        stop(node)
+        lines = re.findall("event=audit_certificate_refused .*?(client=.*)", node.log_text())
+        assert len(lines) == 10 and lines[0] == f'client={address} name=app reason="the token has expired"', lines
+        assert re.search("(?s)name=reader .*status=403.*event=audit_suppressed .*kind=certificates count=5\n", node.log_text())
 
 
 def late_secret():
@@ -1026,7 +1175,8 @@ def main():
     run("security", __doc__,
         (revocation, secret_files, own_certificate, rotation_with_a_crash, joining_by_snapshot, damaged_log, deleted_line,
          at_most_1000_tokens, client_certificates, rights, rights_with_shards, tokens, tls, plain_http, terminal, open_node,
-         line_open, late_secret, late_certificates, expiring_client_certificate),
+         line_open, late_secret, late_certificates, expiring_client_certificate, token_expiry, token_rotation,
+         refused_certificates),
         (rotation, closing_with_shards), (rotation_with_shards, closing))
 
 

@@ -195,6 +195,27 @@ def check_verbs(cluster, keys, scratch):
     assert "granite" in read(export)
 
 
+def check_rotation(node, keys):
+    root = (*at(node), *keys.root)
+
+    def check_lifetime(days):
+        token, = (token for token in json.loads(expect(0, "", *root, "-o", "json", "token", "list"))["tokens"] if token["name"] == "job")
+        assert token["expires_ms"] - token["created_ms"] == days * 86400_000, token
+        expect(0, time.strftime("Z  %FT%TZ  read", time.gmtime(token["expires_ms"] // 1000)), *root, "token", "list")
+
+    old = keys.add(node, "job", "--read", "st", "--expires", "90d")
+    check_lifetime(90)
+    text = expect(0, "", *root, "token", "rotate", "job", "--overlap", "1h", "--expires", "7d")
+    check_lifetime(7)
+    expect(0, "An earlier text of job is valid until 2", *root, "token", "list")
+    for options in (old, ("--ca", keys.ca, "--token-file", write(os.path.join(keys.dir, "next.token"), text))):
+        expect(0, "granite", *at(node), *options, "get", "stone")
+    assert TOKEN.fullmatch(json.loads(expect(0, "", *root, "-o", "json", "token", "rotate", "job", "--overlap", "0"))["token"])
+    expect(1, "the token is unknown", *at(node), *old, *NO_RETRY, "get", "stone")
+    expect(0, "", *root, "token", "remove", "job")
+    expect(3, "no token has this name", *root, "token", "rotate", "job", "--overlap", "0")
+
+
 def check_tokens(cluster, keys):
     a, b, _ = cluster.nodes
     root = (*at(a), *keys.root)
@@ -208,9 +229,11 @@ def check_tokens(cluster, keys):
     added = json.loads(expect(0, "", *root, "-o", "json", "token", "add", ".."))
     assert TOKEN.fullmatch(added["token"]) and added["lagging"] == [], added
     listed = {token.pop("name"): token for token in json.loads(expect(0, "", *root, "-o", "json", "token", "list"))["tokens"]}
-    assert listed["shop"] == {"read": ["st", "a b\x1b"], "write": ["shop/"], "admin": False, "certificate": False}, listed
-    table = expect(0, 'bearer       read "st", read "a b\\u001B", write "shop/"\n', *root, "-o", "table", "token", "list")
-    assert re.search(r"^api@k8s:1 +certificate +admin$", table, re.MULTILINE), table
+    created = time.strftime("%FT%TZ", time.gmtime(listed["shop"].pop("created_ms") // 1000))
+    assert listed["shop"] == {"read": ["st", "a b\x1b"], "write": ["shop/"], "admin": False, "certificate": False,
+                              "expired": False}, listed
+    table = expect(0, f'bearer       {created}  never                 read "st", read "a b\\u001B", write "shop/"\n', *root, "-o", "table", "token", "list")
+    assert re.search(r"^api@k8s:1 +certificate +\S+Z +never +admin$", table, re.MULTILINE), table
     for name in ("shop", "..", "api@k8s:1"):
         expect(0, f"Removed {name}.", *root, "token", "remove", name)
     expect(1, "has been removed", *at(b), *shop, *NO_RETRY, "get", "stone")
@@ -219,7 +242,9 @@ def check_tokens(cluster, keys):
     keys.add(a, "many", *prefixes[:32])
     for words, message in ((["add", "root"], "a name must"), (["remove", added["token"]], "a name must"), (["remove"], "usage"),
                            (["add", "x", *prefixes], "at most 32"), (["add", "x", "--read", b"\xff"], "UTF-8"),
-                           (["list", "--admin"], "does not take")):
+                           (["list", "--admin"], "does not take"), (["rotate", "x"], "--overlap is missing"),
+                           (["add", "x", "--expires", "0"], "from 1s to 3650d"), (["add", "x", "--overlap", "1"], "does not take"),
+                           (["rotate", "x", "--overlap", "3651d"], "from 0s to 3650d")):
         expect(2, message, *root, "token", *words)
     lines = ("token add all --read '' --write 'a b' --admin\ntoken list\ntoken remove all --admin\ntoken remove all\nget 'stone'\n"
              f"token add x{' --read p' * 33}\ntoken add x{' --read p' * 70}\ntoken add x --read\n")
@@ -275,6 +300,7 @@ def test_cluster(scratch):
         check_system_cas(cluster.nodes[0], keys, other, scratch)
         check_verbs(cluster, keys, scratch)
         check_tokens(cluster, keys)
+        check_rotation(cluster.nodes[0], keys)
         check_bench(cluster, keys, other)
         check_lagging(cluster, keys)
 
@@ -306,7 +332,8 @@ def test_plain_members(scratch):
 
 
 def test_unknown_outcome(_):
-    for words, advice in ((["add", "x"], "remove it and add it again"), (["remove", "x"], "repeat the command")):
+    for words, advice in ((["add", "x"], "remove it and add it again"), (["remove", "x"], "repeat the command"),
+                          (["rotate", "x", "--overlap", "1h"], "the new text is lost")):
         nodes = [Fake(lambda _, method, *__: {} if method == "GET" else None) for _ in range(2)]
         expect(6, advice, *at(*nodes), *NO_RETRY, "token", *words)
         assert sum(method != "GET" for node in nodes for method, *_ in node.asked) == 1
@@ -388,17 +415,26 @@ def test_restore(scratch):
     with Cluster(1, old.root) as cluster:
         node, = cluster.nodes
         old.add(node, "gone", "--admin")
-        shop = old.add(node, "shop", "--write", "shop/")
+        shop = old.add(node, "shop", "--write", "shop/", "--expires", "1d")
         expect(0, "", *at(node), *shop, "put", "shop/a", "granite")
+        newer = expect(0, "", *at(node), *old.root, "token", "rotate", "shop", "--overlap", "1h").strip()
+        table = expect(0, "An earlier text of shop", *at(node), *old.root, "token", "list")
+        tokens = json.loads(expect(0, "", *at(node), *old.root, "-o", "json", "token", "list"))["tokens"]
         expect(0, "Saved 1 key", *at(node), *old.root, "backup", early)
         expect(0, "", *at(node), *old.root, "token", "remove", "gone")
         clash = old.add(node, "ops@a:1", "--admin")
         node.kill()
         expect(0, "Saved 1 key", "backup", "--dir", node.dir, late)
+    assert re.search(r"^gone .* admin$", table, re.MULTILINE), table
+    assert expect(0, "is intact", "verify", early).endswith("A restore would store these tokens:\n" + table)
+    assert json.loads(expect(0, "", "-o", "json", "verify", early))["tokens"] == tokens
     with Cluster(1, new.root) as cluster:
         node, = cluster.nodes
         own = new.add(node, "ops@a:1", "--admin")
-        output = expect(0, "since the backup: shop\n", *at(node), *own, "restore", early, late)
+        output = expect(0, "since the backup:\nNAME", *at(node), *own, "restore", early, late)
+        assert re.findall(r"^(\S+) +bearer .*Z  (.*)", output, re.MULTILINE) == [("shop", 'write "shop/"')], output
+        assert json.loads(expect(0, "", *at(node), *own, "-o", "json", "token", "list"))["tokens"][1] == tokens[1]
+        expect(0, "granite", *at(node), "--token-file", write(early + ".token", newer), "--ca", new.ca, "get", "shop/a")
         assert "own tokens of these names: ops@a:1\n" in output, output
         expect(0, "granite", *at(node), *shop, "--ca", new.ca, "get", "shop/a")
         expect(1, "may not write", *at(node), *shop, "--ca", new.ca, "put", "other", "1")
@@ -409,6 +445,7 @@ def test_restore(scratch):
             assert done.returncode == 0 and ("tokens are not enforced" in done.stderr) == (not options), done
             summary = json.loads(done.stdout)
             assert (summary["tokens_restored"], summary["tokens_kept"]) == (["gone", "shop"], []), summary
+            assert summary["tokens"] == tokens, summary
 
 
 def test_restore_without_group_0(scratch):

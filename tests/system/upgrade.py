@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A rolling upgrade from the previous version, and back, under load, with the programs of both versions.
 
-upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded]
+upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded|tokens]
 
 Two clusters are tested at the same time: three nodes without shards, and six nodes with two shards. Each starts with the
 old version, is upgraded, rolled back, and upgraded again. Clients meanwhile send increments with safe retries, and values
@@ -9,7 +9,8 @@ of 1 MiB. Every increment must count once, and leaders must not be passed back a
 
 Then the upgrade is finished, which is refused while a member is old or down. It enables sessions. Afterwards the old
 version refuses the data directories, and an old node is not admitted. Finally, a backup that the old programs have made
-is restored into a new cluster.
+is restored into a new cluster. A third, secured cluster shows that tokens work with both versions, and that expiry and
+rotation wait for the end of the upgrade.
 
 --old names a directory with the old trilithd and trilith. Without it, they are built from a revision of this repository,
 in a directory that is kept for the next run. The test is skipped if git does not have that revision.
@@ -29,6 +30,7 @@ from concurrent.futures import ThreadPoolExecutor
 from lib import cluster
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.needs import need_programs, skip, succeeds
+from lib.secured import add_token, ask, bearer
 from limits import at_most
 
 REVISION = "6b2ca41f"           # The previous version; see "A release" in CONTRIBUTING.md.
@@ -320,17 +322,46 @@ def upgrade(kind, old, rounds):
     at_most(f"rolling upgrade, {kind}: slowest write", slowest, OUTAGE_S, " s")
 
 
+def upgrade_tokens(old):
+    with Cluster(2, secured=True, start=False) as c:
+        first, second = c.nodes
+        root = ("--secret-file", c.keys.secret_file)
+
+        def statuses(*tokens):
+            return {ask(node, bearer(token), "GET", "/v1/status").status for node in c.nodes for token in tokens}
+
+        for node in c.nodes:
+            node.program, node.patience = os.path.join(old, "trilithd"), 30
+            node.start()
+        c.wait_ready()
+        by_old = add_token(first, "old")
+        replace(c, [first], cluster.program("trilithd"))
+        by_new = add_token(first, "new")
+        assert statuses(by_old, by_new) == {200}
+        for node in c.nodes:
+            assert re.search(r"^old +bearer +- +never ", expect(0, "", [node], *root, "token", "list"), re.MULTILINE)
+            for words in (("add", "x", "--expires", "1h"), ("rotate", "old", "--overlap", "1h")):
+                expect(1, "trilith upgrade finish", [node], *root, "token", *words)
+        replace(c, [second], cluster.program("trilithd"))
+        wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
+        expect(0, "The upgrade is finished", c.nodes, *root, "upgrade", "finish")
+        rotated = expect(0, "", [second], *root, "token", "rotate", "old", "--overlap", "1h", "--expires", "2h").strip()
+        wait_for(lambda: statuses(by_old, by_new, rotated) == {200}, 10, "all texts to be valid")
+    print("upgrade: tokens: ok", flush=True)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--old", help="directory of the old trilithd and trilith")
     parser.add_argument("--revision", default=REVISION)
     parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("--only", choices=KINDS)
+    parser.add_argument("--only", choices=[*KINDS, "tokens"])
     args = parser.parse_args()
     old = args.old or build_old(args.revision)
     with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda kind: upgrade(kind, old, args.rounds), [args.only] if args.only else KINDS))
+        list(pool.map(lambda kind: upgrade(kind, old, args.rounds) if kind in KINDS else upgrade_tokens(old),
+                      [args.only] if args.only else [*KINDS, "tokens"]))
 
 
 if __name__ == "__main__":

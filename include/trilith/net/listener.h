@@ -14,6 +14,9 @@
 #define LISTEN_SOCKETS_MAX 8u
 #define LISTEN_EVERYWHERE "*" /* the host name that stands for every address of this machine */
 #define LISTEN_TEXT_BYTES 512u
+#define LISTEN_ADDRESS_TEXT_BYTES 56u /* an IPv6 address in brackets, a port, and a NUL */
+
+struct uv_tcp_s;
 
 struct listen_sockets {
     uint32_t count;
@@ -42,6 +45,10 @@ void listen_sockets_close(struct listen_sockets *sockets);
  * before another owner takes the sockets. */
 void listen_sockets_describe(const struct listen_sockets *sockets,
                              char out_text[LISTEN_TEXT_BYTES]);
+
+/* Writes the address of an accepted connection's client, such as "10.0.0.9:41234", or "unknown" if
+ * the client has already reset the connection. */
+void listen_describe_client(const struct uv_tcp_s *tcp, char out_text[LISTEN_ADDRESS_TEXT_BYTES]);
 
 /* Returns whether a node that listens only at the host of its own address would be unreachable for
  * other members. That is the case if the host is a name that resolves to a loopback address on this

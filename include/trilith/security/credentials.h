@@ -91,6 +91,8 @@ struct tls *credentials_accept_client(const struct credentials *credentials);
  * current client CAs at the current time, and "" if it does not. Returns NULL if the client has
  * sent no certificate. The text is borrowed from the session. */
 const char *credentials_client_name(const struct credentials *credentials, struct tls *tls);
+/* Returns a static text that says why credentials_client_name() has returned "". */
+const char *credentials_client_problem(const struct tls *tls);
 /* Returns whether credentials_client_name() has found the client's chain expired. The connection
  * should then be closed, because only a handshake can present a new certificate. Accepts NULL. */
 bool credentials_has_client_expired(const struct tls *tls);

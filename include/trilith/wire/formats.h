@@ -12,11 +12,12 @@
 #include "trilith/wire/entry.h"
 
 /* These numbers are stored, and must not change. */
-#define FORMATS_BACKUP 1u   /* checksums of keys; the commands load and seal */
-#define FORMATS_WATCH 2u    /* the history in the table; deadlines, leases, deletion of ranges */
-#define FORMATS_ETCD 3u     /* the extended commands (command.h), which etcd's API needs */
-#define FORMATS_TAIL 4u     /* the log's tail, which all groups share (log_store.h) */
-#define FORMATS_SESSIONS 5u /* sessions, and idempotency records in a load (command.h) */
+#define FORMATS_BACKUP 1u      /* checksums of keys; the commands load and seal */
+#define FORMATS_WATCH 2u       /* the history in the table; deadlines, leases, deletion of ranges */
+#define FORMATS_ETCD 3u        /* the extended commands (command.h), which etcd's API needs */
+#define FORMATS_TAIL 4u        /* the log's tail, which all groups share (log_store.h) */
+#define FORMATS_SESSIONS 5u    /* sessions, and idempotency records in a load (command.h) */
+#define FORMATS_TOKEN_TIMES 5u /* tokens with a creation time, an expiry or earlier texts */
 #define FORMATS_NEWEST FORMATS_SESSIONS
 /* The version that every supported peer knows. A cluster may still use a lower version. */
 #define FORMATS_REQUIRED FORMATS_TAIL

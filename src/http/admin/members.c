@@ -223,6 +223,7 @@ void reshard_serve(struct exchange *exchange)
     }
     struct node_change *change = make_reshard(exchange, shards_count);
     change->is_dry_run = flags[0];
+    if (change->is_dry_run) exchange->audited_action = names[0];
     if (flags[1] && !change->is_dry_run) change->await_until_ns = http_now_ns() + AWAIT_NS;
     exchange_change(exchange, change, on_changed);
 }

@@ -1,20 +1,30 @@
-/* tokens.c - /v1/tokens: creates, lists and removes tokens, and restores those of a backup.
+/* tokens.c - /v1/tokens: creates, lists, rotates, removes and restores tokens.
  *
  * A change is a write of group 0. Each member acts on the change when it has applied it, so the
  * response waits for the reports of all members, and names those that are late.
+ *
+ * The times of a token come from this node's wall clock. Log time would not do, because it stands
+ * still while group 0 has no writes or no leader.
  */
 
 #include "admin.h"
 
 #include <jansson.h>
 
+#include "trilith/wire/formats.h"
+
 #define MEMBERS_WAIT_NS 2000000000ull
+#define ROTATE_SUFFIX "/rotate"
 
 struct token_change {
     char key[sizeof TOKEN_KEY_PREFIX + TOKEN_NAME_BYTES_MAX];
     const char *name;            /* the token's name, which is the end of `key` */
     char text[TOKEN_TEXT_BYTES]; /* the secret of a new token; otherwise "" */
-    struct bytes value;          /* the row of a token that is created or restored */
+    struct token token;          /* the token that is created or restored */
+    uint64_t lifetime_ms;        /* the requested time until the token expires; 0 if not given */
+    uint64_t overlap_ms;         /* the overlap of a rotation */
+    uint64_t replaced_revision;  /* the revision of the row that a rotation replaces, or 0 */
+    struct bytes value;          /* the row to write */
     uint64_t revision;           /* group 0's revision after the change */
     uint64_t deadline_ns;        /* when to stop waiting for the members */
 };
@@ -41,13 +51,51 @@ static bool begin_change(struct exchange *exchange, struct bytes name)
 static void write_row(struct exchange *exchange, enum command_type type,
                       exchange_on_written on_written)
 {
+    const struct token_change *change = exchange->token_change;
     struct command command = {
         .type = type,
-        .condition = type == COMMAND_PUT ? CONDITION_ABSENT : CONDITION_NONE,
-        .key = bytes_of(exchange->token_change->key),
-        .value = exchange->token_change->value,
+        .condition_revision = change->replaced_revision,
+        .key = bytes_of(change->key),
+        .value = change->value,
     };
+    if (type == COMMAND_PUT) {
+        command.condition = change->replaced_revision != 0 ? CONDITION_REVISION : CONDITION_ABSENT;
+    }
     exchange_write_group_once(exchange, 0, &command, on_written);
+}
+
+/* Encodes change->token as the row to write. Older versions ignore a row with times, so until the
+ * upgrade is finished a token loses its creation time. Responds with an error and returns false if
+ * the token has other times then. */
+static bool encode_row(struct exchange *exchange)
+{
+    struct token_change *change = exchange->token_change;
+    if (node_formats(exchange->server->node) < FORMATS_TOKEN_TIMES) {
+        if (change->token.expires_ms != 0 || change->token.earlier_count > 0 ||
+            change->replaced_revision != 0) {
+            respond_refusal(exchange, REFUSAL_NOT_ENABLED);
+            return false;
+        }
+        change->token.created_ms = 0;
+    }
+    struct buf *value = token_encode(&change->token);
+    change->value = respond_copy(exchange, buf_bytes(value));
+    buf_release(value);
+    return true;
+}
+
+/* Gives change->token its times, and a new text unless it belongs to a certificate. */
+static void issue_token(struct token_change *change, uint64_t now_ms)
+{
+    struct token *token = &change->token;
+    token->created_ms = now_ms;
+    token->expires_ms =
+        change->lifetime_ms != 0 ? TL_MIN(now_ms + change->lifetime_ms, TOKEN_TIME_MS_MAX) : 0;
+    if (token->is_certificate) return;
+    bool is_generated = secret_generate_token(change->text);
+    TL_ASSERT(is_generated); /* TLS already depends on the same random source */
+    const struct bytes text = bytes_of(change->text);
+    sha256(&text, 1, token->digest);
 }
 
 /* ---- waiting for the members ---- */
@@ -60,6 +108,7 @@ static void await_members(struct exchange *exchange)
     json_t *root = json_object();
     json_put_string(root, "name", change->name);
     if (change->text[0] != '\0') json_put_string(root, "token", change->text);
+    if (change->token.expires_ms != 0) json_put_u64(root, "expires_ms", change->token.expires_ms);
     json_t *lagging = json_put_array(root, "lagging");
     for (uint32_t i = 0; i < status.members_count; i++) {
         if (status.member_group_0_revisions[i] >= change->revision) continue;
@@ -72,7 +121,8 @@ static void await_members(struct exchange *exchange)
         exchange_sleep(exchange, await_members);
         return;
     }
-    respond_document(exchange, exchange->method == METHOD_POST ? 201 : 200, root);
+    bool is_created = exchange->method == METHOD_POST && change->replaced_revision == 0;
+    respond_document(exchange, is_created ? 201 : 200, root);
 }
 
 static void on_changed(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
@@ -80,7 +130,8 @@ static void on_changed(struct exchange *exchange, enum tl_err err, const struct 
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
     } else if (result->status == KV_CONDITION_FAILED) {
-        respond_refusal(exchange, REFUSAL_TOKEN_EXISTS);
+        bool is_rotation = exchange->token_change->replaced_revision != 0;
+        respond_refusal(exchange, is_rotation ? REFUSAL_ROTATION_CONFLICT : REFUSAL_TOKEN_EXISTS);
     } else if (result->status == KV_NOT_FOUND) {
         respond_refusal(exchange, REFUSAL_NO_SUCH_TOKEN);
     } else {
@@ -133,12 +184,21 @@ static bool take_flag(const json_t *flag, bool *out_is_set)
     return flag == NULL || json_is_boolean(flag);
 }
 
-/* Parses the JSON of a new token, which borrows from `root`. Returns false if it is invalid. */
-static bool parse_token(const json_t *root, struct token *out_token)
+/* Parses whole seconds from `least_s` to TOKEN_DURATION_S_MAX. `seconds` may be NULL. */
+static bool take_duration(const json_t *seconds, uint64_t least_s, uint64_t *out_ms)
 {
-    enum { NAME, READ, WRITE, ADMIN, CERTIFICATE, FIELDS_COUNT };
-    static const char *const names[FIELDS_COUNT] = {"name", "read", "write", "admin",
-                                                    "certificate"};
+    uint64_t number = 0;
+    bool is_valid = admin_take_number(seconds, TOKEN_DURATION_S_MAX, &number) && number >= least_s;
+    *out_ms = number * 1000u;
+    return is_valid;
+}
+
+/* Parses the JSON of a new token, which borrows from `root`. Returns false if it is invalid. */
+static bool parse_token(const json_t *root, struct token *out_token, uint64_t *out_lifetime_ms)
+{
+    enum { NAME, READ, WRITE, ADMIN, CERTIFICATE, EXPIRES_IN, FIELDS_COUNT };
+    static const char *const names[FIELDS_COUNT] = {"name",  "read",        "write",
+                                                    "admin", "certificate", "expires_in"};
     const json_t *fields[FIELDS_COUNT];
     size_t known_count = 0;
     for (size_t i = 0; i < FIELDS_COUNT; i++) {
@@ -146,11 +206,13 @@ static bool parse_token(const json_t *root, struct token *out_token)
         known_count += fields[i] != NULL;
     }
     *out_token = (struct token){.grants_count = 0};
+    *out_lifetime_ms = 0;
     return known_count == json_object_size(root) && json_is_string(fields[NAME]) &&
            take_grants(fields[READ], RIGHT_READ, out_token) &&
            take_grants(fields[WRITE], RIGHT_WRITE, out_token) &&
            take_flag(fields[ADMIN], &out_token->is_admin) &&
-           take_flag(fields[CERTIFICATE], &out_token->is_certificate);
+           take_flag(fields[CERTIFICATE], &out_token->is_certificate) &&
+           (fields[EXPIRES_IN] == NULL || take_duration(fields[EXPIRES_IN], 1, out_lifetime_ms));
 }
 
 /* Stores the token unless there are too many. Concurrent requests may together exceed TOKENS_MAX,
@@ -162,24 +224,10 @@ static void on_read_for_create(struct exchange *exchange, enum tl_err err,
     if (!has_tokens(exchange, err)) return;
     if (exchange->server->tokens.count >= TOKENS_MAX) {
         respond_refusal(exchange, REFUSAL_TOKENS_FULL);
-    } else {
-        write_row(exchange, COMMAND_PUT, on_changed);
+        return;
     }
-}
-
-static void create(struct exchange *exchange, struct token *token)
-{
-    struct token_change *change = exchange->token_change;
-    if (!token->is_certificate) {
-        bool is_generated = secret_generate_token(change->text);
-        TL_ASSERT(is_generated); /* TLS already depends on the same random source */
-        const struct bytes text = bytes_of(change->text);
-        sha256(&text, 1, token->digest);
-    }
-    struct buf *value = token_encode(token);
-    change->value = respond_copy(exchange, buf_bytes(value));
-    buf_release(value);
-    read_tokens(exchange, on_read_for_create);
+    issue_token(exchange->token_change, http_clock_ms());
+    if (encode_row(exchange)) write_row(exchange, COMMAND_PUT, on_changed);
 }
 
 static void serve_create(struct exchange *exchange)
@@ -187,10 +235,16 @@ static void serve_create(struct exchange *exchange)
     if (!exchange_take_query(exchange, NULL, 0)) return;
     json_t *root = json_parse_unique(exchange->request.body);
     struct token token;
-    if (!parse_token(root, &token)) {
+    uint64_t lifetime_ms;
+    if (!parse_token(root, &token, &lifetime_ms)) {
         respond_refusal(exchange, REFUSAL_TOKEN_BODY);
     } else if (begin_change(exchange, bytes_of_json(json_object_get(root, "name")))) {
-        create(exchange, &token);
+        for (uint32_t i = 0; i < token.grants_count; i++) {
+            token.grants[i].prefix = respond_copy(exchange, token.grants[i].prefix);
+        }
+        exchange->token_change->token = token;
+        exchange->token_change->lifetime_ms = lifetime_ms;
+        read_tokens(exchange, on_read_for_create);
     }
     json_decref(root);
 }
@@ -209,11 +263,17 @@ static void add_prefixes(struct text *text, const struct token *token, enum righ
     }
 }
 
+static void add_time(struct text *text, const char *name, uint64_t time_ms)
+{
+    if (time_ms != 0) text_printf(text, ",\"%s\":%llu", name, (unsigned long long)time_ms);
+}
+
 static void serve_list(struct exchange *exchange)
 {
     if (!exchange_take_query(exchange, NULL, 0) || !has_tokens(exchange, TL_OK)) return;
     const struct token_cache *cache = &exchange->server->tokens;
     struct text text = respond_make_text(exchange, HTTP_SMALL_BYTES);
+    uint64_t now_ms = http_clock_ms();
     text_add_string(&text, "{\"tokens\":[");
     for (uint32_t i = 0; i < cache->count; i++) {
         const struct stored_token *stored = cache->slots[i].stored;
@@ -221,9 +281,14 @@ static void serve_list(struct exchange *exchange)
         add_prefixes(&text, &stored->token, RIGHT_READ);
         text_add_string(&text, "],\"write\":[");
         add_prefixes(&text, &stored->token, RIGHT_WRITE);
-        text_printf(&text, "],\"admin\":%s,\"certificate\":%s}",
+        text_printf(&text, "],\"admin\":%s,\"certificate\":%s,\"expired\":%s",
                     stored->token.is_admin ? "true" : "false",
-                    stored->token.is_certificate ? "true" : "false");
+                    stored->token.is_certificate ? "true" : "false",
+                    token_has_expired(&stored->token, now_ms) ? "true" : "false");
+        add_time(&text, "created_ms", stored->token.created_ms);
+        add_time(&text, "expires_ms", stored->token.expires_ms);
+        add_time(&text, "overlap_end_ms", token_overlap_end_ms(&stored->token, now_ms));
+        text_add_string(&text, "}");
     }
     text_add_string(&text, "]}");
     respond_json(exchange, 200, &text);
@@ -240,18 +305,72 @@ void tokens_serve(struct exchange *exchange)
     }
 }
 
-/* ---- DELETE /v1/tokens/NAME ---- */
+/* ---- POST /v1/tokens/NAME/rotate ---- */
+
+static void on_read_for_rotate(struct exchange *exchange, enum tl_err err,
+                               struct view_reader *reader)
+{
+    (void)reader;
+    if (!has_tokens(exchange, err)) return;
+    struct token_change *change = exchange->token_change;
+    const struct stored_token *present =
+        token_cache_find_name(&exchange->server->tokens, bytes_of(change->name));
+    if (present == NULL || present->token.is_certificate) {
+        respond_refusal(exchange,
+                        present == NULL ? REFUSAL_NO_SUCH_TOKEN : REFUSAL_ROTATION_CERTIFICATE);
+        return;
+    }
+    struct token *token = &change->token;
+    *token = present->token; /* Its prefixes are borrowed from the cache, until encode_row(). */
+    change->replaced_revision = present->revision;
+    if (change->lifetime_ms == 0 && token->expires_ms != 0) {
+        change->lifetime_ms = token->expires_ms - TL_MIN(token->created_ms, token->expires_ms - 1);
+    }
+    uint64_t now_ms = http_clock_ms();
+    if (!token_retire_text(token, now_ms, change->overlap_ms)) {
+        respond_refusal(exchange, REFUSAL_ROTATION_FULL);
+        return;
+    }
+    issue_token(change, now_ms);
+    if (encode_row(exchange)) write_row(exchange, COMMAND_PUT, on_changed);
+}
+
+static void serve_rotate(struct exchange *exchange)
+{
+    struct token_change *change = exchange->token_change;
+    json_t *root = json_parse_unique(exchange->request.body);
+    const json_t *expires_in = json_object_get(root, "expires_in");
+    bool is_valid = json_object_size(root) == (expires_in != NULL ? 2 : 1) &&
+                    take_duration(json_object_get(root, "overlap"), 0, &change->overlap_ms) &&
+                    (expires_in == NULL || take_duration(expires_in, 1, &change->lifetime_ms));
+    json_decref(root);
+    if (is_valid) {
+        read_tokens(exchange, on_read_for_rotate);
+    } else {
+        respond_refusal(exchange, REFUSAL_ROTATION_BODY);
+    }
+}
+
+/* ---- DELETE /v1/tokens/NAME, and the route of rotations ---- */
 
 void token_serve(struct exchange *exchange)
 {
-    if (exchange->method != METHOD_DELETE) {
-        respond_method(exchange, "DELETE");
-        return;
-    }
-    if (!exchange_take_query(exchange, NULL, 0)) return;
     /* An error leaves the name empty, which begin_change() refuses. */
     (void)exchange_take_key(exchange, TOKENS_PREFIX);
-    if (begin_change(exchange, exchange->key)) write_row(exchange, COMMAND_DELETE, on_changed);
+    struct bytes name = exchange->key;
+    size_t suffix_at = name.count - TL_MIN(name.count, strlen(ROTATE_SUFFIX));
+    bool is_rotation = name.count > 0 && text_is(bytes_skip(name, suffix_at), ROTATE_SUFFIX);
+    if (is_rotation) name.count = suffix_at;
+    if (exchange->method != (is_rotation ? METHOD_POST : METHOD_DELETE)) {
+        respond_method(exchange, is_rotation ? "POST" : "DELETE");
+        return;
+    }
+    if (!exchange_take_query(exchange, NULL, 0) || !begin_change(exchange, name)) return;
+    if (is_rotation) {
+        serve_rotate(exchange);
+    } else {
+        write_row(exchange, COMMAND_DELETE, on_changed);
+    }
 }
 
 /* ---- POST /v1/restore/token ---- */
@@ -278,7 +397,7 @@ static void on_read_for_restore(struct exchange *exchange, enum tl_err err,
                                 struct view_reader *reader)
 {
     (void)reader;
-    if (!has_tokens(exchange, err)) return;
+    if (!has_tokens(exchange, err) || !encode_row(exchange)) return;
     const struct token_change *change = exchange->token_change;
     const struct stored_token *present =
         token_cache_find_name(&exchange->server->tokens, bytes_of(change->name));
@@ -292,13 +411,13 @@ static void on_read_for_restore(struct exchange *exchange, enum tl_err err,
     }
 }
 
-static bool is_restorable(struct bytes value)
+/* Decodes the row of a backup's token, and returns whether it can be restored. */
+static bool decode_restored(struct bytes value, struct token *out_token)
 {
-    struct token token;
-    if (token_decode(value, &token) != TL_OK) return false;
-    for (uint32_t i = 0; i < token.grants_count; i++) {
+    if (token_decode(value, out_token) != TL_OK) return false;
+    for (uint32_t i = 0; i < out_token->grants_count; i++) {
         /* GET /v1/tokens could not show such a prefix in JSON. */
-        if (!utf8_is_valid(token.grants[i].prefix)) return false;
+        if (!utf8_is_valid(out_token->grants[i].prefix)) return false;
     }
     return true;
 }
@@ -311,10 +430,9 @@ void restore_token_serve(struct exchange *exchange)
         return;
     }
     if (!exchange_take_query(exchange, &name, 1) || !begin_change(exchange, name.value)) return;
-    if (!is_restorable(exchange->request.body)) {
+    if (!decode_restored(exchange->request.body, &exchange->token_change->token)) {
         respond_refusal(exchange, REFUSAL_RESTORE_TOKEN);
         return;
     }
-    exchange->token_change->value = exchange->request.body;
     read_tokens(exchange, on_read_for_restore);
 }

@@ -94,8 +94,9 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
     exchange->server->counters.etcd_calls[error.code]++;
     *out_count = 0;
     if (!etcd_is_grpc(exchange)) return NULL;
-    /* Count by the gRPC code, because the HTTP status is always 200. */
+    /* Count and audit by the gRPC code, because the HTTP status is always 200. */
     respond_count_error(exchange, grpc_http_status(error.code));
+    exchange_audit(exchange, grpc_http_status(error.code));
     struct http_field *fields = exchange_alloc(exchange, 2 * sizeof *fields);
     fields[0] = (struct http_field){bytes_of("grpc-status"), bytes_of(codes[error.code])};
     fields[1] = (struct http_field){bytes_of("grpc-message"), bytes_of(error.text)};

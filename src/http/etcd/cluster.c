@@ -83,7 +83,8 @@ void serve_authenticate(struct etcd_call *call)
         call_fail(call, ETCD_AUTH_OFF);
         return;
     }
-    const struct claim claim = {.tls = call->exchange->request.tls,
+    const struct claim claim = {.remote = call->exchange->request.remote,
+                                .tls = call->exchange->request.tls,
                                 .authorizations_count = 1,
                                 .authorization = bytes_of(request->password)};
     struct stored_token *token;

@@ -35,8 +35,10 @@ struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
 
 bool call_authorize(struct etcd_call *call, enum right right, struct key_range range)
 {
-    return exchange_authorize_range(call->exchange, right,
-                                    &(struct scan_range){.start = range.start, .end = range.end});
+    const struct scan_range keys = {.start = range.start, .end = range.end};
+    /* The only write of more than one key is a deletion. */
+    return right == RIGHT_WRITE ? exchange_authorize_deletion(call->exchange, &keys)
+                                : exchange_authorize_range(call->exchange, right, &keys);
 }
 
 void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes row,

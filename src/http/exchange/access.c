@@ -3,7 +3,6 @@
 #include "exchange.h"
 
 #define SCHEME "Bearer "
-#define AUDIT_PATH_BYTES 200u
 
 bool http_is_open(const struct http_server *server)
 {
@@ -26,7 +25,7 @@ bool request_is_grpc(const struct http_request *request)
 
 struct claim claim_of(const struct http_request *request)
 {
-    struct claim claim = {.tls = request->tls};
+    struct claim claim = {.remote = request->remote, .tls = request->tls};
     for (size_t i = 0; i < request->fields_count; i++) {
         struct bytes name = request->fields[i].name;
         if (!text_is(name, "authorization") &&
@@ -41,6 +40,12 @@ struct claim claim_of(const struct http_request *request)
 static bool has_stored_tokens(struct http_server *server)
 {
     return server->tokens.state != TOKENS_WAITING && token_cache_refresh(server);
+}
+
+/* Tests the expiry first, because most tokens have none and need no clock. */
+static bool has_expired(const struct stored_token *stored)
+{
+    return stored->token.expires_ms != 0 && token_has_expired(&stored->token, http_clock_ms());
 }
 
 static enum refusal identify_bearer(struct http_server *server, struct bytes authorization,
@@ -59,23 +64,46 @@ static enum refusal identify_bearer(struct http_server *server, struct bytes aut
         return REFUSAL_NONE;
     }
     if (!has_stored_tokens(server)) return REFUSAL_TOKENS_STARTING;
-    *out_token = token_cache_find_text(&server->tokens, text);
-    return *out_token != NULL ? REFUSAL_NONE : REFUSAL_UNKNOWN_TOKEN;
+    const struct earlier_text *earlier;
+    struct stored_token *stored = token_cache_find_text(&server->tokens, text, &earlier);
+    if (stored == NULL) return REFUSAL_UNKNOWN_TOKEN;
+    if (earlier != NULL && http_clock_ms() >= earlier->end_ms) return REFUSAL_TOKEN_REPLACED;
+    if (has_expired(stored)) return REFUSAL_TOKEN_EXPIRED;
+    *out_token = stored;
+    return REFUSAL_NONE;
 }
 
 /* Finds the token named by the client certificate. Only a token that was created as a certificate
  * token matches. */
-static enum refusal identify_certificate(struct http_server *server, struct tls *tls,
-                                         struct stored_token **out_token)
+static enum refusal find_certificate_token(struct http_server *server, const char *name,
+                                           struct stored_token **out_token)
 {
-    const char *name = credentials_client_name(server->options.credentials, tls);
-    if (name == NULL) return REFUSAL_NO_TOKEN;
     if (name[0] == '\0') return REFUSAL_BAD_CERTIFICATE;
     if (!has_stored_tokens(server)) return REFUSAL_TOKENS_STARTING;
     struct stored_token *stored = token_cache_find_name(&server->tokens, bytes_of(name));
     if (stored == NULL || !stored->token.is_certificate) return REFUSAL_UNKNOWN_CERTIFICATE;
+    if (has_expired(stored)) return REFUSAL_TOKEN_EXPIRED;
     *out_token = stored;
     return REFUSAL_NONE;
+}
+
+/* Authenticates a caller by the client certificate. A refusal is logged once for the connection,
+ * and not for each of its requests. */
+static enum refusal identify_certificate(struct http_server *server, const struct claim *claim,
+                                         struct stored_token **out_token)
+{
+    const char *name = credentials_client_name(server->options.credentials, claim->tls);
+    if (name == NULL) return REFUSAL_NO_TOKEN;
+    enum refusal refusal = find_certificate_token(server, name, out_token);
+    if (refusal == REFUSAL_TOKENS_STARTING) return refusal;
+    if (refusal != REFUSAL_NONE && refusal != claim->remote->certificate_refusal) {
+        audit_certificate(server, claim->remote, name,
+                          refusal == REFUSAL_BAD_CERTIFICATE
+                              ? credentials_client_problem(claim->tls)
+                              : failure_of_refusal(refusal)->message);
+    }
+    claim->remote->certificate_refusal = refusal;
+    return refusal;
 }
 
 enum refusal access_identify(struct http_server *server, const struct claim *claim,
@@ -92,7 +120,7 @@ enum refusal access_identify(struct http_server *server, const struct claim *cla
         return identify_bearer(server, claim->authorization, out_token);
     }
     enum refusal refusal =
-        claim->tls != NULL ? identify_certificate(server, claim->tls, out_token) : REFUSAL_NO_TOKEN;
+        claim->tls != NULL ? identify_certificate(server, claim, out_token) : REFUSAL_NO_TOKEN;
     bool is_anonymous = refusal == REFUSAL_NO_TOKEN || refusal == REFUSAL_BAD_CERTIFICATE;
     return is_open && is_anonymous ? REFUSAL_NONE : refusal;
 }
@@ -146,6 +174,20 @@ bool exchange_authorize_range(struct exchange *exchange, enum right right,
                     right == RIGHT_READ ? REFUSAL_RANGE_RIGHT : REFUSAL_RANGE_WRITE_RIGHT);
 }
 
+bool exchange_authorize_deletion(struct exchange *exchange, const struct scan_range *range)
+{
+    /* No key is empty, so etcd's clients name all keys by the start "\0". */
+    bool is_all = range->prefix.count == 0 && range->end.count == 0 &&
+                  bytes_compare(range->start, bytes_make("", 1)) <= 0;
+    if (is_all) {
+        exchange->audited_action = "delete_all";
+        exchange_begin_audit(exchange,
+                             !token_allows_range(rights_of(exchange), RIGHT_WRITE, range->prefix,
+                                                 range->start, range->end));
+    }
+    return exchange_authorize_range(exchange, RIGHT_WRITE, range);
+}
+
 enum refusal exchange_check_again(struct exchange *exchange, const struct scan_range *range)
 {
     const struct claim claim = claim_of(&exchange->request);
@@ -183,59 +225,4 @@ struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, st
     uint8_t digest[SHA256_BYTES];
     sha256(parts, TL_COUNT_OF(parts), digest);
     return (struct hash128){.low = get_u64(digest), .high = get_u64(digest + sizeof(uint64_t))};
-}
-
-/* ---- the audit log ---- */
-
-/* Copies the beginning of a client's text, without characters that could forge a log line. The copy
- * is cut off after the prefix of a secret token, because a user may have sent a token instead of
- * its name. */
-static void copy_for_log(struct bytes text, char out_text[AUDIT_PATH_BYTES])
-{
-    size_t count = TL_MIN(text.count, AUDIT_PATH_BYTES - 1);
-    for (size_t i = 0; i < count; i++) {
-        uint8_t byte = text.data[i];
-        out_text[i] = (char)(byte > ' ' && byte < 0x7f && byte != '"' ? byte : '?');
-    }
-    out_text[count] = '\0';
-    char *token = strstr(out_text, TOKEN_TEXT_PREFIX);
-    if (token != NULL) token[strlen(TOKEN_TEXT_PREFIX)] = '\0';
-}
-
-void exchange_audit(struct exchange *exchange, int status)
-{
-    if (!exchange->is_audited) return;
-    exchange->is_audited = false;
-    char method[AUDIT_PATH_BYTES];
-    char path[AUDIT_PATH_BYTES];
-    char target[AUDIT_PATH_BYTES + 8] = "";
-    copy_for_log(exchange->request.method, method);
-    copy_for_log(exchange->path, path);
-    if (exchange->audited_name != NULL) {
-        char name[AUDIT_PATH_BYTES];
-        copy_for_log(bytes_of(exchange->audited_name), name);
-        (void)text_format(target, sizeof target, " target=%s", name);
-    }
-    log_event(LOG_LEVEL_INFO, "audit", "name=%s method=%s path=%s status=%d%s",
-              exchange->caller != NULL ? exchange->caller->name : "(anonymous)", method, path,
-              status, target);
-}
-
-void audit_maybe_end_interval(struct http_server *server)
-{
-    struct audit_limit *limit = &server->audit;
-    if (limit->refusals_count == 0) return;
-    if (server->state == SERVER_OPEN && http_now_ns() < limit->end_ns) return;
-    if (limit->refusals_count > AUDIT_REFUSALS_MAX) {
-        log_event(LOG_LEVEL_WARN, "audit_suppressed", "count=%llu",
-                  (unsigned long long)(limit->refusals_count - AUDIT_REFUSALS_MAX));
-    }
-    limit->refusals_count = 0;
-}
-
-bool audit_take_refusal(struct http_server *server)
-{
-    struct audit_limit *limit = &server->audit;
-    if (limit->refusals_count == 0) limit->end_ns = http_now_ns() + AUDIT_INTERVAL_NS;
-    return ++limit->refusals_count <= AUDIT_REFUSALS_MAX;
 }

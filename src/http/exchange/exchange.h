@@ -131,12 +131,14 @@ struct stored_token {
     uint32_t refs_count;
     char name[TOKEN_NAME_BYTES_MAX + 1];
     struct token token; /* decoded from `value`, into which it points */
+    uint64_t revision;  /* the revision of the token's row */
     size_t value_bytes;
     uint8_t value[];
 };
 
 struct token_slot {
-    uint64_t tag; /* the first 8 bytes of the token's digest */
+    uint64_t tag;     /* the first 8 bytes of the token's digest */
+    bool has_earlier; /* true if the token has earlier texts, which `tag` does not cover */
     struct stored_token *stored;
 };
 
@@ -159,9 +161,12 @@ struct token_cache {
     struct node_read read;
 };
 
-/* At most this many refused requests are audited in an interval. The others are only counted. */
+/* At most this many refusals of each kind are audited in an interval. The rest are only counted. */
 #define AUDIT_REFUSALS_MAX 10u
 #define AUDIT_INTERVAL_NS UINT64_C(10000000000)
+
+/* Anyone can cause refusals of certificates, so these must not use up the limit of requests. */
+enum audit_kind { AUDIT_REQUESTS, AUDIT_CERTIFICATES, AUDIT_KINDS_COUNT };
 
 struct audit_limit {
     uint64_t end_ns;         /* the end of the current interval */
@@ -207,7 +212,7 @@ struct http_server {
     h2o_linklist_t streams;      /* streamed responses, sorted by the time of their next tick */
     uv_timer_t stream_timer;     /* the timer for the first tick in `streams` */
     struct token_cache tokens;
-    struct audit_limit audit;
+    struct audit_limit audit[AUDIT_KINDS_COUNT];
     uint32_t closing_count; /* the timers and watchers that libuv has not closed yet */
     struct http_counters counters;
     struct http_traffic traffic;
@@ -232,12 +237,19 @@ struct http_field {
     struct bytes value;
 };
 
+/* The client of a connection, as the audit log needs it. */
+struct http_remote {
+    char address[LISTEN_ADDRESS_TEXT_BYTES]; /* IP:PORT; set only on a node with a secret file */
+    enum refusal certificate_refusal; /* the result of the last check of the client's certificate */
+};
+
 /* All bytes are borrowed from the protocol until exchange_deinit(). */
 struct http_request {
     struct bytes method;
     struct bytes target;
     struct bytes host; /* HOST[:PORT] */
     struct bytes body;
+    struct http_remote *remote;
     struct tls *tls;                 /* NULL if the connection does not use TLS */
     const struct http_field *fields; /* the headers, with names in lower case */
     size_t fields_count;
@@ -389,6 +401,7 @@ struct exchange {
     bool is_authorized;          /* true if the caller has all rights that the request needs */
     bool is_audited;             /* true until the outcome is written to the audit log */
     const char *audited_name;    /* the token or member that the request changes, or NULL */
+    const char *audited_action;  /* "dry_run" or "delete_all" for the audit log, or NULL */
 
     /* A handler sets these fields before it parses the options or starts an operation. */
     bool ignores_content_headers; /* true if Content-Type and Content-Encoding are ignored */
@@ -496,9 +509,11 @@ void token_cache_cancel(struct http_server *server);
 void token_cache_deinit(struct token_cache *cache);
 /* Reloads the cache if group 0 has applied changes. Returns false if group 0 cannot be read. */
 bool token_cache_refresh(struct http_server *server);
-/* These functions find a token by its secret text or by its name, and return NULL if there is none.
- * The result is borrowed until the next token_cache_refresh(). */
-struct stored_token *token_cache_find_text(const struct token_cache *cache, struct bytes text);
+/* These functions find a token by a secret text or by its name, and return NULL if there is none.
+ * The result is borrowed until the next token_cache_refresh(), and may have expired. *out_earlier
+ * is the earlier text that has matched, or NULL for the token's current text. */
+struct stored_token *token_cache_find_text(const struct token_cache *cache, struct bytes text,
+                                           const struct earlier_text **out_earlier);
 struct stored_token *token_cache_find_name(const struct token_cache *cache, struct bytes name);
 void stored_token_release(struct stored_token *stored); /* accepts NULL */
 
@@ -506,6 +521,7 @@ void stored_token_release(struct stored_token *stored); /* accepts NULL */
 
 /* The credentials that a request presents. */
 struct claim {
+    struct http_remote *remote;
     struct tls *tls; /* NULL if the connection does not use TLS */
     uint32_t authorizations_count;
     struct bytes authorization; /* the value of one Authorization header, or of gRPC's `token` */
@@ -531,6 +547,8 @@ bool exchange_is_admin(const struct exchange *exchange);
 bool exchange_authorize_key(struct exchange *exchange, enum right right); /* checks exchange->key */
 bool exchange_authorize_range(struct exchange *exchange, enum right right,
                               const struct scan_range *range);
+/* Checks the right to write the range, and audits the request if the range covers all keys. */
+bool exchange_authorize_deletion(struct exchange *exchange, const struct scan_range *range);
 /* Checks only that the caller may use leases; the state machine checks who owns a lease. */
 bool exchange_authorize_leases(struct exchange *exchange);
 bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn);
@@ -541,13 +559,21 @@ enum refusal exchange_check_again(struct exchange *exchange, const struct scan_r
 struct bytes exchange_caller_name(const struct exchange *exchange);
 /* Returns the hash of an Idempotency-Key, which is different for each token. */
 struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, struct bytes key);
+
+/* ---- audit.c: the audit log ---- */
+
+/* Selects the request for the audit log, if the node has a secret file. A refused request is
+ * selected only if the caller has a token, and within the limit of AUDIT_REFUSALS_MAX. */
+void exchange_begin_audit(struct exchange *exchange, bool is_refused);
 /* Writes the audit log line if is_audited is set. `status` is 0 if the client has disconnected. */
 void exchange_audit(struct exchange *exchange, int status);
-/* Counts a refused request, and returns whether it may be audited. */
-bool audit_take_refusal(struct http_server *server);
-/* Ends the interval if it is over or the server is closing, and logs how many requests it has
- * suppressed. */
-void audit_maybe_end_interval(struct http_server *server);
+/* Logs that a client certificate was refused, within the limit of AUDIT_REFUSALS_MAX. `name` is the
+ * common name, or "" if the certificate is not verified. `reason` is static. */
+void audit_certificate(struct http_server *server, const struct http_remote *remote,
+                       const char *name, const char *reason);
+/* Ends the intervals that are over, or all if the server is closing, and logs how many refusals
+ * they have suppressed. */
+void audit_maybe_end_intervals(struct http_server *server);
 
 /* ---- exchange.c: lifetime, memory, waits and pauses ---- */
 
@@ -704,7 +730,7 @@ bool exchange_take_get(struct exchange *exchange, struct query_param *params, si
 #define FLAGS_MAX 2u
 bool exchange_take_flags(struct exchange *exchange, const char *const *names, bool *out_flags,
                          size_t count);
-/* Parses a query that may contain only the flag dry_run. */
+/* Parses a query that may contain only the flag dry_run, and notes a dry run for the audit log. */
 bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run);
 /* Decodes and checks the key that follows `prefix` in the path. */
 const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix);

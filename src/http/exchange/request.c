@@ -79,7 +79,9 @@ bool exchange_take_flags(struct exchange *exchange, const char *const *names, bo
 bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run)
 {
     static const char *const name = "dry_run";
-    return exchange_take_flags(exchange, &name, out_is_dry_run, 1);
+    if (!exchange_take_flags(exchange, &name, out_is_dry_run, 1)) return false;
+    if (*out_is_dry_run) exchange->audited_action = name;
+    return true;
 }
 
 bool exchange_take_get(struct exchange *exchange, struct query_param *params, size_t params_count)

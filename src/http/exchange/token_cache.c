@@ -47,11 +47,11 @@ static void clear(struct token_cache *cache)
 static void on_row(void *context, struct bytes key, const struct row_header *header,
                    struct bytes value)
 {
-    (void)header;
     struct token_cache *cache = context;
     struct bytes name = bytes_skip(key, strlen(TOKEN_KEY_PREFIX));
     if (!token_name_is_valid(name)) return;
     struct stored_token *stored = create_token(name, value);
+    stored->revision = header->revision;
     if (token_decode(bytes_make(stored->value, value.count), &stored->token) != TL_OK) {
         stored_token_release(stored);
         return;
@@ -61,7 +61,11 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
         cache->slots = realloc(cache->slots, cache->capacity * sizeof cache->slots[0]);
         TL_ASSERT(cache->slots != NULL);
     }
-    cache->slots[cache->count++] = (struct token_slot){get_u64(stored->token.digest), stored};
+    cache->slots[cache->count++] = (struct token_slot){
+        .tag = get_u64(stored->token.digest),
+        .has_earlier = stored->token.earlier_count > 0,
+        .stored = stored,
+    };
 }
 
 static enum tl_err read_rows(struct token_cache *cache, struct view_reader *reader,
@@ -108,8 +112,10 @@ bool token_cache_refresh(struct http_server *server)
 /* ---- lookups ---- */
 
 /* The time of the search depends only on the digest, from which no token can be derived. */
-struct stored_token *token_cache_find_text(const struct token_cache *cache, struct bytes text)
+struct stored_token *token_cache_find_text(const struct token_cache *cache, struct bytes text,
+                                           const struct earlier_text **out_earlier)
 {
+    *out_earlier = NULL;
     uint8_t digest[SHA256_BYTES];
     sha256(&text, 1, digest);
     for (uint32_t i = 0; i < cache->count; i++) {
@@ -117,6 +123,16 @@ struct stored_token *token_cache_find_text(const struct token_cache *cache, stru
         struct stored_token *stored = cache->slots[i].stored;
         if (sha256_equal(stored->token.digest, digest) && !stored->token.is_certificate) {
             return stored;
+        }
+    }
+    for (uint32_t i = 0; i < cache->count; i++) {
+        if (!cache->slots[i].has_earlier) continue;
+        const struct token *token = &cache->slots[i].stored->token;
+        for (uint32_t at = 0; at < token->earlier_count; at++) {
+            if (get_u64(token->earlier[at].digest) != get_u64(digest)) continue;
+            if (!sha256_equal(token->earlier[at].digest, digest)) continue;
+            *out_earlier = &token->earlier[at];
+            return cache->slots[i].stored;
         }
     }
     return NULL;

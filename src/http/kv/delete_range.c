@@ -96,7 +96,7 @@ void delete_range_serve(struct exchange *exchange)
         respond_failure(exchange, failure);
         return;
     }
-    if (!exchange_authorize_range(exchange, RIGHT_WRITE, &range)) return;
+    if (!exchange_authorize_deletion(exchange, &range)) return;
     struct range_deletion *deletion = exchange_alloc(exchange, sizeof *deletion);
     *deletion = (struct range_deletion){.idempotency_key = exchange->options.idempotency_key,
                                         .group = NODE_DATA_GROUP};

@@ -473,6 +473,7 @@ static void maybe_check_caller(struct connection *connection)
         return;
     }
     const struct claim claim = {
+        .remote = &connection->remote,
         .tls = connection->tls,
         .authorizations_count = head->authorizations_count,
         .authorization = bytes_make(connection->socket->input->bytes + head->authorization_at,
@@ -605,6 +606,10 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
     (void)uv_tcp_nodelay(&connection->tcp, 1);
     (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* best effort */
     set_limits(&connection->tcp);
+    /* Read the address now, because a client could hide it later by resetting the connection. */
+    if (server->options.credentials != NULL) {
+        listen_describe_client(&connection->tcp, connection->remote.address);
+    }
     h2o_socket_t *socket = h2o_uv_socket_create(stream, on_connection_closed);
     socket->on_close.cb = on_socket_closed;
     socket->on_close.data = connection;

@@ -146,6 +146,7 @@ static struct exchange *create_exchange(struct connection *connection, h2o_req_t
         .method = bytes_of_iovec(req->method),
         .target = bytes_of_iovec(req->path), /* not normalized */
         .host = bytes_of_iovec(req->input.authority),
+        .remote = &connection->remote,
         .tls = connection->tls,
         .body = bytes_of_iovec(req->entity),
         .fields = fields,

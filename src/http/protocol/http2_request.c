@@ -114,6 +114,7 @@ static void create_call(struct http2_session *session, int32_t id)
     call->magic = HTTP2_CALL_MAGIC;
     call->id = id;
     call->session = session;
+    call->head.request.remote = &session->connection->remote;
     call->head.request.tls = session->connection->tls;
     h2o_mem_init_pool(&call->pool);
     h2o_linklist_insert(&session->calls, &call->link);

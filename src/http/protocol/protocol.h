@@ -68,6 +68,7 @@ struct connection {
     bool has_received;       /* true once the first byte has arrived */
     struct tls *tls;         /* owned; NULL if the connection does not use TLS */
     struct buf *records;     /* the output of TLS or HTTP/2 that `rest` is writing, or NULL */
+    struct http_remote remote;
     struct admission_entry handshake;      /* the link in http1->handshakes, during the handshake */
     h2o_timeout_entry_t handshake_timeout; /* linked during the handshake */
     struct http2_session *http2;           /* owned; NULL for HTTP/1.1 */

@@ -238,16 +238,6 @@ static enum refusal check_access(struct exchange *exchange, enum need need)
     return REFUSAL_NONE;
 }
 
-/* Decides whether the request goes to the audit log. A refused request is audited only if the
- * caller has a token, because otherwise the log could not name the caller. */
-static void choose_audit(struct exchange *exchange, enum need need, enum refusal denial)
-{
-    struct http_server *server = exchange->server;
-    if (need != NEED_ADMIN || is_reading(exchange) || server->options.credentials == NULL) return;
-    exchange->is_audited =
-        denial == REFUSAL_NONE || (exchange->caller != NULL && audit_take_refusal(server));
-}
-
 /* Returns whether the request names another node, which a load balancer has not chosen. The header
  * is ignored if the caller may not learn this node's address. */
 static bool is_misdirected(const struct exchange *exchange)
@@ -272,7 +262,9 @@ void router_serve(struct exchange *exchange)
         respond_refusal(exchange, REFUSAL_WRONG_NODE);
         return;
     }
-    choose_audit(exchange, need, denial);
+    if (need == NEED_ADMIN && !is_reading(exchange)) {
+        exchange_begin_audit(exchange, denial != REFUSAL_NONE);
+    }
     if (denial != REFUSAL_NONE) {
         respond_denial(exchange, denial);
     } else if (route == NULL) {

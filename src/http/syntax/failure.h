@@ -27,6 +27,8 @@ struct failure {
     X(REFUSAL_CREDENTIAL, 401, "unauthenticated",                                                  \
       "a request must have one Authorization header, with the scheme Bearer")                      \
     X(REFUSAL_UNKNOWN_TOKEN, 401, "unauthenticated", "the token is unknown, or has been removed")  \
+    X(REFUSAL_TOKEN_EXPIRED, 401, "unauthenticated", "the token has expired")                      \
+    X(REFUSAL_TOKEN_REPLACED, 401, "unauthenticated", "the token has been replaced by a rotation") \
     X(REFUSAL_BAD_CERTIFICATE, 401, "unauthenticated",                                             \
       "the client certificate is not accepted; it must be from a CA of --tls-client-ca, be valid " \
       "now and for client authentication, and have exactly one common name")                       \
@@ -53,7 +55,18 @@ struct failure {
       "a token name must have 1 to 64 of the characters A-Za-z0-9._:@- and not be root")           \
     X(REFUSAL_TOKEN_BODY, 400, "bad_request",                                                      \
       "the body must be a JSON object with name, and optionally read and write (together at "      \
-      "most 32 prefixes of at most 480 bytes), admin and certificate (true or false)")             \
+      "most 32 prefixes of at most 480 bytes), admin and certificate (true or false), and "        \
+      "expires_in (1 to 315360000 seconds)")                                                       \
+    X(REFUSAL_ROTATION_BODY, 400, "bad_request",                                                   \
+      "the body must be a JSON object with overlap (0 to 315360000 seconds), and optionally "      \
+      "expires_in (1 to 315360000 seconds)")                                                       \
+    X(REFUSAL_ROTATION_CERTIFICATE, 409, "cannot_rotate",                                          \
+      "the token belongs to a client certificate, so it has no text to replace")                   \
+    X(REFUSAL_ROTATION_FULL, 409, "cannot_rotate",                                                 \
+      "four earlier texts of the token are still valid; wait for the end of an overlap, or "       \
+      "rotate with an overlap of 0")                                                               \
+    X(REFUSAL_ROTATION_CONFLICT, 409, "cannot_rotate",                                             \
+      "another request has changed or removed the token at the same time")                         \
     X(REFUSAL_TOKEN_EXISTS, 409, "token_exists", "a token with this name exists")                  \
     X(REFUSAL_TOKENS_FULL, 409, "too_many_tokens",                                                 \
       "the cluster has 1,000 tokens; remove one first")                                            \

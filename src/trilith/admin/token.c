@@ -1,4 +1,4 @@
-/* token.c - the verbs token add, token list and token remove. */
+/* token.c - the verbs token add, token list, token rotate and token remove. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -12,6 +12,7 @@
 #define PATH "/v1/tokens"
 
 _Static_assert(CLI_GRANTS_MAX == TOKEN_GRANTS_MAX, "the command line takes what a token can have");
+_Static_assert(CLI_TOKEN_SECONDS_MAX == TOKEN_DURATION_S_MAX, "the same limit as the node");
 
 bool cli_rights_add(struct cli_rights *rights, bool is_write, const char *prefix, size_t bytes)
 {
@@ -53,14 +54,37 @@ static bool report_lagging(const json_t *root, const char *verb, const char *eff
     return true;
 }
 
+/* Sends a POST that must not be repeated. A node of an older version refuses expiry and rotation as
+ * malformed requests, so its error is replaced by one that names the cause. */
+static json_t *post_once(const struct cli *cli, const char *verb, const char *path,
+                         const char *body, int *out_code)
+{
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
+    struct trilith_response response;
+    enum trilith_status status =
+        trilith_request_once(cli->client, "POST", path, body, strlen(body), headers, &response);
+    bool lacks_expiry = response.http_status == 400 && cli->expires_s != 0 &&
+                        strstr(response.message, "expires_in") == NULL;
+    if (lacks_expiry || response.http_status == 405) {
+        (void)snprintf(response.message, sizeof response.message,
+                       "the node's version has neither expiry nor rotation of tokens; upgrade all "
+                       "members, and run `trilith upgrade finish`");
+    }
+    return take_document(&response, status, verb, out_code);
+}
+
 /* ---- add ---- */
 
 /* Returns the body of the request, which the caller frees, or NULL if a prefix is not UTF-8. */
-static char *describe_token(const char *name, const struct cli_rights *rights)
+static char *describe_token(const struct cli *cli, const char *name)
 {
+    const struct cli_rights *rights = &cli->rights;
     json_t *root = json_pack("{s:s, s:[], s:[], s:b, s:b}", "name", name, "read", "write", "admin",
                              rights->is_admin, "certificate", rights->is_certificate);
     bool is_ok = root != NULL;
+    if (is_ok && cli->expires_s != 0) {
+        is_ok = json_object_set_new(root, "expires_in", json_integer(cli->expires_s)) == 0;
+    }
     for (uint32_t i = 0; i < rights->grants_count && is_ok; i++) {
         const struct cli_grant *grant = &rights->grants[i];
         is_ok = json_array_append_new(json_object_get(root, grant->is_write ? "write" : "read"),
@@ -73,18 +97,14 @@ static char *describe_token(const char *name, const struct cli_rights *rights)
 
 static int add(const struct cli *cli, const char *name)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
-    char *body = describe_token(name, &cli->rights);
+    char *body = describe_token(cli, name);
     if (body == NULL) {
         (void)fprintf(stderr, "trilith: token add: a prefix must be text in UTF-8\n");
         return TRILITH_USAGE;
     }
-    struct trilith_response response;
-    enum trilith_status status =
-        trilith_request_once(cli->client, "POST", PATH, body, strlen(body), headers, &response);
-    free(body);
     int code;
-    json_t *root = take_document(&response, status, "token add", &code);
+    json_t *root = post_once(cli, "token add", PATH, body, &code);
+    free(body);
     if (code == TRILITH_UNKNOWN) {
         (void)fprintf(stderr,
                       "trilith: token add: if `trilith token list` shows %s, remove it and add it "
@@ -100,6 +120,36 @@ static int add(const struct cli *cli, const char *name)
         (void)fprintf(stderr, "Added %s, for client certificates with this common name.\n", name);
     }
     (void)report_lagging(root, "token add", "refuse the token");
+    json_decref(root);
+    return TRILITH_OK;
+}
+
+/* ---- rotate ---- */
+
+static int rotate(const struct cli *cli, const char *name)
+{
+    char path[sizeof PATH "//rotate" + TOKEN_NAME_BYTES_MAX];
+    (void)snprintf(path, sizeof path, PATH "/%s/rotate", name); /* A valid name needs no escapes. */
+    char expiry[32] = "";
+    if (cli->expires_s != 0) {
+        (void)snprintf(expiry, sizeof expiry, ",\"expires_in\":%u", (unsigned)cli->expires_s);
+    }
+    char body[80];
+    (void)snprintf(body, sizeof body, "{\"overlap\":%lld%s}", (long long)cli->overlap_s, expiry);
+    int code;
+    json_t *root = post_once(cli, "token rotate", path, body, &code);
+    if (code == TRILITH_UNKNOWN) {
+        (void)fprintf(stderr, "trilith: token rotate: the overlap may have begun, and the new text "
+                              "is lost; repeat the command\n");
+    }
+    if (root == NULL) return code;
+    if (cli->format == CLI_FORMAT_JSON) {
+        cli_print_json(root);
+    } else {
+        (void)puts(cli_json_text(root, "token"));
+    }
+    /* The exit code stays 0, so that a script keeps the only copy of the new text. */
+    (void)report_lagging(root, "token rotate", "accept only the old text");
     json_decref(root);
     return TRILITH_OK;
 }
@@ -132,48 +182,6 @@ static int remove_token(const struct cli *cli, const char *name)
 
 /* ---- list ---- */
 
-/* Prints a token's prefixes as JSON strings, so that an empty prefix and control characters are
- * visible. */
-static void print_prefixes(const json_t *token, const char *right, const char **separator)
-{
-    size_t i;
-    json_t *prefix;
-    json_array_foreach(json_object_get(token, right), i, prefix)
-    {
-        char *text = json_dumps(prefix, JSON_ENCODE_ANY);
-        if (text == NULL) abort();
-        (void)printf("%s%s ", *separator, right);
-        cli_write_json(text);
-        free(text);
-        *separator = ", ";
-    }
-}
-
-/* Prints the tokens as a table. A struct cli_table would truncate both the rows and the
- * prefixes. */
-static void print_tokens(const json_t *tokens)
-{
-    size_t width = strlen("NAME");
-    size_t i;
-    json_t *token;
-    json_array_foreach(tokens, i, token)
-    {
-        width = TL_MAX(width, strlen(cli_json_text(token, "name")));
-    }
-    (void)printf("%-*s  %-11s  RIGHTS\n", (int)width, "NAME", "KIND");
-    json_array_foreach(tokens, i, token)
-    {
-        bool is_admin = json_is_true(json_object_get(token, "admin"));
-        bool is_certificate = json_is_true(json_object_get(token, "certificate"));
-        (void)printf("%-*s  %-11s  %s", (int)width, cli_json_text(token, "name"),
-                     is_certificate ? "certificate" : "bearer", is_admin ? "admin" : "");
-        const char *separator = is_admin ? ", " : "";
-        print_prefixes(token, "read", &separator);
-        print_prefixes(token, "write", &separator);
-        (void)puts(separator[0] == '\0' ? "status only" : "");
-    }
-}
-
 static int list(const struct cli *cli)
 {
     struct trilith_response response;
@@ -183,7 +191,7 @@ static int list(const struct cli *cli)
     json_t *root = take_document(&response, status, "token list", &code);
     if (root == NULL) return code;
     if (cli->format != CLI_FORMAT_JSON) {
-        print_tokens(json_object_get(root, "tokens"));
+        cli_print_tokens(json_object_get(root, "tokens"));
     } else {
         cli_print_json(root);
     }
@@ -207,5 +215,6 @@ int cli_token(struct cli *cli)
         return TRILITH_USAGE;
     }
     if (cli_check_endpoints(cli, "token") != TRILITH_OK) return TRILITH_ERROR;
+    if (strcmp(action, "rotate") == 0) return rotate(cli, name);
     return strcmp(action, "add") == 0 ? add(cli, name) : remove_token(cli, name);
 }

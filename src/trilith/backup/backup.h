@@ -11,6 +11,8 @@
 #include "../common/cli.h"
 #include "../common/output_file.h"
 #include "../common/progress.h"
+#include "../common/text.h"
+#include "trilith/wire/token.h"
 
 /* ---- backup.c ---- */
 
@@ -63,5 +65,29 @@ void backup_input_close(struct backup_input *input);
 bool backup_input_read(struct backup_input *input, const char *what,
                        bool (*on_item)(void *context, const struct backup_item *item),
                        void *context);
+
+/* ---- backup_tokens.c ---- */
+
+struct backup_token {
+    char name[TOKEN_NAME_BYTES_MAX + 1];
+    struct text value;          /* the value of the token's row */
+    struct json_t *description; /* owned; the token as GET /v1/tokens lists it, without hashes */
+    bool is_kept_out;           /* true if a restore has met another token of this name */
+};
+
+/* The tokens of a backup; at most about TOKENS_MAX. All zeros is the empty list. */
+struct backup_tokens {
+    struct backup_token *all;
+    size_t count;
+};
+
+/* Adds the item to the list if it is a token. Returns false if the token is malformed. */
+bool backup_tokens_take(struct backup_tokens *tokens, const struct backup_input *input,
+                        const struct backup_item *item);
+/* Returns a new JSON array with the descriptions of all tokens. */
+struct json_t *backup_tokens_json(const struct backup_tokens *tokens);
+/* Prints the heading and a table of the tokens that are not kept out, unless there are none. */
+void backup_tokens_print(const struct backup_tokens *tokens, const char *heading);
+void backup_tokens_clear(struct backup_tokens *tokens);
 
 #endif

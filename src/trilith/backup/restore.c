@@ -13,12 +13,10 @@
 #include <stdlib.h>
 
 #include "backup.h"
-#include "../common/text.h"
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/kv/kv_state.h"
 #include "trilith/wire/formats.h"
-#include "trilith/wire/token.h"
 
 #define BATCH_BYTES_MAX (256u * 1024u) /* Only a single item may be larger. */
 #define REQUESTS_MAX 8u
@@ -39,12 +37,6 @@ struct target {
     struct hash128 digest;
 };
 
-struct saved_token {
-    char name[TOKEN_NAME_BYTES_MAX + 1];
-    struct text value;
-    bool is_stored; /* false if the new cluster has kept its own token of this name */
-};
-
 struct restore {
     struct cli *cli;
     uint32_t inputs_count;
@@ -57,10 +49,8 @@ struct restore {
     uint32_t targets_count;
     bool keeps_records;                   /* true if the idempotency records are restored */
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
-    /* The backup's tokens; at most about TOKENS_MAX. Group 0 comes first in a backup, but its
-     * tokens are sent last, when all input is verified. */
-    struct saved_token *tokens;
-    size_t tokens_count;
+    /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. */
+    struct backup_tokens tokens;
     struct client_pool *pool;
     /* The first permanent failure of a request. The flag is set before the text. */
     atomic_bool is_failed;
@@ -247,8 +237,8 @@ static bool begin(struct restore *restore, struct trilith_client *client)
 
 static bool send_tokens(struct restore *restore, struct trilith_client *client)
 {
-    for (size_t i = 0; i < restore->tokens_count; i++) {
-        struct saved_token *token = &restore->tokens[i];
+    for (size_t i = 0; i < restore->tokens.count; i++) {
+        struct backup_token *token = &restore->tokens.all[i];
         char path[PATH_BYTES + TOKEN_NAME_BYTES_MAX]; /* A valid name needs no escapes. */
         (void)snprintf(path, sizeof path, "/v1/restore/token?name=%s", token->name);
         json_t *root =
@@ -257,7 +247,7 @@ static bool send_tokens(struct restore *restore, struct trilith_client *client)
             (void)fprintf(stderr, "trilith: restore: token %s: %s\n", token->name, restore->error);
             return false;
         }
-        token->is_stored = json_is_true(json_object_get(root, "stored"));
+        token->is_kept_out = !json_is_true(json_object_get(root, "stored"));
         json_decref(root);
     }
     return true;
@@ -358,30 +348,6 @@ static void maybe_add_lease(struct restore *restore, struct bytes env_key, struc
     add_item(restore, &restore->targets[0], env_key, lease_encode(&lease, buffer));
 }
 
-/* Saves a row of group 0 if it is a token. The other rows describe the old cluster, and are not
- * restored. Returns false after reporting a malformed token. */
-static bool maybe_save_token(struct restore *restore, struct bytes key, struct bytes row)
-{
-    size_t prefix_bytes = strlen(TOKEN_KEY_PREFIX);
-    if (key.count < prefix_bytes || memcmp(key.data, TOKEN_KEY_PREFIX, prefix_bytes) != 0)
-        return true;
-    struct bytes name = bytes_skip(key, prefix_bytes);
-    struct row_header header;
-    if (!token_name_is_valid(name) || row_decode(row, true, &header) != TL_OK) {
-        (void)fprintf(stderr, "trilith: restore: %s: group 0 has a malformed token\n",
-                      restore->inputs[restore->current].name);
-        return false;
-    }
-    restore->tokens =
-        reallocarray(restore->tokens, restore->tokens_count + 1, sizeof *restore->tokens);
-    TL_ASSERT(restore->tokens != NULL);
-    struct saved_token *token = &restore->tokens[restore->tokens_count++];
-    *token = (struct saved_token){.is_stored = false};
-    memcpy(token->name, name.data, name.count);
-    text_add(&token->value, row_value(row, &header));
-    return true;
-}
-
 /* Adds an idempotency record, unless the old cluster was already free to evict it. */
 static void maybe_add_record(struct restore *restore, const struct backup_item *item)
 {
@@ -401,7 +367,8 @@ static bool take_item(void *context, const struct backup_item *item)
     uint64_t lease_time_us = state_of(restore, restore->current, item->group)->lease_time_us;
     uint8_t kind = item->env_key.data[0];
     if (kind == ENV_KEY_ROW && item->group == 0) {
-        return maybe_save_token(restore, bytes_skip(item->env_key, 1), item->value);
+        /* The other rows of group 0 describe the old cluster, and are not restored. */
+        return backup_tokens_take(&restore->tokens, &restore->inputs[restore->current], item);
     }
     if (kind == ENV_KEY_ROW) add_row(restore, item->env_key, item->value, lease_time_us);
     if (kind == ENV_KEY_RECORD) maybe_add_record(restore, item);
@@ -481,23 +448,26 @@ static void await_members(struct cli *cli)
     cli_survey_end(&survey);
 }
 
-/* Returns a new JSON array with the names of the tokens that were stored, or of the others. */
-static json_t *list_tokens(const struct restore *restore, bool is_stored)
+/* Returns a new JSON array with the names of the tokens that were kept out, or of the others. */
+static json_t *list_names(const struct backup_tokens *tokens, bool is_kept_out)
 {
     json_t *names = json_array();
-    for (size_t i = 0; i < restore->tokens_count; i++) {
-        if (restore->tokens[i].is_stored != is_stored) continue;
-        (void)json_array_append_new(names, json_string(restore->tokens[i].name));
+    for (size_t i = 0; i < tokens->count; i++) {
+        if (tokens->all[i].is_kept_out != is_kept_out) continue;
+        (void)json_array_append_new(names, json_string(tokens->all[i].name));
     }
     return names;
 }
 
-static void print_tokens(const struct restore *restore, bool is_stored, const char *sentence)
+static void print_tokens(const struct backup_tokens *tokens)
 {
+    backup_tokens_print(tokens,
+                        "Restored these tokens, which may have been removed since the backup:");
     bool has_any = false;
-    for (size_t i = 0; i < restore->tokens_count; i++) {
-        if (restore->tokens[i].is_stored != is_stored) continue;
-        (void)printf("%s %s", has_any ? "" : sentence, restore->tokens[i].name);
+    for (size_t i = 0; i < tokens->count; i++) {
+        if (!tokens->all[i].is_kept_out) continue;
+        (void)printf("%s %s", has_any ? "" : "Kept the new cluster's own tokens of these names:",
+                     tokens->all[i].name);
         has_any = true;
     }
     if (has_any) (void)putchar('\n');
@@ -510,10 +480,11 @@ static void print_summary(const struct restore *restore)
         keys_count += restore->targets[i].rows_count;
     }
     if (restore->cli->format == CLI_FORMAT_JSON) {
-        json_t *root =
-            json_pack("{s:I,s:o,s:o,s:o}", "keys", (json_int_t)keys_count, "missing_groups",
-                      backup_groups_json(restore->missing), "tokens_restored",
-                      list_tokens(restore, true), "tokens_kept", list_tokens(restore, false));
+        json_t *root = json_pack("{s:I,s:o,s:o,s:o,s:o}", "keys", (json_int_t)keys_count,
+                                 "missing_groups", backup_groups_json(restore->missing),
+                                 "tokens_restored", list_names(&restore->tokens, false),
+                                 "tokens_kept", list_names(&restore->tokens, true), "tokens",
+                                 backup_tokens_json(&restore->tokens));
         TL_ASSERT(root != NULL);
         cli_print_json(root);
         json_decref(root);
@@ -523,9 +494,7 @@ static void print_summary(const struct restore *restore)
     if (restore->missing != 0) backup_format_groups(restore->missing, groups);
     (void)printf("Restored %" PRIu64 " key%s%s%s.\n", keys_count, keys_count == 1 ? "" : "s",
                  restore->missing != 0 ? ", without " : "", groups);
-    print_tokens(restore, true,
-                 "Restored these tokens, which may have been removed since the backup:");
-    print_tokens(restore, false, "Kept the new cluster's own tokens of these names:");
+    print_tokens(&restore->tokens);
     if ((restore->missing & 1) != 0) {
         (void)puts("No tokens were restored, because no backup contains group 0.");
     }
@@ -579,13 +548,12 @@ int cli_restore(struct cli *cli)
     if (is_ok) {
         await_members(cli);
         print_summary(&restore);
-        if (restore.tokens_count > 0 && cli_is_open(cli->client)) {
+        if (restore.tokens.count > 0 && cli_is_open(cli->client)) {
             (void)fprintf(stderr, "trilith: restore: the cluster is open, so the tokens are not "
                                   "enforced: anyone can read and change all data\n");
         }
     }
     for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);
-    for (size_t i = 0; i < restore.tokens_count; i++) text_clear(&restore.tokens[i].value);
-    free(restore.tokens);
+    backup_tokens_clear(&restore.tokens);
     return is_ok ? TRILITH_OK : TRILITH_ERROR;
 }

@@ -66,7 +66,18 @@ bool backup_input_read(struct backup_input *input, const char *what,
 
 /* ---- the verb ---- */
 
-static void print_json(const struct backup_summary *summary)
+struct verification {
+    struct backup_input input;
+    struct backup_tokens tokens;
+};
+
+static bool take_item(void *context, const struct backup_item *item)
+{
+    struct verification *verification = context;
+    return backup_tokens_take(&verification->tokens, &verification->input, item);
+}
+
+static void print_json(const struct backup_summary *summary, const struct backup_tokens *tokens)
 {
     const struct backup_head *head = &summary->head;
     char id[HASH_TEXT_BYTES];
@@ -82,10 +93,11 @@ static void print_json(const struct backup_summary *summary)
         (void)json_array_append_new(groups, item);
     }
     json_t *root = json_pack(
-        "{s:I,s:I,s:s,s:I,s:b,s:o,s:o}", "keys", (json_int_t)backup_keys_count(summary), "bytes",
-        (json_int_t)summary->bytes, "cluster_id", id, "time_us", (json_int_t)head->time_us,
+        "{s:I,s:I,s:s,s:I,s:b,s:o,s:o,s:o}", "keys", (json_int_t)backup_keys_count(summary),
+        "bytes", (json_int_t)summary->bytes, "cluster_id", id, "time_us", (json_int_t)head->time_us,
         "sharded", head->data_groups_count > 1, "groups", groups, "missing_groups",
-        backup_groups_json(backup_all_groups(head) & ~head->groups));
+        backup_groups_json(backup_all_groups(head) & ~head->groups), "tokens",
+        backup_tokens_json(tokens));
     TL_ASSERT(root != NULL);
     cli_print_json(root);
     json_decref(root);
@@ -110,14 +122,17 @@ static void print_text(const struct backup_summary *summary)
 
 int cli_verify(struct cli *cli)
 {
-    struct backup_input input;
-    bool is_intact = backup_input_open(&input, "verify", cli->args[0]) &&
-                     backup_input_read(&input, "verify", NULL, NULL);
+    struct verification verification = {.tokens = {.count = 0}};
+    struct backup_input *input = &verification.input;
+    bool is_intact = backup_input_open(input, "verify", cli->args[0]) &&
+                     backup_input_read(input, "verify", take_item, &verification);
     if (is_intact && cli->format == CLI_FORMAT_JSON) {
-        print_json(backup_reader_summary(input.reader));
+        print_json(backup_reader_summary(input->reader), &verification.tokens);
     } else if (is_intact) {
-        print_text(backup_reader_summary(input.reader));
+        print_text(backup_reader_summary(input->reader));
+        backup_tokens_print(&verification.tokens, "A restore would store these tokens:");
     }
-    backup_input_close(&input);
+    backup_input_close(input);
+    backup_tokens_clear(&verification.tokens);
     return is_intact ? TRILITH_OK : TRILITH_ERROR;
 }

@@ -19,6 +19,7 @@ enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_
 #define CLI_ID_BYTES 40u
 
 #define CLI_GRANTS_MAX 32u
+#define CLI_TOKEN_SECONDS_MAX 315360000u /* the limit of --expires and --overlap */
 
 struct load_settings;
 
@@ -70,6 +71,8 @@ struct cli {
     bool shows_tablets;
     bool is_secure; /* true with `demo --secure` */
     struct cli_rights rights;
+    uint32_t expires_s;               /* --expires; 0 if not given */
+    int64_t overlap_s;                /* --overlap; -1 if not given */
     uint32_t nodes_count;             /* --nodes; 0 if not given */
     uint32_t shards_count;            /* --shards; 0 if not given */
     const struct load_settings *load; /* the options of `bench`; targets and family are unset */
@@ -197,6 +200,11 @@ long long cli_json_integer(const struct json_t *object, const char *name);      
 const char *cli_json_text(const struct json_t *object, const char *name); /* "-" if absent */
 /* Returns whether the report of a dry run says that the action would be refused. */
 bool cli_is_refused(const struct json_t *report);
+
+/* ---- token_table.c ---- */
+
+/* Prints the array of GET /v1/tokens as a table. */
+void cli_print_tokens(const struct json_t *tokens);
 
 /* ---- items.c ---- */
 

@@ -10,7 +10,8 @@ Test(duration, a_unit_overrides_the_default)
     static const struct {
         const char *text;
         uint64_t ms;
-    } rows[] = {{"0s", 0}, {"250ms", 250}, {"30s", 30000}, {"5m", 300000}, {"2h", 7200000}};
+    } rows[] = {{"0s", 0},      {"250ms", 250},  {"30s", 30000},
+                {"5m", 300000}, {"2h", 7200000}, {"7d", 604800000}};
     uint64_t ms;
     for (size_t i = 0; i < TL_COUNT_OF(rows); i++) {
         cr_assert(duration_parse_ms(bytes_of(rows[i].text), &ms) && ms == rows[i].ms);
@@ -22,7 +23,7 @@ Test(duration, a_unit_overrides_the_default)
 
 Test(duration, other_texts_are_refused)
 {
-    static const char *const texts[] = {"", "s", "-1", "1.5s", "1 s", "1S", "1d", "1m30s", "1e3"};
+    static const char *const texts[] = {"", "s", "-1", "1.5s", "1 s", "1S", "1w", "1m30s", "1e3"};
     uint64_t ms;
     for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
         cr_assert_not(duration_parse_ms(bytes_of(texts[i]), &ms), "%s", texts[i]);

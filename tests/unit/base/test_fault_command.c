@@ -53,7 +53,7 @@ Test(fault_command, what_is_no_command_is_refused)
 {
     static const char *const lines[] = {
         "",          "fail",       "faillink 8081", "failLink",  "failLink 1 2",    "failLink /",
-        "pause",     "pause -1",   "pause 1.5",     "pause 1d",  "pause 1e3",       "slowDisk x",
+        "pause",     "pause -1",   "pause 1.5",     "pause 1w",  "pause 1e3",       "slowDisk x",
         "fullDisk",  "print",      "fullDisk true", "print a/b", "failLink a\"b",   "print ?a",
         "print a b", "fullDisk 1", "Print bc",      "bc",        "failProcess now",
     };

@@ -961,7 +961,8 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     if (bytes_equal(page->range.prefix, bytes_of("token/"))) {
         for (const struct fake_token *row = fake.tokens; row < fake.tokens + fake.tokens_count;
              row++) {
-            page->on_row(page->context, bytes_of(row->key), NULL, buf_bytes(row->value));
+            page->on_row(page->context, bytes_of(row->key), &(struct row_header){.revision = 7},
+                         buf_bytes(row->value));
         }
         return TL_OK;
     }

@@ -124,8 +124,11 @@ struct exchange *server_begin_exchange(const char *method, const char *target, c
     /* The exchange ends before it responds, so it never calls the protocol. */
     static const struct http_protocol protocol;
     static struct exchange exchange;
-    const struct http_request request = {
-        .method = bytes_of(method), .target = bytes_of(target), .body = bytes_of(body)};
+    static struct http_remote remote;
+    const struct http_request request = {.remote = &remote,
+                                         .method = bytes_of(method),
+                                         .target = bytes_of(target),
+                                         .body = bytes_of(body)};
     h2o_mem_init_pool(&direct_pool);
     exchange_init(&exchange, server, &protocol, &direct_pool, &request);
     router_serve(&exchange);

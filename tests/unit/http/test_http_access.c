@@ -8,6 +8,7 @@
 #include "http_client.h"
 #include "src/http/router/router.h"
 #include "tests/lib/key_files.h"
+#include "trilith/wire/formats.h"
 
 #define DIGITS "00000000000000000000000000000000000000000000000000000000000000"
 
@@ -283,6 +284,31 @@ Test(http_access, a_new_token_is_stored_as_a_digest_and_is_never_written_twice)
     cr_assert_arr_eq(token.digest, digest, sizeof digest);
     cr_assert(!token.is_admin && token.grants_count == 1 && token.grants[0].right == RIGHT_READ);
     json_decref(json);
+}
+
+Test(http_access, a_rotation_replaces_only_the_row_that_it_has_read)
+{
+    for (uint32_t i = 0; i < 3; i++) fake.status.member_group_0_revisions[i] = 12;
+    const char *path = "/v1/tokens/b/rotate", *body = "{\"overlap\":60}";
+    cr_assert_eq(request_as(SECRET_A_ROOT, "POST", path, "", body)->status, 200);
+    cr_assert(fake.write_group == 0 && !fake.write_was_keyed);
+    cr_assert(fake.command.condition == CONDITION_REVISION && fake.command.condition_revision == 7);
+    fake.result.status = KV_CONDITION_FAILED;
+    expect_failure(request_as(SECRET_A_ROOT, "POST", path, "", body), 409, "cannot_rotate");
+}
+
+Test(http_access, a_cluster_with_older_formats_gets_only_rows_that_older_versions_know)
+{
+    for (uint32_t i = 0; i < 3; i++) fake.status.member_group_0_revisions[i] = 12;
+    fake.formats = FORMATS_TOKEN_TIMES - 1;
+    cr_assert_eq(request_as(SECRET_A_ROOT, "POST", "/v1/tokens", "", "{\"name\":\"n\"}")->status,
+                 201);
+    cr_assert_eq(fake.command.value.data[0], 1);
+    expect_failure(
+        request_as(SECRET_A_ROOT, "POST", "/v1/tokens", "", "{\"name\":\"n\",\"expires_in\":9}"),
+        503, "not_enabled");
+    expect_failure(request_as(SECRET_A_ROOT, "POST", "/v1/tokens/b/rotate", "", "{\"overlap\":0}"),
+                   503, "not_enabled");
 }
 
 Test(http_access_start, only_root_is_accepted_until_group_0_was_read)

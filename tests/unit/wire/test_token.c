@@ -33,6 +33,52 @@ Test(token, the_encoding_is_that_of_the_format)
     buf_release(value);
 }
 
+Test(token, times_follow_the_grants_in_format_2)
+{
+    struct token token = token_of(RIGHT_READ, bytes_of("a"));
+    token.created_ms = 3;
+    token.expires_ms = 0x104;
+    token.earlier[token.earlier_count++] = (struct earlier_text){.digest = {9}, .end_ms = 5};
+    const uint8_t expected[96] = {2, 0,        1, [35] = 1, 1, 0,       'a',
+                                  3, [47] = 4, 1, [55] = 1, 9, [88] = 5};
+    struct buf *value = token_encode(&token);
+    cr_assert(bytes_equal(buf_bytes(value), bytes_make(expected, sizeof expected)));
+    struct token decoded;
+    cr_assert_eq(token_decode(buf_bytes(value), &decoded), TL_OK);
+    cr_assert(decoded.created_ms == 3 && decoded.earlier[0].digest[0] == 9);
+    cr_assert(!token_has_expired(&decoded, 0x103) && token_has_expired(&decoded, 0x104));
+    cr_assert(token_overlap_end_ms(&decoded, 4) == 5 && token_overlap_end_ms(&decoded, 5) == 0);
+    for (size_t count = 0; count < value->count; count++) {
+        cr_assert_eq(token_decode(bytes_make(value->data, count), &decoded), TL_ERR_INVALID);
+    }
+    static const size_t places[] = {46, 54, 55, 95}; /* times after the year 9999, and the count */
+    for (size_t i = 0; i < TL_COUNT_OF(places); i++) {
+        value->data[places[i]] ^= 4;
+        cr_assert_eq(token_decode(buf_bytes(value), &decoded), TL_ERR_INVALID, "%zu", places[i]);
+        value->data[places[i]] ^= 4;
+    }
+    buf_release(value);
+}
+
+Test(token, a_rotation_never_extends_the_life_of_a_text)
+{
+    struct token token = {.digest = {1}, .expires_ms = 150};
+    cr_assert(token_retire_text(&token, 100, 1000));
+    cr_assert(token.earlier_count == 1 && token.earlier[0].digest[0] == 1);
+    cr_assert_eq(token.earlier[0].end_ms, 150);
+    token.expires_ms = 0;
+    while (token.earlier_count < TOKEN_EARLIER_MAX) cr_assert(token_retire_text(&token, 100, 1000));
+    cr_assert_not(token_retire_text(&token, 149, 10));
+    cr_assert(token.earlier[0].end_ms == 150 && token.earlier[1].end_ms == 1100);
+    cr_assert(token_retire_text(&token, 150, 10)); /* The first text has ended. */
+    cr_assert(token.earlier_count == TOKEN_EARLIER_MAX && token_overlap_end_ms(&token, 150) == 160);
+    cr_assert(token_retire_text(&token, 151, 0) && token.earlier_count == 0);
+    cr_assert(token_retire_text(&token, 200, 1000));
+    token.expires_ms = 300; /* The expiry ends the earlier text, and a renewal keeps it ended. */
+    cr_assert_eq(token_overlap_end_ms(&token, 200), 300);
+    cr_assert(token_retire_text(&token, 300, 1000) && token.earlier_count == 0);
+}
+
 Test(token, names)
 {
     char name[TOKEN_NAME_BYTES_MAX + 1];

@@ -1,0 +1,83 @@
+/* audit.c - logs administrative requests, deletions of all keys, and refused certificates. */
+
+#include "exchange.h"
+
+#define AUDIT_PATH_BYTES 200u
+
+/* ---- the limit of refusals ---- */
+
+void audit_maybe_end_intervals(struct http_server *server)
+{
+    static const char *const names[AUDIT_KINDS_COUNT] = {
+        [AUDIT_REQUESTS] = "requests", [AUDIT_CERTIFICATES] = "certificates"};
+    for (enum audit_kind kind = 0; kind < AUDIT_KINDS_COUNT; kind++) {
+        struct audit_limit *limit = &server->audit[kind];
+        if (limit->refusals_count == 0) continue;
+        if (server->state == SERVER_OPEN && http_now_ns() < limit->end_ns) continue;
+        if (limit->refusals_count > AUDIT_REFUSALS_MAX) {
+            log_event(LOG_LEVEL_WARN, "audit_suppressed", "kind=%s count=%llu", names[kind],
+                      (unsigned long long)(limit->refusals_count - AUDIT_REFUSALS_MAX));
+        }
+        limit->refusals_count = 0;
+    }
+}
+
+/* Counts a refusal, and returns whether it may be logged. */
+static bool take_refusal(struct audit_limit *limit)
+{
+    if (limit->refusals_count == 0) limit->end_ns = http_now_ns() + AUDIT_INTERVAL_NS;
+    return ++limit->refusals_count <= AUDIT_REFUSALS_MAX;
+}
+
+/* ---- the lines ---- */
+
+/* Copies the beginning of a client's text, without characters that could forge a log line. The copy
+ * is cut off after the prefix of a secret token, because a user may have sent a token instead of
+ * its name. */
+static void copy_for_log(struct bytes text, char out_text[AUDIT_PATH_BYTES])
+{
+    size_t count = TL_MIN(text.count, AUDIT_PATH_BYTES - 1);
+    for (size_t i = 0; i < count; i++) {
+        uint8_t byte = text.data[i];
+        out_text[i] = (char)(byte > ' ' && byte < 0x7f && byte != '"' ? byte : '?');
+    }
+    out_text[count] = '\0';
+    char *token = strstr(out_text, TOKEN_TEXT_PREFIX);
+    if (token != NULL) token[strlen(TOKEN_TEXT_PREFIX)] = '\0';
+}
+
+void exchange_begin_audit(struct exchange *exchange, bool is_refused)
+{
+    struct http_server *server = exchange->server;
+    if (server->options.credentials == NULL) return;
+    exchange->is_audited =
+        !is_refused || (exchange->caller != NULL && take_refusal(&server->audit[AUDIT_REQUESTS]));
+}
+
+void exchange_audit(struct exchange *exchange, int status)
+{
+    if (!exchange->is_audited) return;
+    exchange->is_audited = false;
+    char method[AUDIT_PATH_BYTES];
+    char path[AUDIT_PATH_BYTES];
+    char target[AUDIT_PATH_BYTES] = "";
+    copy_for_log(exchange->request.method, method);
+    copy_for_log(exchange->path, path);
+    if (exchange->audited_name != NULL) copy_for_log(bytes_of(exchange->audited_name), target);
+    const char *action = exchange->audited_action != NULL ? exchange->audited_action : "";
+    log_event(LOG_LEVEL_INFO, "audit", "client=%s name=%s method=%s path=%s status=%d%s%s%s%s",
+              exchange->request.remote->address,
+              exchange->caller != NULL ? exchange->caller->name : "(anonymous)", method, path,
+              status, action[0] != '\0' ? " action=" : "", action,
+              target[0] != '\0' ? " target=" : "", target);
+}
+
+void audit_certificate(struct http_server *server, const struct http_remote *remote,
+                       const char *name, const char *reason)
+{
+    if (!take_refusal(&server->audit[AUDIT_CERTIFICATES])) return;
+    char copy[AUDIT_PATH_BYTES];
+    copy_for_log(bytes_of(name), copy);
+    log_event(LOG_LEVEL_WARN, "audit_certificate_refused", "client=%s%s%s reason=\"%s\"",
+              remote->address, copy[0] != '\0' ? " name=" : "", copy, reason);
+}
