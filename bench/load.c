@@ -298,6 +298,10 @@ static void use_credentials(void)
         if (!bench.targets[i].uses_tls) continue;
         bench.trust = tls_trust_create(has_authorities ? credentials->authorities : NULL);
         if (bench.trust == NULL) errx(1, "the certificates of the CAs cannot be loaded");
+        if (credentials != NULL && credentials->certificate != NULL &&
+            !tls_trust_present(bench.trust, credentials->certificate, credentials->key)) {
+            errx(1, "the client certificate has a key or a signature that is too weak");
+        }
     }
 }
 

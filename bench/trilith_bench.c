@@ -12,7 +12,14 @@
 
 const char *argp_program_version = "trilith-bench " TL_VERSION;
 
-enum { OPTION_TOKEN_FILE = 256, OPTION_CA, OPTION_SECRET_FILE, OPTION_NO_ROUTING };
+enum {
+    OPTION_TOKEN_FILE = 256,
+    OPTION_CA,
+    OPTION_SECRET_FILE,
+    OPTION_CLIENT_CERT,
+    OPTION_CLIENT_KEY,
+    OPTION_NO_ROUTING
+};
 
 struct arguments {
     struct load_settings settings;
@@ -42,6 +49,9 @@ static const struct argp_option options[] = {
     {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (those of the system)", 0},
     {"secret-file", OPTION_SECRET_FILE, "FILE", 0,
      "derive the root token and the CAs from the nodes' secret file", 0},
+    {"client-cert", OPTION_CLIENT_CERT, "FILE", 0, "present this certificate instead of a token",
+     0},
+    {"client-key", OPTION_CLIENT_KEY, "FILE", 0, "the key of --client-cert", 0},
     {0},
 };
 
@@ -81,21 +91,36 @@ static enum load_idempotency parse_idempotency(struct argp_state *state, const c
     return LOAD_SESSIONS;
 }
 
+/* Returns the field that the option sets, or NULL if the option is not about credentials. */
+static const char **file_of_option(struct trilith_credentials_options *credentials, int key)
+{
+    switch (key) {
+    case OPTION_TOKEN_FILE:
+        return &credentials->token_file;
+    case OPTION_CA:
+        return &credentials->ca_file;
+    case OPTION_SECRET_FILE:
+        return &credentials->secret_file;
+    case OPTION_CLIENT_CERT:
+        return &credentials->certificate_file;
+    case OPTION_CLIENT_KEY:
+        return &credentials->key_file;
+    default:
+        return NULL;
+    }
+}
+
 static error_t parse_option(int key, char *text, struct argp_state *state)
 {
     struct arguments *arguments = state->input;
     struct load_settings *settings = &arguments->settings;
-    arguments->has_credentials |= key >= OPTION_TOKEN_FILE && key <= OPTION_SECRET_FILE;
+    const char **file = file_of_option(&arguments->credentials, key);
+    if (file != NULL) {
+        *file = text;
+        arguments->has_credentials = true;
+        return 0;
+    }
     switch (key) {
-    case OPTION_TOKEN_FILE:
-        arguments->credentials.token_file = text;
-        break;
-    case OPTION_CA:
-        arguments->credentials.ca_file = text;
-        break;
-    case OPTION_SECRET_FILE:
-        arguments->credentials.secret_file = text;
-        break;
     case OPTION_NO_ROUTING:
         settings->is_unrouted = true;
         break;

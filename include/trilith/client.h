@@ -84,19 +84,25 @@ struct trilith_response {
 struct trilith_client *trilith_client_create(const char *endpoints, uint32_t timeout_ms);
 void trilith_client_destroy(struct trilith_client *client); /* accepts NULL */
 
-/* The sources of the access token and of the trusted CAs. Each field may be NULL. Error messages
- * refer to the last three by their command-line options: --token-file, --ca and --secret-file. */
+/* The sources of the access token, the trusted CAs and the client certificate. Each field may be
+ * NULL. Error messages refer to the files by their command-line options: --token-file, --ca,
+ * --secret-file, --client-cert and --client-key. */
 struct trilith_credentials_options {
     const char *token;      /* the text of a token; it takes precedence over the files */
     const char *token_file; /* a regular file with one line, the token */
     const char *ca_file;    /* PEM; only these CAs are trusted, and not those of the system */
     /* The nodes' secret file. It provides what the other fields do not: the root token of the first
-     * secret, and the CAs of all secrets. */
+     * secret, unless there is a client certificate, and the CAs of all secrets. */
     const char *secret_file;
+    /* PEM; a client certificate, followed by its intermediate certificates. A node ignores the
+     * certificate if the client also sends a token. */
+    const char *certificate_file;
+    const char *key_file; /* PEM, unencrypted; the key of certificate_file, or that same file */
 };
-/* Fills the fields that are NULL from TRILITH_TOKEN_FILE, TRILITH_CA and TRILITH_SECRET_FILE,
- * unless secret_file is set. Empty variables are ignored. Returns whether any field is set
- * afterwards. No other function reads these variables. */
+/* Fills the fields that are NULL from TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_SECRET_FILE,
+ * TRILITH_CLIENT_CERT and TRILITH_CLIENT_KEY, unless secret_file is set. If a token is set, the
+ * variables of the certificate are ignored, and vice versa. Empty variables are ignored. Returns
+ * whether any field is set afterwards. No other function reads these variables. */
 bool trilith_credentials_complete(struct trilith_credentials_options *options);
 /* Creates credentials by reading the files once. Without a ca_file and a secret_file, the CAs of
  * the system are trusted. Returns NULL after an error; the message never quotes a token or a
@@ -105,10 +111,10 @@ struct trilith_credentials *trilith_credentials_create(
     const struct trilith_credentials_options *options, char out_message[TRILITH_MESSAGE_BYTES]);
 void trilith_credentials_destroy(struct trilith_credentials *credentials); /* accepts NULL */
 
-/* Makes the client send the token, and use TLS for all endpoints that do not begin with http://.
- * The certificate must be for the host in the endpoint. A request that a node refuses with 401 or
- * 403 is not retried, and ends with TRILITH_ERROR, or with TRILITH_UNKNOWN if an earlier attempt
- * may have been executed.
+/* Makes the client send the token, present the client certificate, and use TLS for all endpoints
+ * that do not begin with http://. The node's certificate must be for the host in the endpoint. A
+ * request that a node refuses with 401 or 403 is not retried, and ends with TRILITH_ERROR, or with
+ * TRILITH_UNKNOWN if an earlier attempt may have been executed.
  *
  * The client keeps a copy of the credentials. Call the function again after the files have changed,
  * or with NULL to use none. Returns false, and changes nothing, if memory is exhausted. */

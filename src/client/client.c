@@ -32,6 +32,7 @@
 #include <unistd.h>
 
 #include "client_internal.h"
+#include "client_tls.h"
 #include "trilith/client/client_credentials.h"
 
 /* A request for one specific node fails after this many responses from other nodes, or after
@@ -41,7 +42,6 @@
 #define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
 #define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX
 #define CONNECT_TIMEOUT_MS 500L
-#define CONNECT_TLS_TIMEOUT_MS 1500L /* a TLS handshake adds up to two round trips */
 #define PAUSE_MS_MIN 20u
 #define PAUSE_MS_MAX 200u
 /* A 503 that takes at least this long means that the node waited for a leader or a quorum. */
@@ -328,30 +328,6 @@ static int on_socket(void *context, curl_socket_t fd, curlsocktype purpose)
     return CURL_SOCKOPT_OK;
 }
 
-/* Sets the message and returns true if the TLS handshake failed in a way that a retry cannot fix.
- * Returns false for other errors, such as a node that exits during the handshake. libcurl
- * distinguishes the two only in its error text. */
-static bool describe_tls_failure(const struct trilith_client *client, const char *endpoint,
-                                 CURLcode code, struct trilith_response *response)
-{
-    const char *error = client->error;
-    if (code == CURLE_PEER_FAILED_VERIFICATION || code == CURLE_SSL_CACERT_BADFILE) {
-        (void)snprintf(response->message, sizeof response->message,
-                       "%.150s: the certificate is not accepted (%.200s); %s", endpoint, error,
-                       client_certificate_advice(error));
-        return true;
-    }
-    /* OpenSSL reports one of these errors, depending on its version, when it reads plain HTTP in
-     * place of a TLS record. */
-    bool is_plain = strstr(error, "wrong version number") != NULL ||
-                    strstr(error, "packet length too long") != NULL ||
-                    strstr(error, "record layer failure") != NULL;
-    if (code != CURLE_SSL_CONNECT_ERROR || !is_plain) return false;
-    (void)snprintf(response->message, sizeof response->message,
-                   "%s: the node has no TLS; " CLIENT_ADVICE_PLAIN, endpoint);
-    return true;
-}
-
 /* Classifies a libcurl error. Even "cannot connect" does not prove that no node got the request: if
  * a reused connection breaks after sending, libcurl reconnects by itself, and reports only the
  * error of that second try. */
@@ -359,7 +335,7 @@ static enum client_verdict classify_transport_error(const struct trilith_client 
                                                     const char *endpoint, CURLcode code,
                                                     struct trilith_response *response)
 {
-    bool is_tls_failure = describe_tls_failure(client, endpoint, code, response);
+    bool is_tls_failure = client_tls_describe_failure(endpoint, code, client->error, response);
     if (!is_tls_failure) {
         /* The progress callback aborts idle transfers, so report an abort as a timeout. */
         if (code == CURLE_ABORTED_BY_CALLBACK) code = CURLE_OPERATION_TIMEDOUT;
@@ -384,9 +360,13 @@ static void advise(const struct trilith_client *client, const char *endpoint,
         (void)snprintf(response->message, sizeof response->message,
                        "%s accepts requests only over TLS; " CLIENT_ADVICE_TLS, endpoint);
     } else if (strcmp(response->code, "unauthenticated") == 0 && !has_token(client)) {
+        bool has_certificate =
+            client->credentials != NULL && client->credentials->certificate != NULL;
+        /* A node that has seen the certificate explains the refusal itself. */
+        if (has_certificate && strstr(response->message, "certificate") != NULL) return;
         size_t at = strlen(response->message);
-        (void)snprintf(response->message + at, sizeof response->message - at,
-                       "; " CLIENT_ADVICE_TOKEN);
+        (void)snprintf(response->message + at, sizeof response->message - at, "; %s",
+                       has_certificate ? CLIENT_ADVICE_CERTIFICATE : CLIENT_ADVICE_TOKEN);
     }
 }
 
@@ -417,22 +397,6 @@ static int on_connected(void *context, char *remote_ip, char *local_ip, int remo
     client->sends_count++;
     if (client->idle_ms != 0) client->idle_deadline_ms = clock_ms() + client->idle_ms;
     return CURL_PREREQFUNC_OK;
-}
-
-/* Sets the TLS options. The caller must abort the transfer after an error, because libcurl would
- * otherwise trust the CAs of the system. */
-static CURLcode set_tls(struct trilith_client *client)
-{
-    CURL *curl = client->curl;
-    (void)curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT_MS, CONNECT_TLS_TIMEOUT_MS);
-    (void)curl_easy_setopt(curl, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
-    (void)curl_easy_setopt(curl, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2);
-    if (client->credentials == NULL || client->credentials->authorities[0] == '\0') return CURLE_OK;
-    char *pem = client->credentials->authorities;
-    struct curl_blob blob = {.data = pem, .len = strlen(pem), .flags = CURL_BLOB_COPY};
-    /* Disable the system's CA directory, which libcurl would trust in addition to our CAs. */
-    (void)curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);
-    return curl_easy_setopt(curl, CURLOPT_CAINFO_BLOB, &blob);
 }
 
 /* Sets the libcurl options for a streaming response, which has an idle timeout but no total one. */
@@ -521,7 +485,7 @@ static enum client_verdict transfer(struct trilith_client *client, const char *e
     set_request(client, request, response, url);
     struct curl_slist *hints = hint[0] != '\0' ? curl_slist_append(NULL, hint) : NULL;
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, hints);
-    CURLcode code = uses_tls ? set_tls(client) : CURLE_OK;
+    CURLcode code = uses_tls ? client_tls_set(client->curl, client->credentials) : CURLE_OK;
     if (code == CURLE_OK) code = curl_easy_perform(client->curl);
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, NULL);
     curl_slist_free_all(hints);

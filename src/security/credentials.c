@@ -6,6 +6,7 @@
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <time.h>
 
 #include "authority.h"
@@ -23,6 +24,7 @@ struct file {
     const char *path; /* NULL if the option is not set */
     char *text;       /* owned; NULL if the file has never been usable */
     size_t bytes;
+    mode_t mode; /* the permission bits when `text` was read */
 };
 
 struct credentials {
@@ -133,6 +135,8 @@ static SSL_CTX *create_peer_context(void)
     TL_ASSERT(rc == 1);
     /* A configuration file of OpenSSL must not turn off the key exchange. */
     (void)SSL_CTX_clear_options(context, SSL_OP_ALLOW_NO_DHE_KEX);
+    /* An impostor's certificates are refused unread, because they may take seconds to parse. */
+    (void)SSL_CTX_set_max_cert_list(context, 0);
     SSL_CTX_set_psk_use_session_callback(context, use_peer_session);
     SSL_CTX_set_psk_find_session_callback(context, find_peer_session);
     return context;
@@ -301,13 +305,6 @@ struct tls_trust *credentials_trust_self(const struct credentials *credentials)
     return trust;
 }
 
-static int accept_any_chain(X509_STORE_CTX *check, void *context)
-{
-    (void)check;
-    (void)context;
-    return 1; /* credentials_client_name() verifies the chain later */
-}
-
 static bool is_offered(struct bytes offered, const char *name)
 {
     for (size_t at = 0; at < offered.count; at += 1u + offered.data[at]) {
@@ -370,16 +367,6 @@ static enum tl_err check_phase(const struct file *chain_file, enum validity_phas
                   out_fault);
 }
 
-static EVP_PKEY *parse_key(const char *pem)
-{
-    static char no_passphrase[] = ""; /* otherwise OpenSSL would ask on the terminal */
-    BIO *text = BIO_new_mem_buf(pem, -1);
-    TL_ASSERT(text != NULL);
-    EVP_PKEY *key = PEM_read_bio_PrivateKey(text, NULL, NULL, no_passphrase);
-    BIO_free(text);
-    return key;
-}
-
 /* Installs the certificate chain and its key. A chain outside its validity period never replaces a
  * valid chain. It is installed if there is no valid chain, because this machine's clock may be
  * wrong, and because an expired chain must not block other changes, such as the removal of a stolen
@@ -395,7 +382,7 @@ static enum tl_err use_certificate(SSL_CTX *context, const struct credentials *c
     time_t now_s = time(NULL);
     enum validity_phase phase = validity_phase_at(*out_validity, now_s);
     X509 *leaf = sk_X509_shift(chain);
-    EVP_PKEY *key = parse_key(files[FILE_KEY].text);
+    EVP_PKEY *key = tls_parse_key(files[FILE_KEY].text);
     enum tl_err err = TL_OK;
     if (phase != VALIDITY_CURRENT &&
         validity_phase_at(credentials->validity, now_s) == VALIDITY_CURRENT) {
@@ -426,8 +413,7 @@ static enum tl_err configure_clients(SSL_CTX *context, const struct credentials 
             !tls_store_add(SSL_CTX_get_cert_store(context), client_ca->text)) {
             return refuse(client_ca, "the file must have PEM certificates", out_fault);
         }
-        SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
-        SSL_CTX_set_cert_verify_callback(context, accept_any_chain, NULL);
+        client_chain_request(context);
     }
     if (files[FILE_CERTIFICATE].text != NULL) {
         return use_certificate(context, credentials, files, out_validity, out_fault);
@@ -464,13 +450,22 @@ static enum tl_err use_files(struct credentials *credentials, const struct file 
     return err;
 }
 
+/* Reads a file, and refuses it if anyone but its owner can write it. The group's bits also cover
+ * the entries of an access control list. The owner is not checked, because the files of a container
+ * usually belong to root or to a user of the host. */
 static enum tl_err read_file(struct file *file, enum file_kind kind, struct tl_fault *out_fault)
 {
     if (file->path == NULL) return TL_OK;
     char message[SECRET_MESSAGE_BYTES];
     size_t bytes_max = kind == FILE_SECRET ? SECRET_FILE_BYTES_MAX : CREDENTIALS_PEM_BYTES_MAX;
-    file->text = secret_text_read(file->path, bytes_max, &file->bytes, message);
-    return file->text != NULL ? TL_OK : refuse(file, message, out_fault);
+    file->text = secret_text_read(file->path, bytes_max, &file->bytes, &file->mode, message);
+    if (file->text == NULL) return refuse(file, message, out_fault);
+    if ((file->mode & (S_IWGRP | S_IWOTH)) == 0) return TL_OK;
+    tl_fault_set(out_fault, file->path, UINT32_MAX, 0,
+                 "other users can write the file (mode %04o); check its content, then run "
+                 "`chmod go-w` on it",
+                 (unsigned)file->mode);
+    return TL_ERR_DENIED;
 }
 
 /* Reads the files in [begin, end), and uses them with the current content of the others. After an
@@ -530,6 +525,15 @@ const struct tl_fault *credentials_fault(const struct credentials *credentials,
 {
     const struct tl_fault *fault = &credentials->faults[part];
     return fault->reason[0] != '\0' ? fault : NULL;
+}
+
+const char *credentials_exposed_file(const struct credentials *credentials,
+                                     enum credentials_part part)
+{
+    if (part == CREDENTIALS_PART_CLIENT_CA) return NULL;
+    const struct file *file =
+        &credentials->files[part == CREDENTIALS_PART_SECRET ? FILE_SECRET : FILE_KEY];
+    return (file->mode & S_IROTH) != 0 ? file->path : NULL;
 }
 
 /* ---- life cycle ---- */

@@ -150,13 +150,14 @@ bool secrets_parse(const char *text, size_t text_bytes, struct secrets *out_secr
 
 /* Reads a regular file of at most bytes_max bytes into `text`, which has space for bytes_max + 1
  * bytes. */
-static bool read_regular(int fd, char *text, size_t bytes_max, size_t *out_bytes,
+static bool read_regular(int fd, char *text, size_t bytes_max, size_t *out_bytes, mode_t *out_mode,
                          char out_message[SECRET_MESSAGE_BYTES])
 {
     struct stat status;
     if (fstat(fd, &status) != 0 || !S_ISREG(status.st_mode)) {
         return refuse(out_message, "the path is not a regular file");
     }
+    if (out_mode != NULL) *out_mode = status.st_mode & ACCESSPERMS;
     while (*out_bytes <= bytes_max) {
         ssize_t count = read(fd, text + *out_bytes, bytes_max + 1 - *out_bytes);
         if (count == 0) return true;
@@ -168,14 +169,14 @@ static bool read_regular(int fd, char *text, size_t bytes_max, size_t *out_bytes
     return refuse(out_message, "the file is larger than %zu bytes", bytes_max);
 }
 
-char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes,
+char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes, mode_t *out_mode,
                        char out_message[SECRET_MESSAGE_BYTES])
 {
     *out_bytes = 0;
     int fd = open(path, O_RDONLY | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
     char *text = fd >= 0 ? malloc(bytes_max + 1) : NULL;
     bool is_read = text != NULL
-                       ? read_regular(fd, text, bytes_max, out_bytes, out_message)
+                       ? read_regular(fd, text, bytes_max, out_bytes, out_mode, out_message)
                        : refuse(out_message, "the file cannot be read: %s", strerror(errno));
     if (fd >= 0) (void)close(fd); /* opened for reading: no write can be lost */
     if (is_read) {
@@ -196,7 +197,7 @@ bool secrets_read(const char *path, struct secrets *out_secrets,
                   char out_message[SECRET_MESSAGE_BYTES])
 {
     size_t bytes;
-    char *text = secret_text_read(path, SECRET_FILE_BYTES_MAX, &bytes, out_message);
+    char *text = secret_text_read(path, SECRET_FILE_BYTES_MAX, &bytes, NULL, out_message);
     bool is_valid = text != NULL && secrets_parse(text, bytes, out_secrets, out_message);
     secret_text_free(text, bytes);
     return is_valid;

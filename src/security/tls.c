@@ -12,10 +12,9 @@
 #include <openssl/x509v3.h>
 #include <stdlib.h>
 
-#define GROUPS "X25519:P-256"
 #define CIPHERS_1_2 "ECDHE+AESGCM:ECDHE+CHACHA20"
 #define CIPHERS_1_3 "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
-#define CERTIFICATES_BYTES_MAX (32 * 1024) /* size limit of the peer's certificate chain */
+#define CERTIFICATES_BYTES_MAX (32 * 1024) /* size limit of a server's certificate chain */
 #define RECORD_OVERHEAD_BYTES 32u
 #define HANDSHAKE_OUTPUT_BYTES 2048u
 /* A key update costs the receiver as much as kilobytes of data. A session may have this many
@@ -101,7 +100,7 @@ SSL_CTX *tls_context_create(int version_min)
 {
     SSL_CTX *context = SSL_CTX_new(TLS_method());
     bool is_created = context != NULL && SSL_CTX_set_min_proto_version(context, version_min) == 1 &&
-                      SSL_CTX_set1_groups_list(context, GROUPS) == 1 &&
+                      SSL_CTX_set1_groups_list(context, TLS_EXCHANGE_GROUPS) == 1 &&
                       SSL_CTX_set_cipher_list(context, CIPHERS_1_2) == 1 &&
                       SSL_CTX_set_ciphersuites(context, CIPHERS_1_3) == 1 &&
                       SSL_CTX_set_num_tickets(context, 0) == 1;
@@ -207,8 +206,10 @@ static void check_hellos(struct tls *tls, struct bytes received)
             messages->left_bytes--;
         } else if (take_header_byte(messages, received.data[i], TLS_MESSAGE_HEADER_BYTES, 3)) {
             tls->hellos_left--;
-            tls->is_hello_too_large |= messages->header[0] == SSL3_MT_CLIENT_HELLO &&
-                                       messages->left_bytes > TLS_HELLO_BYTES_MAX;
+            if (messages->header[0] == SSL3_MT_CLIENT_HELLO &&
+                messages->left_bytes > TLS_HELLO_BYTES_MAX) {
+                tls->refusal = "the ClientHello is too large";
+            }
         }
     }
 }
@@ -216,19 +217,19 @@ static void check_hellos(struct tls *tls, struct bytes received)
 void tls_feed(struct tls *tls, struct bytes received)
 {
     if (tls->state == TLS_HANDSHAKING) check_hellos(tls, received);
-    if (tls->state <= TLS_ESTABLISHED && !tls->is_hello_too_large) append(&tls->input, received);
+    if (tls->state <= TLS_ESTABLISHED && tls->refusal == NULL) append(&tls->input, received);
 }
 
 enum tls_state tls_handshake(struct tls *tls)
 {
-    if (tls->state == TLS_HANDSHAKING && tls->is_hello_too_large) {
-        fail(tls, "the ClientHello is too large");
-    }
+    if (tls->state == TLS_HANDSHAKING && tls->refusal != NULL) fail(tls, tls->refusal);
     if (tls->state != TLS_HANDSHAKING) return tls->state;
     reserve(&tls->output, HANDSHAKE_OUTPUT_BYTES);
     ERR_clear_error();
     int rc = SSL_do_handshake(tls->ssl);
-    if (rc != 1) {
+    if (tls->refusal != NULL) {
+        fail(tls, tls->refusal);
+    } else if (rc != 1) {
         if (SSL_get_error(tls->ssl, rc) != SSL_ERROR_WANT_READ) fail(tls, NULL);
     } else if (tls->credentials != NULL && SSL_session_reused(tls->ssl) != 1) {
         fail(tls, "the peer has not used the pre-shared key");
@@ -317,12 +318,22 @@ struct buf *tls_take_output(struct tls *tls)
 
 /* ---- certificates ---- */
 
+static char no_passphrase[] = ""; /* otherwise OpenSSL would ask on the terminal */
+
+EVP_PKEY *tls_parse_key(const char *pem)
+{
+    BIO *text = BIO_new_mem_buf(pem, -1);
+    TL_ASSERT(text != NULL);
+    EVP_PKEY *key = PEM_read_bio_PrivateKey(text, NULL, NULL, no_passphrase);
+    BIO_free(text);
+    return key;
+}
+
 STACK_OF(X509) * tls_parse_certificates(const char *pem)
 {
     BIO *text = BIO_new_mem_buf(pem, -1);
     STACK_OF(X509) *certificates = sk_X509_new_null();
     TL_ASSERT(text != NULL && certificates != NULL);
-    static char no_passphrase[] = ""; /* otherwise OpenSSL would ask on the terminal */
     for (X509 *each; (each = PEM_read_bio_X509(text, NULL, NULL, no_passphrase)) != NULL;) {
         int count = sk_X509_push(certificates, each);
         TL_ASSERT(count > 0);
@@ -354,6 +365,8 @@ struct tls_trust *tls_trust_create(const char *pem)
     struct tls_trust *trust = malloc(sizeof *trust);
     TL_ASSERT(trust != NULL);
     trust->context = tls_context_create(TLS1_2_VERSION);
+    long rc = SSL_CTX_set1_groups_list(trust->context, TLS_CERTIFICATE_GROUPS);
+    TL_ASSERT(rc == 1);
     SSL_CTX_set_verify(trust->context, SSL_VERIFY_PEER, NULL);
     bool is_loaded = pem != NULL ? tls_store_add(SSL_CTX_get_cert_store(trust->context), pem)
                                  : SSL_CTX_set_default_verify_paths(trust->context) == 1;
@@ -361,6 +374,21 @@ struct tls_trust *tls_trust_create(const char *pem)
     if (is_loaded) return trust;
     tls_trust_destroy(trust);
     return NULL;
+}
+
+bool tls_trust_present(struct tls_trust *trust, const char *chain_pem, const char *key_pem)
+{
+    STACK_OF(X509) *chain = tls_parse_certificates(chain_pem);
+    if (chain == NULL) return false;
+    X509 *leaf = sk_X509_shift(chain);
+    EVP_PKEY *key = tls_parse_key(key_pem);
+    bool is_used =
+        key != NULL && SSL_CTX_use_cert_and_key(trust->context, leaf, key, chain, 1) == 1;
+    EVP_PKEY_free(key);
+    X509_free(leaf);
+    sk_X509_pop_free(chain, X509_free);
+    ERR_clear_error();
+    return is_used;
 }
 
 void tls_trust_destroy(struct tls_trust *trust)

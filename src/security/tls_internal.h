@@ -10,6 +10,11 @@
 
 #include "trilith/security/credentials.h"
 
+/* The groups of a node's key exchanges. A stranger chooses among them, so P-384 and P-521, which
+ * take many times longer, are absent. */
+#define TLS_EXCHANGE_GROUPS "X25519:P-256"
+/* TLS 1.2 also requires the curve of the other side's certificate to be in the list of groups. */
+#define TLS_CERTIFICATE_GROUPS TLS_EXCHANGE_GROUPS ":P-384:P-521"
 #define TLS_RECORD_HEADER_BYTES 5u
 #define TLS_MESSAGE_HEADER_BYTES 4u
 
@@ -42,7 +47,7 @@ struct tls {
     struct tls_framing records;
     struct tls_framing messages;
     uint32_t hellos_left; /* number of further handshake messages that may be a ClientHello */
-    bool is_hello_too_large;
+    const char *refusal;  /* the limit that a handshake message has exceeded, or NULL */
 
     /* These fields are used by sessions between peers. */
     const struct credentials *credentials; /* borrowed; NULL if the session is not between peers */
@@ -64,5 +69,10 @@ struct tls *tls_create(SSL_CTX *context, bool is_server);
 bool tls_store_add(X509_STORE *store, const char *pem);
 /* Returns all certificates of the text, or NULL if there are none or one is malformed. */
 STACK_OF(X509) * tls_parse_certificates(const char *pem);
+/* Returns the first private key of the text, or NULL if there is none or it is encrypted. */
+EVP_PKEY *tls_parse_key(const char *pem);
+/* Makes a server's context ask for client certificates. A handshake fails if the chain would be
+ * expensive to process. The chain is not verified; credentials_client_name() does that. */
+void client_chain_request(SSL_CTX *context);
 
 #endif

@@ -29,6 +29,9 @@ const struct argp_option command_options[] = {
     {"ca", OPTION_CA, "FILE", 0, "trust only the CAs in this file (default: the system's CAs)", 0},
     {"secret-file", OPTION_SECRET_FILE, "FILE", 0,
      "derive the root token and the CAs from the nodes' secret file", 0},
+    {"client-cert", OPTION_CLIENT_CERT, "FILE", 0, "present this certificate instead of a token",
+     0},
+    {"client-key", OPTION_CLIENT_KEY, "FILE", 0, "the key of --client-cert", 0},
     {"timeout", OPTION_TIMEOUT, "TIME", 0,
      "time limit for the request and its retries (10s; longer for slow verbs)", 0},
     {"help", OPTION_HELP, NULL, 0, "print the help of the program, or of the verb", 0},
@@ -317,6 +320,12 @@ static void set_common_option(struct command *command, int key, const struct val
         break;
     case OPTION_SECRET_FILE:
         command->credentials.secret_file = parse_path(value);
+        break;
+    case OPTION_CLIENT_CERT:
+        command->credentials.certificate_file = parse_path(value);
+        break;
+    case OPTION_CLIENT_KEY:
+        command->credentials.key_file = parse_path(value);
         break;
     default:
         TL_ASSERT(key == OPTION_TIMEOUT);

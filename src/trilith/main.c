@@ -104,14 +104,15 @@ static bool choose_endpoints(struct command *command, struct node_config *config
     return true;
 }
 
-/* Loads the credentials. A token or secret that the user names takes precedence over the secret of
- * the configuration file. */
+/* Loads the credentials. A token, certificate or secret that the user names takes precedence over
+ * the secret of the configuration file. */
 static bool load_credentials(struct command *command, const struct node_config *config)
 {
     struct trilith_credentials_options *options = &command->credentials;
     bool has_any = trilith_credentials_complete(options);
     if (config->endpoints.count > 0 && options->token_file == NULL &&
-        options->secret_file == NULL) {
+        options->secret_file == NULL && options->certificate_file == NULL &&
+        options->key_file == NULL) {
         return node_config_load_credentials(config, options->ca_file, command->cli);
     }
     return !has_any || cli_load_credentials(command->cli, options);

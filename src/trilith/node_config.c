@@ -224,12 +224,11 @@ static void trust_certificates(const struct node_config *config, struct cli *cli
     }
     size_t own_bytes = strlen(cli->credentials->authorities);
     size_t chain_bytes = strlen(chain->authorities) + 1;
-    struct trilith_credentials *both = malloc(sizeof *both + own_bytes + chain_bytes);
+    struct trilith_credentials *both =
+        realloc(cli->credentials, sizeof *both + own_bytes + chain_bytes);
     if (both == NULL) abort();
-    memcpy(both, cli->credentials, sizeof *both + own_bytes);
     memcpy(both->authorities + own_bytes, chain->authorities, chain_bytes);
     trilith_credentials_destroy(chain);
-    trilith_credentials_destroy(cli->credentials);
     cli->credentials = both;
 }
 

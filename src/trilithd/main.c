@@ -729,6 +729,7 @@ int main(int argc, char **argv)
     log_configure(options->is_log_json, options->log_level, options->address);
     raise_files_limit();
     warn_of_unknown_variables();
+    security_forbid_core_dumps(options);
     if (options->is_check_only) return finish_check(options);
     backoff_init(options->data_dir);
     handle_signals(options);

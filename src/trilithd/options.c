@@ -567,6 +567,14 @@ static enum tl_err get_aliases(struct settings *settings, struct options *option
     return TL_OK;
 }
 
+/* Reads a flag that may be on only with --secret-file. */
+static enum tl_err get_security_flag(struct settings *settings, enum setting_id id, bool *out_is_on)
+{
+    enum tl_err err = get_flag(settings, id, out_is_on);
+    if (err != TL_OK || !*out_is_on || settings->all[SETTING_SECRET_FILE].text != NULL) return err;
+    return settings_refuse(settings, "%s: needs --secret-file", settings->all[id].source);
+}
+
 static enum tl_err get_security(struct settings *settings, struct options *options)
 {
     const struct {
@@ -591,10 +599,10 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
     if ((options->certificate_file[0] == '\0') != (options->key_file[0] == '\0')) {
         return settings_refuse(settings, "--tls-cert and --tls-key must be given together");
     }
-    enum tl_err err = get_flag(settings, SETTING_ALLOW_PLAIN_HTTP, &options->allows_plain_http);
-    if (err == TL_OK && options->allows_plain_http && !has_secret) {
-        err = settings_refuse(settings, "%s: needs --secret-file",
-                              settings->all[SETTING_ALLOW_PLAIN_HTTP].source);
+    enum tl_err err =
+        get_security_flag(settings, SETTING_ALLOW_PLAIN_HTTP, &options->allows_plain_http);
+    if (err == TL_OK) {
+        err = get_security_flag(settings, SETTING_ALLOW_CORE_DUMPS, &options->allows_core_dumps);
     }
     return err == TL_OK ? get_aliases(settings, options) : err;
 }

@@ -2,12 +2,35 @@
 
 #include "security.h"
 
+#include <fcntl.h>
+#include <sys/prctl.h>
+#include <unistd.h>
+
 #include "trilith/base/log.h"
 #include "trilith/store/data_dir.h"
 
 #define RELOAD_INTERVAL_MS 1000u
 
 _Static_assert(OPTIONS_ALIASES_MAX < CREDENTIALS_HOSTS_MAX, "the certificate has all names");
+
+/* A core dump without secrets is not achievable: h2o, nghttp2 and OpenSSL leave copies of tokens
+ * and keys in the heap, and memcpy() may leave them in registers. So there is no core dump.
+ * RLIMIT_CORE would not do, because the kernel ignores it when a program collects the dumps. */
+void security_forbid_core_dumps(const struct options *options)
+{
+    if (options->secret_file[0] == '\0' || options->allows_core_dumps) return;
+    /* root can still run gcore, which obeys this filter. The file is written first, because it
+     * belongs to root after the prctl(). The filter is optional, so errors are ignored. */
+    int fd = open("/proc/self/coredump_filter", O_WRONLY | O_CLOEXEC);
+    if (fd >= 0) {
+        (void)!write(fd, "0", 1);
+        (void)close(fd);
+    }
+    if (prctl(PR_SET_DUMPABLE, 0L, 0L, 0L, 0L) != 0) {
+        log_event(LOG_LEVEL_WARN, "core_dumps_possible",
+                  "reason=\"the system has refused prctl(PR_SET_DUMPABLE)\"");
+    }
+}
 
 static const char *path_or_null(const char *path)
 {
@@ -34,16 +57,43 @@ static void describe_files(struct security *security)
     }
 }
 
+static enum tl_err open_credentials(struct security *security, struct tl_fault *out_fault)
+{
+    struct tl_fault fault;
+    enum tl_err err = credentials_open(&security->files, &security->credentials, &fault);
+    if (err == TL_OK) return TL_OK;
+    if (err == TL_ERR_DENIED) {
+        tl_fault_set(out_fault, "", UINT32_MAX, 0, "--secret-file: %s", fault.reason);
+        return TL_ERR_INVALID;
+    }
+    *out_fault = fault;
+    return TL_ERR_NOT_FOUND;
+}
+
+/* Warns of each secret or key that all users can read, once until its mode changes. */
+static void log_exposed_files(struct security *security)
+{
+    for (enum credentials_part part = 0; part < CREDENTIALS_PARTS_COUNT; part++) {
+        const char *path = credentials_exposed_file(security->credentials, part);
+        if (path != NULL && !security->is_exposure_logged[part]) {
+            struct tl_fault fault; /* makes the path safe for the log */
+            tl_fault_set(&fault, path, UINT32_MAX, 0,
+                         "all users can read the file, unless a directory above it keeps them out; "
+                         "run `chmod o-r` on it");
+            log_event(LOG_LEVEL_WARN, "file_exposed", "file=\"%s\" reason=\"%s\"", fault.file,
+                      fault.reason);
+        }
+        security->is_exposure_logged[part] = path != NULL;
+    }
+}
+
 enum tl_err security_open(struct security *security, const struct options *options,
                           struct tl_fault *out_fault)
 {
     if (security->credentials != NULL) return TL_OK;
     security->options = options;
     describe_files(security);
-    if (security->files.secret_file != NULL) {
-        enum tl_err err = credentials_open(&security->files, &security->credentials, out_fault);
-        return err == TL_OK ? TL_OK : TL_ERR_NOT_FOUND;
-    }
+    if (security->files.secret_file != NULL) return open_credentials(security, out_fault);
     if (!data_dir_is_secured(options->data_dir)) return TL_OK;
     tl_fault_set(out_fault, "", UINT32_MAX, 0,
                  "--secret-file is missing, but the data directory was used with a secret");
@@ -54,7 +104,10 @@ enum tl_err security_check(const struct options *options, struct tl_fault *out_f
 {
     struct security security = {.credentials = NULL};
     enum tl_err err = security_open(&security, options, out_fault);
-    if (security.credentials != NULL) err = credentials_reload(security.credentials, out_fault);
+    if (security.credentials != NULL) {
+        err = credentials_reload(security.credentials, out_fault);
+        log_exposed_files(&security);
+    }
     security_close(&security);
     return err;
 }
@@ -107,6 +160,7 @@ void security_reload(struct security *security)
         is_changed |= log_failure(security, part);
     }
     if (is_changed) log_credentials(security->credentials);
+    log_exposed_files(security);
     pump_apply_secrets(security->pump);
 }
 
@@ -128,6 +182,7 @@ enum tl_err security_start(struct security *security, uv_loop_t *loop, struct pu
     for (enum credentials_part part = 0; part < CREDENTIALS_PARTS_COUNT; part++) {
         (void)log_failure(security, part); /* nothing can have recovered at startup */
     }
+    log_exposed_files(security);
     security->pump = pump;
     int rc = uv_timer_init(loop, &security->timer);
     TL_ASSERT(rc == 0);

@@ -21,13 +21,19 @@ struct security {
     uv_timer_t timer;
     /* Why the last reload of each part has failed; zeros after a success. */
     struct tl_fault logged_faults[CREDENTIALS_PARTS_COUNT];
+    /* True while all users can read the part's secret or key, once that has been logged. */
+    bool is_exposure_logged[CREDENTIALS_PARTS_COUNT];
 };
 
+/* Turns core dumps off if the node has a secret file and lacks --allow-core-dumps. Call this
+ * function before the secret is read. */
+void security_forbid_core_dumps(const struct options *options);
 /* Loads the files, unless an earlier call has done so. The options are borrowed until
  * security_close(). A wrong TLS file is no error, because the node can vote without it.
  *
  * TL_ERR_NOT_FOUND  the secret file is missing or wrong; a later call may succeed.
- * TL_ERR_INVALID    the data directory needs a secret, and the options have none. */
+ * TL_ERR_INVALID    other users can write the secret file, or the data directory needs a secret
+ *                   and the options have none. */
 TL_MUST_CHECK enum tl_err security_open(struct security *security, const struct options *options,
                                         struct tl_fault *out_fault);
 /* Checks for --check-config that all files can be used now. */

@@ -92,6 +92,11 @@ static const struct {
          NULL,
          {NULL, NULL},
          "Accept clients without TLS, such as a proxy; they still need tokens"},
+    [SETTING_ALLOW_CORE_DUMPS] =
+        {"allow-core-dumps",
+         NULL,
+         {NULL, NULL},
+         "Allow core dumps of a node with --secret-file; they contain the secret and tokens"},
     [SETTING_CONFIG] = {"config",
                         "FILE",
                         {NULL, NULL},

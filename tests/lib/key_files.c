@@ -3,6 +3,7 @@
 #include "key_files.h"
 
 #include <stdio.h>
+#include <sys/stat.h>
 
 static void write_secret(const struct key_files *files, const char *text)
 {
@@ -14,6 +15,7 @@ static void write_secret(const struct key_files *files, const char *text)
 
 void key_files_open(struct key_files *files, const char *text)
 {
+    (void)umask(S_IRWXG | S_IRWXO); /* files that the group can write are refused */
     tmpdir_create(files->dir);
     (void)snprintf(files->path, sizeof files->path, "%s/secret", files->dir);
     write_secret(files, text);

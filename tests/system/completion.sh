@@ -89,7 +89,7 @@ takes()
     ! TMPDIR=/nowhere "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
 }
 own_options=$("$build_dir/trilith" --usage | grep -o -e '--[a-z-]*=\?' | sort |
-    grep -vxE -e '--(timeout|config|token-file|ca|secret-file|endpoints|output)=|--(usage|help|version)')
+    grep -vxE -e '--(timeout|config|token-file|ca|secret-file|client-cert|client-key|endpoints|output)=|--(usage|help|version)')
 [[ $(wc -w <<<"$own_options") == 42 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \

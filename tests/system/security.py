@@ -7,9 +7,12 @@ security.py [CASE...]
 import http.client
 import os
 import re
+import resource
 import shutil
+import signal
 import socket
 import ssl
+import subprocess
 import threading
 import time
 import warnings
@@ -256,7 +259,7 @@ def check_audit_of_refusals(node, writer, admin):
 
 def check_nothing_leaks(node, tokens):
     keys = node.cluster.keys
-    texts = [node.log_text(), read(f"/proc/{node.process.pid}/cmdline"), read(f"/proc/{node.process.pid}/environ")]
+    texts = [node.log_text(), read(f"/proc/{node.process.pid}/cmdline")]
     for path in ("/metrics", "/v1/status", "/admin/status", "/v1/cluster", "/v1/tokens", "/readyz?verbose", "/v1/log?group=0",
                  "/v1/log?group=1"):
         texts.append(expect(node.request("GET", path), 200).body.decode())
@@ -478,9 +481,9 @@ def joining_by_snapshot():
 def plain_http():
     with Cluster(1, secured=True) as cluster:
         node = cluster.nodes[0]
-        for path in ("/livez", "/readyz"):
+        for path in ("/livez", "/readyz", "/health"):
             assert "Trilith-Node" not in expect(ask(node, {}, "GET", path, tls=None), 200).headers
-        paths = ("/v1/kv/a", "/metrics", "/readyz?verbose", "/ui/", "/no/route")
+        paths = ("/v1/kv/a", "/metrics", "/readyz?verbose", "/ui/", "/version", "/no/route")
         for path in paths:
             expect_denial(ask(node, cluster.headers, "GET", path, tls=None), 403, "tls_required")
         assert node.metrics()[denied("tls_required")] == len(paths)
@@ -666,10 +669,70 @@ def secret_files():
         del cluster.env["TRILITH_SECRET_FILE"]
         fails_to_start(node, [], "--secret-file is missing")
         node.empty()
-        for options in (["--allow-plain-http"], ["--tls-client-ca", path], ["--tls-cert", path, "--tls-key", path]):
+        for options in (["--allow-plain-http"], ["--allow-core-dumps"], ["--tls-client-ca", path],
+                        ["--tls-cert", path, "--tls-key", path]):
             fails_to_start(node, options, "needs --secret-file")
         fails_to_start(node, ["--secret-file", path, "--tls-cert", path], "together")
         fails_to_start(node, ["--secret-file", ""], "empty")
+
+
+def file_modes():
+    with Cluster(1, secured=True, start=False) as cluster:
+        node, path, ca = cluster.nodes[0], cluster.keys.secret_file, Certificate(cluster.dir, "ca")
+        own = Certificate(cluster.dir, "own", ca)
+        options = ["--tls-cert", own.file, "--tls-key", own.key_file, "--tls-client-ca", ca.file]
+        cluster.tls = trusting(ca.file)
+        os.rename(path, path + ".data")     # A Kubernetes volume has such links, whose own mode is 0777.
+        os.symlink(path + ".data", path)
+        for mode in (0o620, 0o602):
+            os.chmod(path, mode)
+            for more in ([], ["--check-config"]):
+                fails_to_start(node, more, f"--secret-file: other users can write the file (mode {mode:04o})")
+        os.chmod(path, 0o440)
+        os.chmod(own.key_file, 0o640)
+        cluster.wait_ready([node.start(options)])
+        assert "event=file_exposed" not in node.log_text()
+        for exposed in (path, own.key_file):
+            os.chmod(exposed, 0o644)
+            wait_logged(node, f'level=warn event=file_exposed .*file="{re.escape(exposed)}"')
+
+        for writable in (path, own.key_file, ca.file):
+            os.chmod(writable, 0o666)
+        with open(path, "a") as file:
+            file.write("open\n")
+        for writable in (path, own.key_file, ca.file):
+            wait_logged(node, f'event=reload_failed .*file="{re.escape(writable)}" reason="other users can write')
+        expect_denial(ask(node, {}, "GET", "/v1/status"), 401, "unauthenticated")
+        assert security_of(node)["not_reloaded"] == ["--secret-file", "--tls-cert", "--tls-client-ca"]
+        os.chmod(path, 0o600)
+        wait_for(lambda: security_of(node)["open"], 20, "the line `open`", node)
+        assert node.log_text().count("event=file_exposed") == 2
+        stop(node)
+
+
+def core_dumps():
+    """The kernel uses one flag to decide whether a process may dump core, and whether its user may read its memory."""
+    unprivileged = ["setpriv", "--bounding-set", "-sys_ptrace", "--inh-caps", "-sys_ptrace"] if os.geteuid() == 0 else []
+
+    def is_memory_readable():
+        command = [*unprivileged, "sh", "-c", f": < /proc/{node.process.pid}/mem"]
+        return subprocess.run(command, capture_output=True, timeout=TIMEOUT).returncode == 0
+
+    def dumped_mappings(pid):
+        return int(read(f"/proc/{pid}/coredump_filter"), 16)
+
+    with Cluster(1, secured=True, start=False) as cluster:
+        node = cluster.nodes[0]
+        node.wrapper = unprivileged
+        cluster.wait_ready([node.start(["--allow-core-dumps"])])
+        assert is_memory_readable() and dumped_mappings(node.process.pid) == dumped_mappings("self")
+        stop(node)
+        cluster.wait_ready([node.start()])
+        expect(node.put("a", b"1"), 201)
+        assert not is_memory_readable() and dumped_mappings(node.process.pid) == 0
+        resource.prlimit(node.process.pid, resource.RLIMIT_CORE, (resource.getrlimit(resource.RLIMIT_CORE)[1],) * 2)
+        node.process.send_signal(signal.SIGABRT)
+        assert os.waitid(os.P_PID, node.process.pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_KILLED     # not CLD_DUMPED
 
 
 def own_certificate():
@@ -1170,13 +1233,13 @@ def deleted_line():
 
 
 def main():
-    need_programs("openssl")
+    need_programs("openssl", "setpriv")
     warnings.filterwarnings("ignore", "ssl.TLSVersion.TLSv1_1 is deprecated")
     run("security", __doc__,
         (revocation, secret_files, own_certificate, rotation_with_a_crash, joining_by_snapshot, damaged_log, deleted_line,
          at_most_1000_tokens, client_certificates, rights, rights_with_shards, tokens, tls, plain_http, terminal, open_node,
          line_open, late_secret, late_certificates, expiring_client_certificate, token_expiry, token_rotation,
-         refused_certificates),
+         refused_certificates, file_modes, core_dumps),
         (rotation, closing_with_shards), (rotation_with_shards, closing))
 
 

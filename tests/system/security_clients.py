@@ -21,10 +21,10 @@ import time
 
 from concurrent.futures import ThreadPoolExecutor
 
-from lib.cluster import Cluster, Fake, base_directory, free_ports, program, wait_for
+from lib.cluster import Cluster, Fake, base_directory, free_ports, program, trusting, wait_for
 from lib.namespaces import enter
 from lib.needs import need_programs, skip
-from lib.secured import Certificate
+from lib.secured import Certificate, ask, curve, wait_logged
 
 TOKEN = re.compile(r"trl_[0-9a-f]{64}")
 # With this timeout, a command that retries until its time is over fails the test.
@@ -397,6 +397,66 @@ def test_expired_certificate(scratch):
     node.close()
 
 
+def test_client_certificate(scratch):
+    need_programs("openssl")
+    ca = Certificate(scratch, "ca")
+    app, unknown = Certificate(scratch, "app", ca), Certificate(scratch, "unknown", ca)
+    with Cluster(1, secured=True) as cluster:
+        node, root = cluster.nodes[0], ("--secret-file", cluster.keys.secret_file)
+        own = ("--client-cert", app.file, "--client-key", app.key_file)
+        expect(0, "", *at(node), *root, "token", "add", "app", "--certificate", "--write", "app/")
+        expect(1, "needs TLS, and --tls-client-ca on the node", *at(node), *root, *own, "get", "app/a")
+        node.kill(signal.SIGTERM)
+        cluster.wait_ready([node.start(["--tls-client-ca", ca.file])])
+        expect(0, "", *at(node), "--ca", cluster.keys.ca_file, *own, "put", "app/a", "granite")
+        expect(1, "may not write", *at(node), *root, *own, "put", "other", "1")     # The secret gives only the CA.
+        both = write(os.path.join(scratch, "both.pem"), read(app.key_file) + read(app.file))
+        expect(0, "granite", *at(node), "get", "app/a",
+               env={"TRILITH_CA": cluster.keys.ca_file, "TRILITH_CLIENT_CERT": both, "TRILITH_CLIENT_KEY": both})
+        for code, message, certificate, key in (
+                (1, "no certificate token has the name", unknown.file, unknown.key_file),
+                (2, "does not match", app.file, unknown.key_file), (2, "unencrypted PEM key", app.file, app.file),
+                (2, "must have PEM certificates", app.key_file, app.key_file), (2, "No such file", app.file, "/nowhere"),
+                (2, "not its content", app.file, read(app.key_file))):
+            expect(code, message, *at(node), *root, "--client-cert", certificate, f"--client-key={key}", "get", "app/a")
+        for half in (own[:2], own[2:]):
+            expect(2, "must be given together", *at(node), *root, *half, "get", "app/a")
+
+
+def test_company_algorithms(scratch):
+    """For each algorithm, an intermediate CA issues one certificate, which both the node and its clients present."""
+    need_programs("openssl")
+    pss = ("-sigopt", "rsa_padding_mode:pss")
+    root, chains = Certificate(scratch, "root", kind=curve("P-384")), []
+    for kind, *signings in ((("rsa:2048",), ("-sha256",), ("-sha384", *pss), ("-sha512",)), (("rsa-pss:2048",), ("-sha512",)),
+                            (curve("P-384"), ("-sha384",)), (curve("P-521"), ("-sha512",)), (("ed25519",), ())):
+        issuer = Certificate(scratch, "issuer", root, kind=kind, extensions=["basicConstraints=critical,CA:TRUE"])
+        for signing in signings:
+            leaf = Certificate(scratch, "app", issuer, kind=kind, signing=signing)
+            chains.append(((kind, signing), read(leaf.key_file) + read(leaf.file) + read(issuer.file)))
+    path = write(os.path.join(scratch, "chain.pem"), chains[-1][1])
+    own = ("--ca", root.file, "--client-cert", path, "--client-key", path)
+    old = write(os.path.join(scratch, "old.cnf"), "openssl_conf = a\n[a]\nssl_conf = b\n[b]\nsystem_default = c\n[c]\n"
+                                                  "MaxProtocol = TLSv1.2\n")
+    with Cluster(1, secured=True, start=False) as cluster:
+        node, cluster.tls = cluster.nodes[0], trusting(root.file)
+        cluster.wait_ready([node.start(["--tls-cert", path, "--tls-key", path, "--tls-client-ca", root.file])])
+        assert node.request("POST", "/v1/tokens", b'{"name": "app", "write": [""], "certificate": true}').status == 201
+        for name, text in chains:
+            since = len(node.log_text())
+            write(path, text)
+            node.process.send_signal(signal.SIGHUP)
+            wait_logged(node, "event=credentials_loaded", since)
+            for version, env in ((ssl.TLSVersion.TLSv1_2, {"OPENSSL_CONF": old}), (ssl.TLSVersion.TLSv1_3, {})):
+                context = trusting(root.file)
+                context.maximum_version = version
+                context.load_cert_chain(path)
+                assert ask(node, {}, "GET", "/v1/status", tls=context).status == 200, (name, version)
+                expect(0, "", *at(node), *own, "put", "a", "1", env=env)
+                expect(0, '"ok":1,', "-t", node.address, *own, "--fill", "--keys", "1", "--connections", "1",
+                       name="trilith-bench", env=env)
+
+
 def test_outdated_connections(_):
     """Real nodes replace such connections too quickly to be seen."""
     def answer(node, _, path, __):
@@ -493,7 +553,7 @@ def main():
     only = parser.parse_args().only
     enter()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    for name in ("TRILITH_TOKEN_FILE", "TRILITH_CA", "TRILITH_SECRET_FILE"):
+    for name in ("TRILITH_TOKEN_FILE", "TRILITH_CA", "TRILITH_SECRET_FILE", "TRILITH_CLIENT_CERT", "TRILITH_CLIENT_KEY"):
         os.environ.pop(name, None)
 
     def run_test(name):

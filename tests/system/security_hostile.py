@@ -19,9 +19,9 @@ import subprocess
 from lib.cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_for
 from lib.load import Load
 from lib.needs import need_programs
-from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, connect, denied, elections_of, expect,
-                         expect_denial, handshakes, head, read, read_answer, read_to_end, run, stop, wait_live, wait_logged,
-                         wait_metric)
+from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, ask, connect, curve, denied,
+                         elections_of, expect, expect_denial, handshakes, head, read, read_answer, read_to_end, replace, run,
+                         stop, wait_live, wait_logged, wait_metric)
 from limits import at_most
 
 PEER_PORT_OFFSET = 10000
@@ -373,6 +373,47 @@ def tls_to_an_open_node():
         stop(node)
 
 
+# ---- expensive handshakes ----
+
+def expensive_handshakes():
+    """The requests have the root token, so they are served whenever the handshake succeeds."""
+    with Cluster(1, secured=True, start=False) as cluster:
+        node, ca = cluster.nodes[0], Certificate(cluster.dir, "ca")
+        node.start(["--tls-client-ca", ca.file])
+
+        def make(name, **options):
+            return Certificate(cluster.dir, name, ca, **options)
+
+        def is_served(version, *chain, group=None):
+            context = trusting(cluster.keys.ca_file)
+            context.maximum_version = version
+            if group:
+                context.set_ecdh_curve(group)
+            replace(f"{cluster.dir}/chain", *(read(each.file) for each in chain))
+            context.load_cert_chain(f"{cluster.dir}/chain", chain[0].key_file)
+            try:
+                return expect(ask(node, cluster.headers, "GET", "/livez", tls=context), 200) is not None
+            except (ssl.SSLError, ConnectionError):
+                return False
+
+        usual = make("usual", extensions=["crlDistributionPoints=URI:http://ca.example.com/crl"])
+        explicit = make("explicit", kind=(*curve("P-256"), "-pkeyopt", "ec_param_enc:explicit"))
+        relative = make("relative", extensions=["crlDistributionPoints=DER:3010300ea00ca10a300806035504030c0161"])
+        modulus = make("modulus", kind=("rsa:8200", "-pkeyopt", "rsa_keygen_primes:5"))
+        exponent = make("exponent", kind=("rsa:2048", "-pkeyopt", f"rsa_keygen_pubexp:{2 ** 32 + 1}"))
+        large = make("large", extensions=["nsComment=" + "x" * 9000])
+        chains = ([usual] * 9, [usual, explicit], [usual, make("rare", kind=curve("P-224"))], [usual, relative], [modulus],
+                  [exponent], [large] * 2)
+        cluster.wait_ready()
+        for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+            assert is_served(version, large, *[usual] * 7, group="prime256v1")
+            assert not is_served(version, usual, group="secp384r1")
+            for chain in chains:
+                assert not is_served(version, *chain), (version, chain[-1].file)
+        wait_metric(node, handshakes("failed"), 2 * (len(chains) + 1))
+        stop(node)
+
+
 # ---- records without data ----
 
 class RawTls:
@@ -499,7 +540,7 @@ def main():
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     run("security_hostile", __doc__,
         (strangers_at_formation, strangers_at_a_running_cluster, stalls, impostors, http_port_as_impostor, garbage,
-         tls_to_an_open_node, records_without_data, large_bodies, vanishing_clients),
+         tls_to_an_open_node, records_without_data, large_bodies, vanishing_clients, expensive_handshakes),
         (floods,))
 
 

@@ -13,6 +13,8 @@
 
 struct trilith_credentials {
     char token[TOKEN_TEXT_BYTES]; /* "" if there is no token */
+    char *certificate;            /* owned; the client's chain as PEM text, or NULL */
+    char *key;                    /* owned; the key of `certificate` as PEM text, or NULL */
     char authorities[];           /* trusted CAs as PEM text; "" for the CAs of the system */
 };
 
@@ -36,6 +38,7 @@ bool client_uses_tls(const char *endpoint, const struct trilith_credentials *cre
     "begin the endpoint with http://, or omit --token-file, --ca and --secret-file"
 #define CLIENT_ADVICE_TLS "use --secret-file, or --ca and --token-file, and no http://"
 #define CLIENT_ADVICE_TOKEN "name a token with --token-file or --secret-file"
+#define CLIENT_ADVICE_CERTIFICATE "a client certificate needs TLS, and --tls-client-ca on the node"
 
 /* Returns the advice for a certificate that OpenSSL or libcurl has refused for this reason. */
 const char *client_certificate_advice(const char *reason);

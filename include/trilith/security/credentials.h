@@ -5,7 +5,8 @@
  *             get a certificate that the first secret has signed, or the one of --tls-cert.
  * Thread:     one thread for each object.
  * Blocking:   credentials_open() and credentials_reload() read small files.
- * Errors:     TL_ERR_INVALID, with the file and the reason in *out_fault.
+ * Errors:     TL_ERR_DENIED if a file's group or other users can write it, otherwise
+ *             TL_ERR_INVALID. The file and the reason are in *out_fault.
  */
 
 #ifndef TL_CREDENTIALS_H
@@ -57,6 +58,9 @@ enum credentials_part {
  * in credentials_reload(). */
 const struct tl_fault *credentials_fault(const struct credentials *credentials,
                                          enum credentials_part part);
+/* Returns the path of the part's secret or key if all users can read that file, otherwise NULL. */
+const char *credentials_exposed_file(const struct credentials *credentials,
+                                     enum credentials_part part);
 
 struct credentials_status {
     struct secrets secrets;

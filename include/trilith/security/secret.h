@@ -15,6 +15,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <sys/types.h>
 
 #define SECRET_KEY_BYTES 32u
 #define SECRET_TEXT_BYTES 65u /* 64 hex digits and a NUL */
@@ -53,8 +54,9 @@ bool secrets_read(const char *path, struct secrets *out_secrets,
                   char out_message[SECRET_MESSAGE_BYTES]);
 
 /* Reads a regular file of at most bytes_max bytes, and never waits for a pipe or a device. Returns
- * the content with a NUL after it, which the caller frees with secret_text_free(), or NULL. */
-char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes,
+ * the content with a NUL after it, which the caller frees with secret_text_free(), or NULL.
+ * `out_mode` receives the permission bits of the opened file, and may be NULL. */
+char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes, mode_t *out_mode,
                        char out_message[SECRET_MESSAGE_BYTES]);
 /* Overwrites and frees the text. Accepts NULL. */
 void secret_text_free(char *text, size_t bytes);

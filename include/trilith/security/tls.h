@@ -37,7 +37,7 @@ const char *tls_failure(const struct tls *tls);
 /* Copies received bytes into the session. */
 void tls_feed(struct tls *tls, struct bytes received);
 /* Continues the handshake with the bytes that were fed. The connecting side also calls this
- * function once at the beginning. A step may take several hundred microseconds. */
+ * function once at the beginning. A step may take several milliseconds. */
 enum tls_state tls_handshake(struct tls *tls);
 
 /* Returns whether tls_read() may return more bytes. Buffered bytes do not make the socket readable,
@@ -63,6 +63,8 @@ struct tls_trust;
 /* Creates a set of trusted certificates. `pem` contains certificates of CAs, or the server's own
  * certificate; NULL selects the system's CAs. Returns NULL if the text contains no certificate. */
 struct tls_trust *tls_trust_create(const char *pem);
+/* Makes later sessions present a client certificate. Returns false if a PEM text is not usable. */
+bool tls_trust_present(struct tls_trust *trust, const char *chain_pem, const char *key_pem);
 void tls_trust_destroy(struct tls_trust *trust); /* accepts NULL; sessions may outlive `trust` */
 /* Returns a session that verifies the server's certificate, and that the certificate is for `host`,
  * a name or an IP address. With a NULL host any name is accepted. */

@@ -2,12 +2,15 @@
 
 #include <stdio.h>
 #include <string.h>
+#include <sys/prctl.h>
 
 #include "cli.h"
 #include "trilith/client/client_credentials.h"
 
 bool cli_load_credentials(struct cli *cli, const struct trilith_credentials_options *options)
 {
+    /* A core dump would contain the credentials. The command also works if the call fails. */
+    (void)prctl(PR_SET_DUMPABLE, 0L, 0L, 0L, 0L);
     char message[TRILITH_MESSAGE_BYTES];
     cli->credentials = trilith_credentials_create(options, message);
     if (cli->credentials == NULL) (void)fprintf(stderr, "trilith: %s\n", message);

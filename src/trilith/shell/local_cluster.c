@@ -230,7 +230,7 @@ static bool make_keys(void)
     if (!key_files_write(LOCAL_CLUSTER_KEYS, &files)) return false;
     char message[SECRET_MESSAGE_BYTES];
     size_t bytes;
-    char *line = secret_text_read(files.token, TOKEN_TEXT_BYTES, &bytes, message);
+    char *line = secret_text_read(files.token, TOKEN_TEXT_BYTES, &bytes, NULL, message);
     if (line == NULL) (void)fprintf(stderr, "trilith: demo: %s: %s\n", files.token, message);
     struct output_file file;
     bool is_open = line != NULL &&

@@ -25,6 +25,7 @@ from urllib.parse import quote
 
 BUILD = os.environ.get("builddir", ".")
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
+os.umask(os.umask(0) | 0o022)           # A node refuses credential files that the group can write.
 
 
 def program(name):

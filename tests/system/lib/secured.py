@@ -181,15 +181,24 @@ def openssl(*words):
     assert done.returncode == 0, done
 
 
+def curve(name):
+    return "ec", "-pkeyopt", f"ec_paramgen_curve:{name}"
+
+
+P_256 = curve("P-256")
+
+
 class Certificate:
     """A key and its certificate in files. Without an issuer it is a CA. With negative days it has expired.
-    `period` replaces `days` by the Unix times of the beginning and the end. `key_file` names an existing key."""
+    `period` replaces `days` by the Unix times of the beginning and the end. `key_file` names an existing key.
+    `kind` has the arguments of -newkey, `signing` further options for the signature, and `extensions` further extensions."""
 
     def __init__(self, directory, name, issuer=None, subject=None, days=30, usage="serverAuth,clientAuth",
-                 hosts=("127.0.0.1",), period=None, key_file=None):
+                 hosts=("127.0.0.1",), period=None, key_file=None, kind=P_256, signing=(), extensions=()):
         self.file, self.key_file = (os.path.join(directory, name + ending) for ending in (".pem", ".key"))
-        key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", self.key_file]
+        key = ["-newkey", *kind, "-nodes", "-keyout", self.key_file]
         request = ["req", *(["-new", "-key", key_file] if key_file else key), "-subj", subject or f"/CN={name}", "-out", self.file]
+        request += [word for extension in extensions for word in ("-addext", extension)]
         if issuer is None:
             openssl(*request, "-x509", "-days", str(days))
             return
@@ -201,7 +210,7 @@ class Certificate:
             self.sign_for(issuer, *(time.strftime("%Y%m%d%H%M%SZ", time.gmtime(moment)) for moment in period))
             return
         openssl("x509", "-req", "-in", self.file, "-CA", issuer.file, "-CAkey", issuer.key_file, "-days", str(days),
-                "-copy_extensions", "copy", "-out", self.file)
+                "-copy_extensions", "copy", *signing, "-out", self.file)
 
     def sign_for(self, issuer, begin, end):
         """In OpenSSL 3.0 only the command `ca` accepts dates."""

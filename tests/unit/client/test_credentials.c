@@ -100,6 +100,8 @@ Test(credentials, options_override_variables)
     setenv("TRILITH_TOKEN_FILE", "", 1);
     unsetenv("TRILITH_CA");
     unsetenv("TRILITH_SECRET_FILE");
+    unsetenv("TRILITH_CLIENT_CERT");
+    unsetenv("TRILITH_CLIENT_KEY");
     struct trilith_credentials_options options = {.token = NULL};
     cr_assert(!trilith_credentials_complete(&options));
     setenv("TRILITH_TOKEN_FILE", "t", 1);
@@ -114,6 +116,21 @@ Test(credentials, options_override_variables)
     cr_assert(trilith_credentials_complete(&options));
     cr_assert_str_eq(options.secret_file, "own");
     cr_assert(options.token_file == NULL && options.ca_file == NULL);
+}
+
+Test(credentials, a_token_and_a_certificate_override_each_others_variables)
+{
+    setenv("TRILITH_TOKEN_FILE", "t", 1);
+    setenv("TRILITH_CLIENT_CERT", "c", 1);
+    setenv("TRILITH_CLIENT_KEY", "k", 1);
+    struct trilith_credentials_options options = {.token_file = "own"};
+    cr_assert(trilith_credentials_complete(&options));
+    cr_assert(options.certificate_file == NULL && options.key_file == NULL);
+    options = (struct trilith_credentials_options){.certificate_file = "own"};
+    cr_assert(trilith_credentials_complete(&options));
+    cr_assert_null(options.token_file);
+    cr_assert_str_eq(options.certificate_file, "own");
+    cr_assert_str_eq(options.key_file, "k");
 }
 
 Test(credentials, only_an_explicit_scheme_keeps_tls_off)
