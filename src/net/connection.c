@@ -287,7 +287,9 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
         return;
     }
     if (connection->state != CONNECTION_UP) {
+        uint64_t begin_ns = uv_hrtime();
         handshake_on_frame(connection, type, payload);
+        transport->strangers.turn_ns += uv_hrtime() - begin_ns;
         return;
     }
     enum tl_err err = TL_ERR_INVALID;
@@ -434,8 +436,7 @@ static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
     if (connection->is_silenced || count == 0) return;
     connection_check(connection);
     connection->transport->pump->metrics.bytes_received_count += (uint64_t)count;
-    connection_take_bytes(connection, (size_t)count);
-    frames_handle(connection);
+    if (connection_take_bytes(connection, (size_t)count)) frames_handle(connection);
     if (connection->state == CONNECTION_UP) record_partial(connection, (size_t)count);
     if (connection->state == CONNECTION_UP) take_read_share(connection, (size_t)count);
     connection_check(connection);
@@ -460,7 +461,7 @@ void connection_resume_reads(struct connection *connection)
 void connection_resume_handshake(struct connection *connection)
 {
     if (!start_reading(connection)) return;
-    connection_tls_continue(connection);
+    if (connection->tls != NULL) connection_tls_continue(connection);
     if (connection->received_count > 0) frames_handle(connection);
 }
 

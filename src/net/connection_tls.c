@@ -75,23 +75,28 @@ static bool take_first_byte(struct connection *connection, uint8_t byte)
     return is_accepted;
 }
 
-void connection_take_bytes(struct connection *connection, size_t count)
+bool connection_take_bytes(struct connection *connection, size_t count)
 {
     struct bytes arrived = bytes_make(connection->received + connection->received_count, count);
     bool is_accepted = connection->purpose == CONNECTION_ACCEPTED;
     bool is_first = !connection->has_received;
     connection->has_received = true;
-    if (is_first && is_accepted && !take_first_byte(connection, arrived.data[0])) return;
+    if (is_first && is_accepted && !take_first_byte(connection, arrived.data[0])) return false;
+    /* Without TLS, the first frame has to wait like a TLS handshake, because anyone can send an
+     * inquiry or a bootstrap message. */
+    bool is_handshake = connection->state == CONNECTION_GREETING;
     if (connection->tls == NULL) {
         connection->received_count += count;
-        return;
+    } else {
+        tls_feed(connection->tls, arrived);
+        is_handshake = tls_state(connection->tls) == TLS_HANDSHAKING;
     }
-    tls_feed(connection->tls, arrived);
-    if (is_accepted && tls_state(connection->tls) == TLS_HANDSHAKING &&
+    if (is_accepted && is_handshake &&
         !admission_may_continue(&connection->transport->strangers, &connection->stranger)) {
         int rc = uv_read_stop((uv_stream_t *)&connection->tcp);
         TL_ASSERT(rc == 0);
-        return;
+        return false;
     }
-    connection_tls_continue(connection);
+    if (connection->tls != NULL) connection_tls_continue(connection);
+    return true;
 }

@@ -424,7 +424,7 @@ void connection_check(const struct connection *connection);
 
 /* Resumes reading from the socket if reading is paused. May close the connection. */
 void connection_resume_reads(struct connection *connection);
-/* Continues a TLS handshake that was postponed to limit the time that the event loop spends on
+/* Continues a handshake that was postponed to limit the time that the event loop spends on
  * handshakes. May close the connection. */
 void connection_resume_handshake(struct connection *connection);
 /* Stops reading from the connection's socket until connection_resume_reads() is called. */
@@ -448,8 +448,9 @@ bool connection_is_flushed(const struct connection *connection);
  * shared key for TLS). Closes the connection on failure. */
 void connection_tls_begin(struct connection *connection);
 /* Adds `count` newly read bytes to the connection's receive buffer, and decrypts them if the
- * connection uses TLS. May close the connection. */
-void connection_take_bytes(struct connection *connection, size_t count);
+ * connection uses TLS. May close the connection. Returns false if the bytes must not be handled
+ * now; connection_resume_handshake() does that unless the connection was closed. */
+bool connection_take_bytes(struct connection *connection, size_t count);
 /* Continues the TLS handshake, and decrypts pending input into the connection's receive buffer. May
  * close the connection. */
 void connection_tls_continue(struct connection *connection);
@@ -551,6 +552,8 @@ struct transport {
     struct resolver resolver;
     uint32_t listeners_count;
     uv_tcp_t listeners[LISTEN_SOCKETS_MAX];
+    bool is_accept_postponed[LISTEN_SOCKETS_MAX]; /* true if a connection waits for the next turn */
+    uint32_t turn_accepts_count;                  /* connections accepted in this turn */
     bool is_closing;
 
     struct store_id self;
@@ -599,7 +602,7 @@ void transport_close(struct transport *transport);
 /* Connects to new peers, and sends the queued frames and messages about forming or joining a
  * cluster. Called after the node has processed its pending events. */
 void transport_work(struct transport *transport);
-/* Continues the TLS handshakes that were postponed. Called once per event loop iteration. */
+/* Continues the accepts and handshakes that were postponed. Called once per turn of the loop. */
 void transport_resume_handshakes(struct transport *transport);
 /* Closes or replaces the connections that use an old TLS key. Called after the secret file, which
  * holds the cluster's shared keys, has changed. */

@@ -295,6 +295,58 @@ Test(net_transport, strangers_are_bounded)
     for (size_t i = 0; i < TL_COUNT_OF(fds); i++) (void)close(fds[i]);
 }
 
+static bool has_accepted(void *context)
+{
+    return pump_get_metrics(low)->connections_accepted_count == *(uint32_t *)context;
+}
+
+Test(net_transport, a_burst_of_connections_is_spread_over_turns)
+{
+    int fds[3 * PUMP_TURN_ACCEPTS_MAX];
+    uint32_t count = TL_COUNT_OF(fds);
+    for (uint32_t i = 0; i < count; i++) fds[i] = world_connect(ports[0]);
+    (void)uv_run(&world_loop, UV_RUN_NOWAIT);
+    cr_assert_leq(pump_get_metrics(low)->connections_accepted_count, PUMP_TURN_ACCEPTS_MAX);
+    cr_assert(world_run(has_accepted, &count, 10000));
+    for (uint32_t i = 0; i < count; i++) (void)close(fds[i]);
+}
+
+static struct buf *reply_slowly(void *context, const struct inquiry *inquiry)
+{
+    (void)inquiry;
+    *(uint32_t *)context += 1;
+    (void)usleep(2 * ADMISSION_TURN_NS / 1000);
+    return buf_copy(bytes_of("{}"));
+}
+
+Test(net_transport, plain_inquiries_share_the_time_of_handshakes)
+{
+    join();
+    uint32_t count = 0;
+    inquiries_set_handlers(
+        low, &(struct inquiry_handlers){.context = &count, .on_inquiry = reply_slowly});
+    const struct inquiry inquiry = {
+        .kind = INQUIRY_REPORT, .cluster_id = world_id(9), .from = world_id(2), .to = world_id(1)};
+    struct buf *frame = inquiry_encode(&inquiry);
+    int fds[4];
+    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
+        fds[i] = world_connect(ports[0]);
+        world_write(fds[i], buf_bytes(frame));
+    }
+    buf_release(frame);
+    while (count < TL_COUNT_OF(fds) && pump_get_metrics(low)->connections_refused_count == 0) {
+        uint32_t before = count;
+        (void)uv_run(&world_loop, UV_RUN_NOWAIT);
+        cr_assert_leq(count, before + 1);
+    }
+    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
+        uint8_t reply[FRAME_HEADER_BYTES];
+        world_read(fds[i], reply, sizeof reply);
+        (void)close(fds[i]);
+    }
+    inquiries_set_handlers(low, NULL);
+}
+
 static void write_hello(int fd, const struct hello *hello)
 {
     struct buf *frame = hello_encode(hello);
