@@ -39,8 +39,8 @@ libhttp_a_SOURCES += src/http/protocol/chunks.c src/http/protocol/chunks.h \
     src/http/protocol/http1.c src/http/protocol/http2.c src/http/protocol/http2.h \
     src/http/protocol/http2_head.c src/http/protocol/http2_head.h src/http/protocol/http2_memory.c \
     src/http/protocol/http2_request.c src/http/protocol/http2_response.c \
-    src/http/protocol/http2_socket.c src/http/protocol/protocol.h src/http/protocol/socket.c \
-    src/http/protocol/tls.c
+    src/http/protocol/http2_socket.c src/http/protocol/input.c src/http/protocol/protocol.h \
+    src/http/protocol/socket.c src/http/protocol/strangers.c src/http/protocol/tls.c
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \
     $(PROTOBUF_C_CFLAGS)
 EXTRA_DIST += docs/api.md docs/api_description.yml $(ui_files)
@@ -102,6 +102,11 @@ tests_unit_test_http_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(H2O_CFLAGS) $(U
     $(NGHTTP2_CFLAGS) $(JANSSON_CFLAGS) $(CRITERION_CFLAGS) -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_http_LDADD = libhttp.a libnet.a libstore.a libwire.a libsecurity.a libbase.a \
     $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+
+check_PROGRAMS += tests/unit/test_http2_memory
+tests_unit_test_http2_memory_SOURCES = tests/unit/http/test_http2_memory.c
+tests_unit_test_http2_memory_CPPFLAGS = $(tests_unit_test_http_CPPFLAGS)
+tests_unit_test_http2_memory_LDADD = libbase.a $(CRITERION_LIBS)
 
 check_PROGRAMS += tests/unit/test_etcd_message
 tests_unit_test_etcd_message_SOURCES = tests/unit/http/test_etcd_message.c tests/fuzz/fuzz_etcd.c \

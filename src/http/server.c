@@ -23,7 +23,7 @@
 #define NS_PER_MS 1000000u
 #define CLOSE_MARGIN_MS 1000u
 #define CLOSE_LIMIT_MS 3000u /* below HTTP_CLOSE_TIMEOUT_MS of src/trilithd/main.c */
-#define LISTEN_BACKLOG 1024
+#define LISTEN_BACKLOG 4096
 
 static void check(const struct http_server *server)
 {
@@ -90,10 +90,10 @@ static void on_connection(uv_stream_t *listener, int status)
 {
     struct http_server *server = TL_CAST(http_server, listener->data, HTTP_SERVER_MAGIC);
     check(server);
-    if (status == 0) {
-        http_connection_accept(server, listener);
-    } else {
+    if (status != 0) {
         server->counters.accept_failures_count++;
+    } else if (admission_may_accept(&server->http1->strangers, listener)) {
+        http_connection_accept(server, listener);
     }
 }
 

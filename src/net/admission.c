@@ -1,19 +1,31 @@
-/* admission.c - limits for the connections of a port that have not completed their handshake. */
+/* admission.c - limits for the strangers of a port: its connections that have not authenticated. */
 
 #include "trilith/net/admission.h"
 
+#include <stddef.h>
+#include <time.h>
 #include <uv.h>
 
 #include "trilith/base/hash.h"
 
 #define IPV6_NETWORK_BYTES 8u
 
-static void list_append(struct admission_list *list, struct admission_link *link)
+/* ---- lists ---- */
+
+/* Inserts a link before `next`, or at the end if `next` is NULL. */
+static void list_insert(struct admission_list *list, struct admission_link *next,
+                        struct admission_link *link)
 {
     TL_ASSERT(!link->is_linked);
-    *link = (struct admission_link){.previous = list->last, .is_linked = true};
-    *(list->last != NULL ? &list->last->next : &list->first) = link;
-    list->last = link;
+    struct admission_link **previous = next != NULL ? &next->previous : &list->last;
+    *link = (struct admission_link){.previous = *previous, .next = next, .is_linked = true};
+    *(*previous != NULL ? &(*previous)->next : &list->first) = link;
+    *previous = link;
+}
+
+static void list_append(struct admission_list *list, struct admission_link *link)
+{
+    list_insert(list, NULL, link);
 }
 
 static void list_remove(struct admission_list *list, struct admission_link *link)
@@ -23,6 +35,8 @@ static void list_remove(struct admission_list *list, struct admission_link *link
     *(link->next != NULL ? &link->next->previous : &list->last) = link->previous;
     link->is_linked = false;
 }
+
+/* ---- entries ---- */
 
 static uint32_t source_of(const uv_tcp_t *tcp)
 {
@@ -44,63 +58,139 @@ static uint32_t source_of(const uv_tcp_t *tcp)
 
 void admission_add(struct admission *admission, struct admission_entry *entry, const uv_tcp_t *tcp)
 {
-    TL_ASSERT(admission->count < UINT16_MAX);
-    entry->source = source_of(tcp);
+    *entry = (struct admission_entry){.source = &admission->sources[source_of(tcp)]};
     list_append(&admission->all, &entry->listed);
-    admission->source_counts[entry->source]++;
+    entry->source->count++;
     admission->count++;
+}
+
+static void leave_queue(struct admission *admission, struct admission_entry *entry)
+{
+    struct admission_queue *queue = &entry->source->queues[entry->kind];
+    list_remove(&queue->entries, &entry->queued);
+    if (queue->entries.first == NULL) list_remove(&admission->ready, &queue->ready);
 }
 
 void admission_remove(struct admission *admission, struct admission_entry *entry)
 {
-    if (!entry->listed.is_linked) return;
+    if (!admission_contains(entry)) return;
+    admission_set_bytes(admission, entry, 0);
+    leave_queue(admission, entry);
     list_remove(&admission->all, &entry->listed);
-    list_remove(&admission->queue, &entry->queued);
-    admission->source_counts[entry->source]--;
+    entry->source->count--;
     admission->count--;
+}
+
+void admission_admit(struct admission *admission, struct admission_entry *entry)
+{
+    admission_remove(admission, entry);
+    admission->debt_ns -= TL_MIN(entry->used_ns, admission->debt_ns);
+    entry->used_ns = 0;
+}
+
+void admission_set_bytes(struct admission *admission, struct admission_entry *entry, size_t bytes)
+{
+    TL_ASSERT(admission_contains(entry));
+    if (bytes == 0) list_remove(&admission->holders, &entry->holding);
+    if (bytes > 0 && entry->bytes == 0) list_append(&admission->holders, &entry->holding);
+    admission->bytes = admission->bytes - entry->bytes + bytes;
+    entry->bytes = bytes;
+}
+
+/* Chooses a victim in a list of entries. link_at is the offset of that list's link in an entry. */
+static struct admission_entry *choose(const struct admission *admission,
+                                      const struct admission_list *list, size_t link_at)
+{
+    struct admission_entry *victim = NULL;
+    for (struct admission_link *link = list->first; link != NULL; link = link->next) {
+        struct admission_entry *entry = (void *)((char *)link - link_at);
+        if (victim != NULL && entry->source->count <= victim->source->count) continue;
+        victim = entry;
+        /* This address has at least half of the connections, so no other can have more. */
+        if (2 * victim->source->count >= admission->count) break;
+    }
+    return victim;
 }
 
 struct admission_entry *admission_choose_victim(const struct admission *admission)
 {
-    struct admission_entry *victim = NULL;
-    uint32_t most_count = 0;
-    for (struct admission_link *link = admission->all.first; link != NULL; link = link->next) {
-        struct admission_entry *entry = TL_CONTAINER_OF(link, struct admission_entry, listed);
-        if (admission->source_counts[entry->source] <= most_count) continue;
-        victim = entry;
-        most_count = admission->source_counts[entry->source];
-        /* This address has at least half of the connections, so no other can have more. */
-        if (2 * most_count >= admission->count) break;
-    }
-    TL_ASSERT(victim != NULL);
-    return victim;
+    return choose(admission, &admission->all, offsetof(struct admission_entry, listed));
+}
+
+struct admission_entry *admission_choose_holder(const struct admission *admission)
+{
+    return choose(admission, &admission->holders, offsetof(struct admission_entry, holding));
+}
+
+/* ---- time ---- */
+
+uint64_t clock_thread_cpu_ns(void)
+{
+    struct timespec now;
+    int rc = clock_gettime(CLOCK_THREAD_CPUTIME_ID, &now);
+    TL_ASSERT(rc == 0);
+    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
+}
+
+void admission_begin_turn(struct admission *admission, uint64_t now_ns)
+{
+    uint64_t share_ns = (now_ns - admission->turn_began_ns) / 100 * ADMISSION_SHARE_PERCENT;
+    admission->debt_ns -= TL_MIN(share_ns, admission->debt_ns);
+    admission->turn_began_ns = now_ns;
+    admission->turn_ns = 0;
+    admission->turn_accepts_count = 0;
+}
+
+void admission_charge(struct admission *admission, struct admission_entry *entry, uint64_t ns)
+{
+    admission->turn_ns += ns;
+    admission->debt_ns += ns;
+    entry->used_ns += ns;
+}
+
+void admission_enqueue(struct admission *admission, struct admission_entry *entry)
+{
+    TL_ASSERT(admission_contains(entry));
+    if (entry->queued.is_linked) return;
+    struct admission_queue *queue = &entry->source->queues[entry->kind];
+    if (queue->entries.first == NULL) list_append(&admission->ready, &queue->ready);
+    bool is_early = entry->steps_count++ < ADMISSION_EARLY_STEPS;
+    list_insert(&queue->entries, is_early ? queue->entries.first : NULL, &entry->queued);
 }
 
 bool admission_may_continue(struct admission *admission, struct admission_entry *entry)
 {
-    TL_ASSERT(entry->listed.is_linked);
-    if (admission->turn_ns < ADMISSION_TURN_NS && !admission_has_queued(admission)) return true;
-    list_append(&admission->queue, &entry->queued);
+    if (admission_has_time(admission) && !admission_has_queued(admission)) return true;
+    admission_enqueue(admission, entry);
     return false;
-}
-
-enum tls_state admission_handshake(struct admission *admission, struct tls *tls)
-{
-    uint64_t begin_ns = uv_hrtime();
-    enum tls_state state = tls_handshake(tls);
-    admission->turn_ns += uv_hrtime() - begin_ns;
-    return state;
-}
-
-void admission_begin_turn(struct admission *admission)
-{
-    admission->turn_ns = 0;
 }
 
 struct admission_entry *admission_dequeue(struct admission *admission)
 {
-    struct admission_link *link = admission->queue.first;
-    if (link == NULL || admission->turn_ns >= ADMISSION_TURN_NS) return NULL;
-    list_remove(&admission->queue, link);
-    return TL_CONTAINER_OF(link, struct admission_entry, queued);
+    if (!admission_has_queued(admission) || !admission_has_time(admission)) return NULL;
+    struct admission_queue *queue =
+        TL_CONTAINER_OF(admission->ready.first, struct admission_queue, ready);
+    struct admission_entry *entry =
+        TL_CONTAINER_OF(queue->entries.first, struct admission_entry, queued);
+    list_remove(&admission->ready, &queue->ready);
+    list_append(&admission->ready, &queue->ready);
+    leave_queue(admission, entry);
+    return entry;
+}
+
+bool admission_may_accept(struct admission *admission, uv_stream_t *listener)
+{
+    if (admission->turn_accepts_count++ < ADMISSION_TURN_ACCEPTS_MAX) return true;
+    TL_ASSERT(admission->postponed_count < LISTEN_SOCKETS_MAX);
+    admission->postponed[admission->postponed_count++] = listener;
+    return false;
+}
+
+uv_stream_t *admission_take_listener(struct admission *admission)
+{
+    while (admission->postponed_count > 0) {
+        uv_stream_t *listener = admission->postponed[--admission->postponed_count];
+        if (!uv_is_closing((const uv_handle_t *)listener)) return listener;
+    }
+    return NULL;
 }

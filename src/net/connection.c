@@ -287,9 +287,9 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
         return;
     }
     if (connection->state != CONNECTION_UP) {
-        uint64_t begin_ns = uv_hrtime();
+        uint64_t began_ns = clock_thread_cpu_ns();
         handshake_on_frame(connection, type, payload);
-        transport->strangers.turn_ns += uv_hrtime() - begin_ns;
+        connection_charge(connection, began_ns);
         return;
     }
     enum tl_err err = TL_ERR_INVALID;

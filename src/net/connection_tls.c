@@ -20,11 +20,20 @@ enum credentials_line connection_line(const struct connection *connection)
     return credentials_line_of(credentials, connection->tls);
 }
 
+void connection_charge(struct connection *connection, uint64_t began_ns)
+{
+    if (connection->purpose != CONNECTION_ACCEPTED) return;
+    admission_charge(&connection->transport->strangers, &connection->stranger,
+                     clock_thread_cpu_ns() - began_ns);
+}
+
 /* Advances the TLS handshake, and sends its output. Closes the connection if the handshake
  * fails. */
 static void handshake(struct connection *connection)
 {
-    enum tls_state state = admission_handshake(&connection->transport->strangers, connection->tls);
+    uint64_t began_ns = clock_thread_cpu_ns();
+    enum tls_state state = tls_handshake(connection->tls);
+    connection_charge(connection, began_ns);
     connection_flush(connection); /* after a failed handshake, this sends the TLS alert */
     if (state == TLS_FAILED && connection->state != CONNECTION_CLOSING) {
         connection_reject_secret(connection);

@@ -121,7 +121,7 @@ static void on_hello(struct connection *connection, const struct hello *hello)
     struct link *link = &peer->links[hello->class];
     bool is_successor = hello->is_successor && link_accepts_successor(link);
     if (connection->purpose == CONNECTION_ACCEPTED) {
-        admission_remove(&transport->strangers, &connection->stranger);
+        admission_admit(&transport->strangers, &connection->stranger);
         send_hello(connection, link, is_successor);
     }
     connection->features = hello->features & HELLO_FEATURES;

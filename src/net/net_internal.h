@@ -451,6 +451,8 @@ void connection_tls_begin(struct connection *connection);
  * connection uses TLS. May close the connection. Returns false if the bytes must not be handled
  * now; connection_resume_handshake() does that unless the connection was closed. */
 bool connection_take_bytes(struct connection *connection, size_t count);
+/* Charges the thread's CPU time since began_ns to the strangers, if the connection was accepted. */
+void connection_charge(struct connection *connection, uint64_t began_ns);
 /* Continues the TLS handshake, and decrypts pending input into the connection's receive buffer. May
  * close the connection. */
 void connection_tls_continue(struct connection *connection);
@@ -552,8 +554,6 @@ struct transport {
     struct resolver resolver;
     uint32_t listeners_count;
     uv_tcp_t listeners[LISTEN_SOCKETS_MAX];
-    bool is_accept_postponed[LISTEN_SOCKETS_MAX]; /* true if a connection waits for the next turn */
-    uint32_t turn_accepts_count;                  /* connections accepted in this turn */
     bool is_closing;
 
     struct store_id self;
@@ -715,6 +715,5 @@ void pump_on_prefetch_done(struct pump *pump, const struct job *job);
 struct node_io pump_io(struct pump *pump);
 void pump_job_release(struct pump *pump, struct job *job);
 uint64_t clock_boottime_ns(void);
-uint64_t clock_thread_cpu_ns(void); /* the calling thread's CPU time */
 
 #endif

@@ -14,22 +14,12 @@
 #define REFUSAL_LOG_INTERVAL_NS 1000000000ull
 #define LISTEN_BACKLOG 128
 
-/* Before version 1.45, libuv accepts until the backlog is empty, so a flood of connections could
- * prolong a turn without end. libuv pauses a listener while a connection waits for uv_accept(). */
-static void accept_or_postpone(struct transport *transport, uv_tcp_t *listener)
-{
-    bool is_postponed = transport->turn_accepts_count == PUMP_TURN_ACCEPTS_MAX;
-    transport->is_accept_postponed[listener - transport->listeners] = is_postponed;
-    if (is_postponed) return;
-    transport->turn_accepts_count++;
-    connection_accept(transport, (uv_stream_t *)listener);
-}
-
 static void on_connection(uv_stream_t *listener, int status)
 {
     struct pump *pump = TL_CAST(pump, listener->data, PUMP_MAGIC);
-    if (status == 0) { /* an error means that the client has gone, or no descriptor is free */
-        accept_or_postpone(&pump->transport, (uv_tcp_t *)listener);
+    /* An error means that the client has gone, or that no descriptor is free. */
+    if (status == 0 && admission_may_accept(&pump->transport.strangers, listener)) {
+        connection_accept(&pump->transport, listener);
     }
 }
 
@@ -283,14 +273,12 @@ static void peers_renew(struct transport *transport)
 
 void transport_resume_handshakes(struct transport *transport)
 {
-    transport->turn_accepts_count = 0;
-    for (uint32_t i = 0; i < transport->listeners_count && !transport->is_closing; i++) {
-        if (transport->is_accept_postponed[i])
-            accept_or_postpone(transport, &transport->listeners[i]);
+    struct admission *strangers = &transport->strangers;
+    admission_begin_turn(strangers, uv_hrtime());
+    for (uv_stream_t *listener; (listener = admission_take_listener(strangers)) != NULL;) {
+        connection_accept(transport, listener);
     }
-    admission_begin_turn(&transport->strangers);
-    for (struct admission_entry *entry;
-         (entry = admission_dequeue(&transport->strangers)) != NULL;) {
+    for (struct admission_entry *entry; (entry = admission_dequeue(strangers)) != NULL;) {
         connection_resume_handshake(TL_CONTAINER_OF(entry, struct connection, stranger));
     }
 }

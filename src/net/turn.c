@@ -138,7 +138,7 @@ static void on_prepare(uv_prepare_t *handle)
     int rc = 0;
     bool has_work = pump->is_turn_due || pump->transport.dirty_later != NULL ||
                     pump->transport.has_held_reads ||
-                    admission_has_queued(&pump->transport.strangers);
+                    admission_has_work(&pump->transport.strangers);
     if (has_work && pump->stage < PUMP_ENDING_WORKERS) {
         rc = uv_idle_start(&pump->idle, on_idle);
     } else {

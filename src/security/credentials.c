@@ -206,7 +206,10 @@ static enum validity_phase validity_phase_at(struct validity validity, time_t no
 
 struct tls *credentials_accept_client(const struct credentials *credentials)
 {
-    return credentials->clients != NULL ? tls_create(credentials->clients, true) : NULL;
+    if (credentials->clients == NULL) return NULL;
+    struct tls *tls = tls_create(credentials->clients, true);
+    (void)SSL_set_mode(tls->ssl, SSL_MODE_RELEASE_BUFFERS); /* returns the new mode */
+    return tls;
 }
 
 /* Returns whether the client's chain is valid at `now_s`, and records its validity. */

@@ -21,6 +21,11 @@
  * records without plaintext, and one more for each CONTROL_INTERVAL_BYTES of plaintext. */
 #define CONTROL_RECORDS_MAX 32u
 #define CONTROL_INTERVAL_BYTES (64u * 1024u)
+/* The memory of a session in OpenSSL 3: after the handshake and without buffers, and for each byte
+ * by which the other side's handshake messages exceed their usual size. */
+#define ESTABLISHED_BYTES (16u * 1024u)
+#define USUAL_MESSAGES_BYTES 2048u
+#define BYTES_PER_MESSAGE_BYTE 8u
 
 struct tls_trust {
     SSL_CTX *context;
@@ -159,6 +164,21 @@ const char *tls_failure(const struct tls *tls)
     return tls->failure;
 }
 
+void tls_keep_buffers(struct tls *tls)
+{
+    (void)SSL_clear_mode(tls->ssl, SSL_MODE_RELEASE_BUFFERS); /* returns the new mode */
+}
+
+size_t tls_memory_bytes(const struct tls *tls)
+{
+    size_t bytes = tls->state == TLS_HANDSHAKING ? TLS_HANDSHAKE_BYTES : ESTABLISHED_BYTES;
+    if (tls->handshake_bytes > USUAL_MESSAGES_BYTES)
+        bytes += (tls->handshake_bytes - USUAL_MESSAGES_BYTES) * BYTES_PER_MESSAGE_BYTE;
+    bool is_in_record = tls->records.header_bytes > 0 || tls->records.left_bytes > 0;
+    if (is_in_record || tls_has_input(tls)) bytes += TLS_RECORD_BYTES;
+    return bytes + (tls->input != NULL ? tls->input->capacity : 0);
+}
+
 /* Puts the session into TLS_FAILED. If `reason` is NULL, OpenSSL's reason is used. */
 static void fail(struct tls *tls, const char *reason)
 {
@@ -187,21 +207,21 @@ static bool take_header_byte(struct tls_framing *framing, uint8_t byte, uint32_t
     return true;
 }
 
-/* Scans received bytes for a ClientHello that is too large. OpenSSL allocates and clears up to 128
- * KiB as soon as the header of a ClientHello announces that length, and has no option for a lower
- * limit. So a limit on the received bytes would not suffice. Without resumption, the first two
- * messages in handshake records are never encrypted. */
-static void check_hellos(struct tls *tls, struct bytes received)
+/* Follows the records in received bytes, and looks for a ClientHello that is too large. OpenSSL
+ * allocates and clears up to 128 KiB as soon as the header of a ClientHello announces that length,
+ * and has no option for a lower limit. So a limit on the received bytes would not suffice. Without
+ * resumption, the first two messages in handshake records are never encrypted. */
+static void scan_records(struct tls *tls, struct bytes received)
 {
     struct tls_framing *records = &tls->records;
     struct tls_framing *messages = &tls->messages;
-    for (size_t i = 0; i < received.count && tls->hellos_left > 0; i++) {
+    for (size_t i = 0; i < received.count; i++) {
         if (records->left_bytes == 0) {
             (void)take_header_byte(records, received.data[i], TLS_RECORD_HEADER_BYTES, 2);
             continue;
         }
         records->left_bytes--;
-        if (records->header[0] != SSL3_RT_HANDSHAKE) continue;
+        if (records->header[0] != SSL3_RT_HANDSHAKE || tls->hellos_left == 0) continue;
         if (messages->left_bytes > 0) {
             messages->left_bytes--;
         } else if (take_header_byte(messages, received.data[i], TLS_MESSAGE_HEADER_BYTES, 3)) {
@@ -216,7 +236,9 @@ static void check_hellos(struct tls *tls, struct bytes received)
 
 void tls_feed(struct tls *tls, struct bytes received)
 {
-    if (tls->state == TLS_HANDSHAKING) check_hellos(tls, received);
+    if (tls->state == TLS_HANDSHAKING) tls->handshake_bytes += received.count;
+    if (tls->state == TLS_HANDSHAKING || (SSL_get_mode(tls->ssl) & SSL_MODE_RELEASE_BUFFERS) != 0)
+        scan_records(tls, received);
     if (tls->state <= TLS_ESTABLISHED && tls->refusal == NULL) append(&tls->input, received);
 }
 

@@ -42,8 +42,10 @@ struct tls {
     struct buf *output;     /* encrypted bytes to be sent, or NULL */
     uint64_t read_bytes;    /* total plaintext bytes read */
     uint64_t control_count; /* number of records without plaintext after the handshake */
+    size_t handshake_bytes; /* the bytes that were fed during the handshake */
 
-    /* State with which the accepting side finds the length of each ClientHello. */
+    /* State with which the accepting side finds the ends of records, and the length of each
+     * ClientHello. */
     struct tls_framing records;
     struct tls_framing messages;
     uint32_t hellos_left; /* number of further handshake messages that may be a ClientHello */

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3
 """Runs a series of attacks on three nodes, and measures their effect on other clients.
 
 hostile.py [--seconds N] [--only ATTACK[,ATTACK...]] [--seed S]
@@ -10,29 +10,48 @@ gone        thousands of requests on a connection that is reset at once
 heads       more connections than a node accepts, each with a request whose head does not end
 ambiguous   requests that two parsers may read differently, and media types that are headers
 bodies      endless bodies for resources that take none
+frames      HTTP/2 frames that are expensive to parse: settings for many streams, headers, HPACK references, resets and pings
 
 Each attack lasts for --seconds, and until the other clients have their responses. No node exits, nothing that was
 acknowledged is lost, and a node's anonymous memory grows by no more than --client-memory and what malloc() keeps. How
 long others wait is compared with a control run, in which the same attack goes on against another cluster: the attackers
 take CPU time from everything on this machine. Only `make check-timing` enforces that limit. The attack `escapes` is
 repeated against a cluster with shards, where pages are merged and rows are fetched from other nodes.
+
+The remaining attacks come from strangers, who have no token for a secured leader. A client with a token must not notice them.
+
+floods      the frames above, with and without TLS: no long turn of the loop, and no election
+blocks      2,000 connections, each with an unfinished header block: the node grows by at most --client-memory
+unfinished  1,500 connections with 45 unfinished requests each, replaced every second; then all three attacks together
+reconnect   no attack: 2,000 clients with tokens connect at once, and all are served
 """
+# Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
 
 import argparse
+import asyncio
+import contextlib
 import itertools
+import json
 import multiprocessing
 import resource
 import selectors
 import socket
+import ssl
 import struct
+import subprocess
 import sys
 import threading
 import time
 
-from lib.cluster import Cluster, wait_for
+from http2 import (CANCEL, CONTINUATION, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS, INITIAL_WINDOW_SIZE, PING, PREFACE, RST_STREAM,
+                   SETTINGS, frame, u32)
+from lib.cluster import Cluster, program, wait_for
+from lib.etcd_api import Grpc
 from lib.load import Caller
-from limits import at_most
+from lib.secured import TIMEOUT, ask, elections_of, expect, head, stop as stop_nodes
+from limits import at_least, at_most
 from linear import Load
+from loop_latency import quantile, turns
 
 MIB = 1 << 20
 CLIENT_MEMORY = 32 * MIB         # of each node: the attacks are several times as large
@@ -41,7 +60,12 @@ PEER_QUEUES = 3 * 32 * MIB       # fetched rows that wait to be sent to the thre
 FILES = 640                      # descriptors of a node: 384 connections of clients
 SERVED = 50                      # requests of others that are answered during each attack
 P99_TIMES_MAX = 5                # of others, against the control run, on a quiet machine
+TURN_MS_MAX = 20                 # CPU time of the longest turn, on a quiet machine
+LONG_TURN_MS = 200               # CPU time that no turn reaches on any machine
+STALLED_S = 10                   # after which a node closes an unfinished handshake
+STRANGER = "127.0.0.2"
 ESTABLISHED = 1
+IP_BIND_ADDRESS_NO_PORT = 24
 
 
 # ---- the attackers, in a process of their own ----
@@ -165,7 +189,64 @@ def ambiguous(stop, ports):
         assert b"smuggled" not in answer, (text, answer)
 
 
-ATTACKS = (uploads, answers, escapes, gone, heads, ambiguous, bodies)
+OPENING = PREFACE + frame(SETTINGS)
+GET_LIVEZ = b"\x82\x86\x04\x06/livez\x01\x01t"       # header fields in HPACK
+PUT_KEY = b"\x02\x03PUT\x86\x04\x08/v1/kv/a\x01\x01t"
+
+
+def streams(count, make):
+    """Returns the frames that make(stream) returns for each of the first streams."""
+    return b"".join(map(make, range(1, 2 * count, 2)))
+
+
+def window_changes(fields):
+    """nghttp2 visits all streams for each change of the initial window."""
+    changes = b"".join(frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, 1000 + i)) for i in range(2200))
+    return OPENING + streams(3600, lambda stream: frame(HEADERS, END_HEADERS, stream, fields)) + changes
+
+
+def cheap_frames():
+    large_field = b"\x40\x01x\x7f\xa1\x1e" + b"v" * 4000            # enters the dynamic table as number 62
+    return [OPENING + streams(10000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream, GET_LIVEZ)),
+            OPENING + streams(5000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream,
+                                                         GET_LIVEZ + (large_field if stream == 1 else b"\xbe" * 30))),
+            OPENING + streams(9000, lambda stream: frame(HEADERS, END_HEADERS, stream, GET_LIVEZ)
+                              + frame(RST_STREAM, 0, stream, u32(CANCEL))),
+            OPENING + frame(PING, payload=bytes(8)) * 9000]
+
+
+def send_once(port, text, tls):
+    """Returns a connection that has sent as much of the text as the kernel takes, or None if it has failed."""
+    s = socket.socket()
+    s.settimeout(2)
+    try:
+        s.setsockopt(socket.IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+        s.bind((STRANGER, 0))
+        s.connect(("127.0.0.1", port))
+        s = tls.wrap_socket(s, server_hostname="127.0.0.1") if tls else s
+        s.setblocking(False)
+        with contextlib.suppress(BlockingIOError, ssl.SSLWantWriteError):
+            s.sendall(text)
+        return s
+    except OSError:
+        return s.close()
+
+
+def waves(stop, port, count, texts, tls=None):
+    """Opens connections that each send one of the texts, and replaces them every second."""
+    while not stop.is_set():
+        end = time.monotonic() + 1
+        sockets = [send_once(port, text, tls) for text in itertools.islice(itertools.cycle(texts), count) if not stop.is_set()]
+        stop.wait(max(end - time.monotonic(), 0.3))
+        for s in filter(None, sockets):
+            s.close()
+
+
+def frames(stop, ports):
+    crowd(stop, ports, 100, window_changes(PUT_KEY), *cheap_frames())
+
+
+ATTACKS = (uploads, answers, escapes, gone, heads, ambiguous, bodies, frames)
 
 
 # ---- the others ----
@@ -198,10 +279,13 @@ class Memory(threading.Thread):
         while not self.stop_now.wait(0.05):
             self.largest = [max(m, node.rss_anon()) for m, node in zip(self.largest, self.nodes)]
 
+    def so_far(self):
+        return max(after - before for before, after in zip(self.before, self.largest))
+
     def growth(self):
         self.stop_now.set()
         self.join()
-        return max(after - before for before, after in zip(self.before, self.largest))
+        return self.so_far()
 
 
 def measure(cluster, seconds, seed):
@@ -238,12 +322,24 @@ def measure_beside(function, attacked, cluster, args):
         attacker.kill()
 
 
+@contextlib.contextmanager
+def judging_turns(name, cluster):
+    before, elections = [turns(node) for node in cluster.nodes], elections_of(cluster.nodes)
+    yield
+    longest = max(1000 * quantile(earlier, turns(node), 1) for earlier, node in zip(before, cluster.nodes))
+    print(f"hostile: {name}: the longest turn took at most {longest:g} ms of CPU time", flush=True)
+    assert longest < LONG_TURN_MS, f"{name}: a turn took up to {longest:g} ms of CPU time"
+    at_most(f"{name}: CPU time of the longest turn", longest, TURN_MS_MAX, " ms")
+    at_most(f"{name}: elections", elections_of(cluster.nodes) - elections, 0)
+
+
 def attack(function, cluster, other, args):
     name = function.__name__
     _, control = measure_beside(function, other, cluster, args)
     memory = Memory(cluster)
     memory.start()
-    count, p99 = measure_beside(function, cluster, cluster, args)
+    with judging_turns(name, cluster) if function is frames else contextlib.nullcontext():
+        count, p99 = measure_beside(function, cluster, cluster, args)
     growth = memory.growth()
     ended = [node.address for node in cluster.nodes if not node.running]
     given_up = sum(node.metrics()["trilith_http_connections_aborted_total"] for node in cluster.nodes)
@@ -281,6 +377,157 @@ def unread_responses_stay_within_client_memory_with_shards(args):
         assert growth <= CLIENT_MEMORY + MALLOC_KEEPS + PEER_QUEUES, "escapes, with shards: memory grew too much"
 
 
+# ---- strangers ----
+
+@contextlib.contextmanager
+def strangers(node, *attacks):
+    """Runs waves() with each tuple of arguments in a process of its own."""
+    stop = multiprocessing.Event()
+    attackers = [multiprocessing.Process(target=waves, args=(stop, node.port, *arguments), daemon=True) for arguments in attacks]
+    for attacker in attackers:
+        attacker.start()
+    try:
+        yield
+        assert all(attacker.exitcode is None for attacker in attackers), "an attacker has ended"
+    finally:
+        stop.set()
+        for attacker in attackers:
+            attacker.join(10)
+            attacker.kill()
+
+
+def floods_of(cluster):
+    return [(count, texts, tls) for tls in (None, cluster.tls)
+            for count, texts in ((5, [window_changes(b""), window_changes(GET_LIVEZ)]), (100, cheap_frames()))]
+
+
+def unfinished_block():
+    """The header block announces a field of 60,000 bytes, and ends before the field's last byte."""
+    block = b"\x00\x7f\xe1\xd3\x03" + b"n" * 60000 + b"\x7f\xe1\xd3\x03" + b"v" * 59999
+    return OPENING + b"".join(frame(CONTINUATION if at else HEADERS, 0, 1, block[at:at + FRAME_BYTES])
+                              for at in range(0, len(block), FRAME_BYTES))
+
+
+def unfinished_requests_of(cluster):
+    """Health checks are not refused for their lack of TLS."""
+    texts = [OPENING + streams(45, lambda stream: frame(HEADERS, END_HEADERS, stream, fields)) for fields in (PUT_KEY, GET_LIVEZ)]
+    return [(1500, texts), (300, texts, cluster.tls)]
+
+
+def use_watches(client, watches, seconds):
+    """Reads events and large values for some seconds. Each round also sends a probe, on a new connection."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        revision = client.must("put", key=b"watched", value=bytes(50000))["header"]["revision"]
+        for watch in watches:
+            while "events" in (response := watch.read()) and response["events"][-1]["kv"]["mod_revision"] < revision:
+                pass
+            assert "events" in response, f"a watch has ended: {response}"
+        assert len(client.must("range", key=b"large")["kvs"][0]["value"]) == 1000 * 1000
+        with socket.create_connection(client.sock.getpeername(), TIMEOUT) as probe:
+            probe.sendall(head("GET", "/livez"))
+            assert probe.recv(100).startswith(b"HTTP/1.1 200")
+
+
+def rate_of(node, seconds):
+    keys = node.cluster.keys
+    done = subprocess.run([program("trilith-bench"), "--targets", node.address, "--mode", "mixed", "--seconds", str(round(seconds)),
+                           "--connections", "16", "--ca", keys.ca_file, "--token-file", keys.token_file], check=True,
+                          stdout=subprocess.PIPE)
+    return json.loads(done.stdout)["ops_per_s"]
+
+
+def floods(cluster, node, args):
+    with judging_turns("floods", cluster), strangers(node, *floods_of(cluster)):
+        time.sleep(args.seconds)
+
+
+def blocks(cluster, node, _):
+    memory, text = Memory(cluster), unfinished_block()
+    memory.start()
+    with contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(s) for tls in [None] * 2000 + [cluster.tls] * 200 if (s := send_once(node.port, text, tls))]
+        wait_for(lambda: memory.so_far() > CLIENT_MEMORY or sum(map(is_open, sockets)) < 1000, 60, "most strangers to be evicted", node)
+        status = ask(node, cluster.headers, "GET", "/metrics").status
+    growth = memory.growth()
+    print(f"hostile: blocks: memory grew by {growth / MIB:.0f} MiB", flush=True)
+    assert growth <= CLIENT_MEMORY and status == 200, f"blocks: memory grew by {growth / MIB:.0f} MiB, and /metrics got {status}"
+
+
+def unfinished(cluster, node, args):
+    attacks = unfinished_requests_of(cluster)
+    with Grpc(node, cluster.keys.root) as client:
+        watches = [client.watch(key=b"watched") for _ in range(20)]
+        with strangers(node, *attacks):
+            use_watches(client, watches, args.seconds)
+        attacks += [(2000, [unfinished_block()]), *floods_of(cluster)[:2]]
+        # In the control run the attackers take the same CPU time from the machine, but a follower gets their attacks.
+        with strangers(next(other for other in cluster.nodes if other is not node), *attacks):
+            control = rate_of(node, args.seconds)
+        with judging_turns("all attacks", cluster), strangers(node, *attacks):
+            rate = rate_of(node, args.seconds)
+            use_watches(client, watches, args.seconds / 2)
+    print(f"hostile: all attacks: {rate} requests a second, control {control}", flush=True)
+    at_least("all attacks: rate of a client with a token, against the control run", rate / control, 0.5)
+
+
+def reconnect(cluster, node, _):
+    async def request():
+        """On a busy machine this process may stall a handshake for so long that the node evicts it."""
+        while True:
+            connected = time.monotonic()
+            with contextlib.suppress(OSError):
+                reader, writer = await asyncio.open_connection(node.host, node.port, ssl=cluster.tls)
+                writer.write(head("GET", "/v1/kv/absent", f"Authorization: Bearer {cluster.keys.root}"))
+                if line := await reader.readline():
+                    return line, writer
+            evicted.append(time.monotonic() - connected)
+            assert evicted[-1] >= STALLED_S, f"a client was disconnected after {evicted[-1]:.1f} s"
+
+    async def request_all():
+        results = await asyncio.gather(*(request() for _ in range(2000)))
+        for _, writer in results:
+            writer.transport.abort()
+        return [line for line, _ in results]
+
+    began, evicted = time.monotonic(), []
+    lines = asyncio.run(request_all())
+    at_most("reconnect: clients that had to connect again", len(evicted), 0)
+    print(f"hostile: reconnect: {len(lines)} clients in {time.monotonic() - began:.1f} s", flush=True)
+    assert all(line.startswith((b"HTTP/1.1 404", b"HTTP/1.1 503")) for line in lines), set(lines)
+
+
+def attack_as_strangers(args):
+    chosen = [case for case in (blocks, floods, unfinished, reconnect) if args.only is None or case.__name__ in args.only]
+    if not chosen:
+        return
+    with Cluster(3, ["--client-memory", str(CLIENT_MEMORY)], secured=True) as cluster:
+        expect(cluster.leader().put("large", b"v" * 1000 * 1000), 201)
+        for case in chosen:
+            case(cluster, cluster.leader(), args)
+        stop_nodes(*cluster.nodes)
+
+
+def attack_open_cluster(args):
+    chosen = [function for function in ATTACKS if args.only is None or function.__name__ in args.only]
+    if not chosen:
+        return
+    with form() as cluster:
+        begin(cluster)
+        with form() as other, Load(cluster, clients=2, sharers=2, seed=args.seed) as load:
+            begin(other)
+            for function in chosen:
+                attack(function, cluster, other, args)
+            load.stop()
+            cluster.wait_ready()
+            load.check()
+        assert cluster.leader().get("smuggled").status == 404, "an ambiguous request was executed"
+        cluster.wait_equal()
+        print(f"hostile: {load.acked} writes acknowledged, none lost; {load.judged()}")
+    if escapes in chosen:
+        unread_responses_stay_within_client_memory_with_shards(args)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=2)
@@ -290,21 +537,8 @@ def main():
     print(f"hostile: seed {args.seed}", flush=True)
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    with form() as cluster:
-        begin(cluster)
-        with form() as other, Load(cluster, clients=2, sharers=2, seed=args.seed) as load:
-            begin(other)
-            for function in ATTACKS:
-                if args.only is None or function.__name__ in args.only:
-                    attack(function, cluster, other, args)
-            load.stop()
-            cluster.wait_ready()
-            load.check()
-        assert cluster.leader().get("smuggled").status == 404, "an ambiguous request was executed"
-        cluster.wait_equal()
-        print(f"hostile: {load.acked} writes acknowledged, none lost; {load.judged()}")
-    if args.only is None or "escapes" in args.only:
-        unread_responses_stay_within_client_memory_with_shards(args)
+    attack_open_cluster(args)
+    attack_as_strangers(args)
 
 
 if __name__ == "__main__":

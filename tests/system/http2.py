@@ -253,9 +253,12 @@ def secured():
             for _ in range(200):                     # A stranger gets little memory, also in many small bodies.
                 client.begin(fields_of("PUT", "/v1/kv/a"), bytes(10000), is_complete=False)
             client.sync()
-            assert node.metrics()[HELD] < MIB // 2
-        with Client(node) as client:
+            assert MIB // 8 < node.metrics()["trilith_http_strangers_bytes"] < MIB // 2
+        with Client(node) as client:                 # Without TLS, the first request other than a health check ends the connection.
+            expect(client.request("GET", "/livez"), 200)
             expect(client.request("GET", "/v1/kv/large"), 403, b"tls_required")
+            client.wait_closed()
+            assert client.goaways == [(3, NO_ERROR)], client.goaways
         finish(node)
 
 

@@ -27,7 +27,6 @@ from limits import at_most
 PEER_PORT_OFFSET = 10000
 FRAME_MAGIC = b"TRL1"
 ATTACKER = "127.0.0.2"
-HANDSHAKES_MAX = 1024
 STRANGERS_MAX = 128
 BAD_RECORDS = "trilith_tls_bad_records_total"
 OTHER_REFUSALS = 'trilith_peer_connections_refused_total{reason="other"}'
@@ -291,18 +290,20 @@ def flood(node, port, data, count, is_enough):
 
 
 def floods():
-    """The connections of the attacker are closed to make room, and not an older handshake of another address."""
-    with Cluster(3, secured=True) as cluster:
+    """The connections of the attacker are evicted, and not an older handshake of another address."""
+    with Cluster(3, ["--client-memory", "32MiB"], secured=True) as cluster:
         node, hello = cluster.leader(), client_hello()
         elections = elections_of(cluster.nodes)
         with Load(cluster, clients=1) as load:
             def outlasts_flood():
                 """Returns False if the machine is so busy that the older handshake has run out of time."""
                 before = node.metrics()
-                with connect(node) as older:
+                with connect(node) as older, contextlib.ExitStack() as stack:
                     older.sendall(hello[:1])
-                    flood(node, node.port, hello, HANDSHAKES_MAX + 256,
-                          lambda: node.metrics()[handshakes("evicted")] >= before[handshakes("evicted")] + 100)
+                    for _ in range(1000):
+                        stack.enter_context(connect(node, source=ATTACKER)).sendall(hello)
+                    # Each request for the metrics needs a handshake, for which the node evicts one of the attacker's.
+                    wait_metric(node, handshakes("evicted"), before[handshakes("evicted")] + 5)
                     is_open = not closed_ones([older])
                 assert is_open or node.metrics()[handshakes("timeout")] > before[handshakes("timeout")]
                 return is_open
@@ -512,6 +513,26 @@ def large_bodies():
         stop(node)
 
 
+def pipelining():
+    """Pipelined requests would escape the limit on a stranger's time, so only the first one is served."""
+    with Cluster(1, secured=True) as cluster:
+        node = cluster.nodes[0]
+        for request in (head("GET", "/livez"), head("GET", "/livez", "Transfer-Encoding: chunked") + b"0\r\n\r\n"):
+            assert reply_to(node, request * 20).count(b"HTTP/1.1 200") == 1
+        stop(node)
+
+
+def stalled_handshakes_from_many_addresses():
+    """They have all the memory for handshakes. A client from another address does not wait for their timeout."""
+    with Cluster(1, ["--client-memory", "32MiB"], secured=True) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[0]
+        for number in range(1000):
+            stack.enter_context(connect(node, source=f"127.0.1.{1 + number % 20}")).sendall(b"\x16")
+        wait_metric(node, "trilith_http_strangers_bytes", 11 * MIB)
+        wait_metric(node, handshakes("evicted"), 1)
+        stop(node)
+
+
 def vanishing_clients():
     """Clients reset their connections in every phase, also while the node holds encrypted bytes for them."""
     with Cluster(1, secured=True) as cluster:
@@ -540,7 +561,8 @@ def main():
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     run("security_hostile", __doc__,
         (strangers_at_formation, strangers_at_a_running_cluster, stalls, impostors, http_port_as_impostor, garbage,
-         tls_to_an_open_node, records_without_data, large_bodies, vanishing_clients, expensive_handshakes),
+         tls_to_an_open_node, records_without_data, large_bodies, pipelining, stalled_handshakes_from_many_addresses,
+         vanishing_clients, expensive_handshakes),
         (floods,))
 
 

@@ -39,7 +39,6 @@ struct uv_loop_s;
 /* Limit of accepted connections that have not sent a hello. At the limit, a new connection closes
  * the oldest connection of the source address that has the most. */
 #define PUMP_STRANGERS_MAX 128u
-#define PUMP_TURN_ACCEPTS_MAX 32u /* limit of the connections accepted in one turn of the loop */
 
 struct pump_options {
     struct node_options node;

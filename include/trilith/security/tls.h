@@ -19,6 +19,7 @@
 #define TLS_FIRST_BYTE 0x16u              /* first byte of a handshake record (RFC 8446 5.1) */
 #define TLS_RECORD_BYTES (16u * 1024u)    /* limit of the plaintext in one record */
 #define TLS_HELLO_BYTES_MAX (16u * 1024u) /* size limit of a ClientHello */
+#define TLS_HANDSHAKE_BYTES (48u * 1024u) /* the memory of a session during a usual handshake */
 
 struct tls;
 
@@ -33,6 +34,12 @@ void tls_destroy(struct tls *tls); /* accepts NULL */
 enum tls_state tls_state(const struct tls *tls);
 /* Returns a short static text that says why the session has failed. */
 const char *tls_failure(const struct tls *tls);
+
+/* A session from credentials_accept_client() frees its buffers whenever they are empty, which saves
+ * memory and costs time. tls_keep_buffers() ends that. Until then, tls_memory_bytes() returns an
+ * estimate of the session's memory. */
+void tls_keep_buffers(struct tls *tls);
+size_t tls_memory_bytes(const struct tls *tls);
 
 /* Copies received bytes into the session. */
 void tls_feed(struct tls *tls, struct bytes received);

@@ -116,6 +116,14 @@ void exchange_deinit(struct exchange *exchange)
     exchange->magic = 0;
 }
 
+void exchange_cancel(struct exchange *exchange)
+{
+    if (exchange->waiting == EXCHANGE_IDLE || exchange->has_responded) return;
+    stop_waiting(exchange);
+    exchange_wait_end(exchange);
+    respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+}
+
 bool exchange_accepts(const struct exchange *exchange, const char *media_type)
 {
     size_t count = strlen(media_type);
@@ -146,11 +154,12 @@ size_t exchange_held_bytes(const struct exchange *exchange)
 bool exchange_reserve_growth(const struct exchange *exchange, size_t old_bytes, size_t bytes)
 {
     /* An HTTP/2 connection may have thousands of streams, and one write may add output to all of
-     * them, or complete all their etcd calls. Their memory is therefore checked against the limit
-     * even if it is small. */
+     * them, or complete all their reads or etcd calls. Their memory is therefore checked against
+     * the limit even if it is small. */
     enum http_family family = exchange->family;
     bool is_one_of_many =
-        (exchange->stream != NULL || family == FAMILY_ETCD) && exchange->protocol->peek != NULL;
+        exchange->protocol->peek != NULL &&
+        (exchange->stream != NULL || family == FAMILY_ETCD || exchange->method == METHOD_GET);
     if ((bytes <= HTTP_SMALL_BYTES && !is_one_of_many) || bytes <= old_bytes) return true;
     size_t bytes_max = exchange->server->options.held_bytes_max;
     if (family == FAMILY_STATUS || family == FAMILY_CLUSTER || family == FAMILY_METRICS) {

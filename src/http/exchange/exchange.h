@@ -92,7 +92,7 @@ enum handshake_result {
     HANDSHAKE_COMPLETED,
     HANDSHAKE_FAILED,
     HANDSHAKE_TIMEOUT,
-    HANDSHAKE_EVICTED, /* closed because too many handshakes were under way */
+    HANDSHAKE_EVICTED, /* closed because the strangers had reached a limit */
     HANDSHAKE_RESULTS_COUNT
 };
 
@@ -113,6 +113,8 @@ struct http_counters {
     uint64_t records_refusals_count;  /* writes refused for lack of a free idempotency record */
     uint64_t denials[REFUSALS_COUNT]; /* requests refused by respond_denial(), by reason */
     uint64_t handshakes[HANDSHAKE_RESULTS_COUNT];
+    uint64_t strangers_evicted_count;
+    uint64_t strangers_ns;      /* the loop thread's time for connections that were not admitted */
     uint64_t bad_records_count; /* TLS connections that failed after their handshake */
     uint64_t anonymous_count;   /* requests that need a token, and were admitted without one */
     uint64_t plain_count;       /* requests that need a token, and were admitted without TLS */
@@ -193,6 +195,9 @@ struct http_server {
     uv_timer_t close_timer;
     uint32_t connections_count;
     size_t held_bytes; /* memory held by incomplete request bodies and unsent responses */
+    /* The connections without an admitted caller and their memory, at the start of the turn. */
+    uint32_t strangers_count;
+    size_t strangers_bytes;
     uint32_t exchanges_waiting_count;
     struct view_reader *readers[NODE_GROUPS_MAX]; /* by group; created by the first read */
     /* True once the node has a cluster; is_sharded and cluster_number are then valid. */
@@ -208,7 +213,7 @@ struct http_server {
     h2o_linklist_t awaiting;     /* exchanges that wait for the cluster to form, oldest first */
     uv_timer_t awaiting_timer;   /* the timer for the oldest deadline in `awaiting` */
     h2o_linklist_t sleeping;     /* exchanges that are in exchange_sleep() */
-    uv_timer_t sleep_timer;      /* the timer for `sleeping` and token_cache_confirm() */
+    uv_timer_t sleep_timer;      /* the timer of exchanges_wake_later() */
     h2o_linklist_t streams;      /* streamed responses, sorted by the time of their next tick */
     uv_timer_t stream_timer;     /* the timer for the first tick in `streams` */
     struct token_cache tokens;
@@ -581,6 +586,8 @@ void exchange_init(struct exchange *exchange, struct http_server *server,
                    const struct http_protocol *protocol, h2o_mem_pool_t *pool,
                    const struct http_request *request);
 void exchange_deinit(struct exchange *exchange);
+/* Ends a wait for the node with a 429 response, because the connection is being closed. */
+void exchange_cancel(struct exchange *exchange);
 /* Returns whether an Accept header names the media type. */
 bool exchange_accepts(const struct exchange *exchange, const char *media_type);
 /* Returns whether the request comes from a browser that opens a page. */

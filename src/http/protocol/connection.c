@@ -6,7 +6,8 @@
  * request that needs more memory is refused with 429. Requests of at most HTTP_SMALL_BYTES are not
  * counted and never refused for this reason. When the number of connections is at its limit, the
  * one that has been idle for longest is closed to admit a new one. An HTTP/2 connection has many
- * requests, so all of them are counted, however small they are.
+ * requests, so all of them are counted, however small they are. Connections on which no caller has
+ * been admitted have limits of their own (strangers.c).
  *
  * Memory is reserved before it is allocated. A response can be six times as large as the values in
  * it, so it reserves its encoded size while it grows; see respond_make_text().
@@ -25,6 +26,8 @@
 #define SLOW_CLIENT_CHECKS_MAX 64u
 #define UNREADABLE_RESPONSE_BYTES 119u /* size of h2o's response to input that is not HTTP/1 */
 #define REFUSAL_BYTES_MAX 1024u
+/* At the connection limit, this many strangers may take the places of idle admitted connections. */
+#define DISPLACING_STRANGERS_MAX 64u
 #define TRIM_INTERVAL_BYTES (16u * 1024u * 1024u)
 
 struct connection *http_connection_of_tcp(void *tcp)
@@ -41,14 +44,9 @@ struct connection *http_connection_of_request(const h2o_req_t *req)
     return TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
 }
 
-static void unlink_if_linked(h2o_linklist_t *link)
-{
-    if (h2o_linklist_is_linked(link)) h2o_linklist_unlink(link);
-}
-
 static void move_to_end(h2o_linklist_t *list, h2o_linklist_t *link)
 {
-    unlink_if_linked(link);
+    http_unlink(link);
     h2o_linklist_insert(list, link);
 }
 
@@ -64,7 +62,7 @@ static size_t held_bytes_of(const struct connection *connection)
     size_t bytes = input->bytes != NULL ? input->capacity : 0;
     if (exchange != NULL) bytes += exchange_held_bytes(exchange);
     if (connection->records != NULL) bytes += connection->records->capacity;
-    return bytes > HTTP_SMALL_BYTES ? bytes : 0;
+    return bytes > HTTP_SMALL_BYTES || !connection->is_admitted ? bytes : 0;
 }
 
 /* Updates the place of an HTTP/2 connection in http1->holding. Such a connection may hold memory
@@ -74,7 +72,7 @@ static void list_http2(struct connection *connection)
 {
     uint64_t since_ms = http2_waiting_since_ms(connection->http2);
     if (since_ms == UINT64_MAX) {
-        unlink_if_linked(&connection->holding);
+        http_unlink(&connection->holding);
     } else if (since_ms != connection->waiting_since_ms ||
                !h2o_linklist_is_linked(&connection->holding)) {
         connection->waiting_since_ms = since_ms;
@@ -99,12 +97,18 @@ void http_connection_count(struct connection *connection)
 {
     struct http_server *server = connection->server;
     size_t bytes = held_bytes_of(connection);
+    if (!connection->is_admitted) {
+        if (connection->tls != NULL) bytes += tls_memory_bytes(connection->tls);
+        if (admission_contains(&connection->stranger))
+            admission_set_bytes(&server->http1->strangers, &connection->stranger, bytes);
+        return;
+    }
     TL_ASSERT(server->held_bytes >= connection->held_bytes);
     server->held_bytes = server->held_bytes - connection->held_bytes + bytes;
     if (bytes > connection->held_bytes) maybe_trim_heap(server, bytes - connection->held_bytes);
     connection->held_bytes = bytes;
     if (bytes == 0) {
-        unlink_if_linked(&connection->holding);
+        http_unlink(&connection->holding);
     } else if (connection->http2 != NULL) {
         list_http2(connection);
     } else if (!h2o_linklist_is_linked(&connection->holding)) {
@@ -122,7 +126,7 @@ void http_connection_wait(struct connection *connection)
 void http_connection_begin_stream(struct connection *connection)
 {
     move_to_end(&connection->server->http1->streaming, &connection->link);
-    http_socket_watch_input(connection);
+    (void)http_input_start(connection); /* after a failure, the next write fails too */
 }
 
 void http_connection_place(struct connection *connection, bool is_working)
@@ -158,6 +162,12 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
     return server->held_bytes + bytes <= bytes_max;
 }
 
+bool http_connection_reserve(const struct connection *connection, size_t bytes, size_t bytes_max)
+{
+    if (connection->is_admitted) return http_reserve_memory(connection->server, bytes, bytes_max);
+    return held_bytes_of(connection) + bytes <= HTTP_STRANGER_BYTES_MAX;
+}
+
 /* ---- the end of a connection ---- */
 
 static bool refuse_the_rest(struct connection *connection);
@@ -188,7 +198,12 @@ void http_connections_shut_down(const struct http_server *server, int how)
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
         for (h2o_linklist_t *link = lists[i]->next; link != lists[i]; link = link->next) {
             struct connection *connection = TL_CONTAINER_OF(link, struct connection, link);
-            if (connection->http2 != NULL && how == SHUT_RD) {
+            /* A stranger would have to wait for its turn to notice the shutdown. */
+            if (admission_contains(&connection->stranger) &&
+                (how == SHUT_RDWR || !connection->has_received)) {
+                http_stranger_remove(connection);
+                http_connection_cut(connection);
+            } else if (connection->http2 != NULL && how == SHUT_RD) {
                 http2_stop(connection->http2);
             } else {
                 shut_down(&connection->tcp, how);
@@ -211,6 +226,8 @@ static void on_connection_closed(uv_handle_t *handle)
         if (!connection->has_had_request) server->counters.requestless_count++;
     }
     tls_destroy(TL_TAKE(&connection->tls));
+    http_stranger_remove(connection);
+    http_input_forget(connection);
     h2o_linklist_unlink(&connection->link);
     TL_ASSERT(!h2o_linklist_is_linked(&connection->holding));
     server->connections_count--;
@@ -236,18 +253,10 @@ static void on_refusal_timeout(h2o_timeout_entry_t *entry)
     end_refusal(TL_CONTAINER_OF(entry, struct connection, refusal_timeout));
 }
 
-static void allocate_discarded(uv_handle_t *handle, size_t size, uv_buf_t *out_buffer)
+void http_connection_discard(struct connection *connection)
 {
-    static char discarded[HTTP_PIECE_BYTES]; /* never read */
-    (void)handle;
-    (void)size;
-    *out_buffer = uv_buf_init(discarded, sizeof discarded);
-}
-
-static void on_discarded(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
-{
-    (void)buffer;
-    if (count < 0) end_refusal(http_connection_of_tcp(stream));
+    uint8_t *discarded = connection->server->http1->input;
+    if (http_input_receive(connection, discarded, HTTP_PIECE_BYTES) < 0) end_refusal(connection);
 }
 
 /* If a server closes a connection while the client is still sending, the client gets a reset and
@@ -266,8 +275,8 @@ static bool refuse_the_rest(struct connection *connection)
         return false;
     }
     int err = uv_tcp_open(tcp, fd);
-    if (err == 0) err = uv_read_start((uv_stream_t *)tcp, allocate_discarded, on_discarded);
-    TL_ASSERT(err == 0); /* cannot fail for a connected socket */
+    bool is_reading = err == 0 && http_input_start(connection);
+    TL_ASSERT(is_reading); /* cannot fail for a connected socket */
     connection->refusal_timeout = (h2o_timeout_entry_t){.cb = on_refusal_timeout};
     h2o_timeout_link(server->loop, &server->http1->context.one_sec_timeout,
                      &connection->refusal_timeout);
@@ -342,13 +351,33 @@ void http_connection_drop(struct connection *connection)
     socket->_cb.read(socket, h2o_socket_error_closed); /* h2o closes the connection */
 }
 
+void http_connection_cut(struct connection *connection)
+{
+    if (connection->refused_fd >= 0) (void)close(connection->refused_fd);
+    connection->refused_fd = -1;
+    if (connection->preface != NULL) (void)close(connection->preface_fd);
+    buf_release(TL_TAKE(&connection->preface));
+    if (uv_is_closing((const uv_handle_t *)&connection->tcp)) return;
+    if (connection->http2 != NULL) {
+        http2_break(connection->http2);
+    } else if (connection->socket == NULL) {
+        end_refusal(connection);
+    } else if (h2o_socket_is_reading(connection->socket)) {
+        http_connection_drop(connection);
+    } else {
+        connection->is_aborted = true;
+        shut_down(&connection->tcp, SHUT_RDWR); /* h2o's current or next write fails */
+        if (connection->exchange != NULL) exchange_cancel(connection->exchange);
+    }
+}
+
 /* h2o neither counts nor logs the input that its HTTP/1 parser refuses. Its response to such input
  * is recognized by the number of bytes that were sent after the last response to a request. */
 static void on_socket_closed(void *memory)
 {
     struct connection *connection = TL_CAST(connection, memory, CONNECTION_MAGIC);
     size_t sent_bytes = TL_TAKE(&connection->socket)->bytes_written;
-    unlink_if_linked(&connection->written);
+    http_unlink(&connection->written);
     http_connection_count(connection);
     if (connection->preface != NULL) return;
     http_tls_on_closed(connection);
@@ -367,7 +396,8 @@ bool http_connection_maybe_switch(struct connection *connection)
 {
     const h2o_buffer_t *input = connection->socket->input;
     struct bytes received = bytes_make(input->bytes, input->size);
-    if (connection->has_had_request || !bytes_have_prefix(received, bytes_of("PRI "))) return false;
+    if (connection->has_had_request || !bytes_have_prefix(received, bytes_of(HTTP2_FIRST_BYTES)))
+        return false;
     int fd;
     if (uv_fileno((uv_handle_t *)&connection->tcp, &fd) == 0) {
         connection->preface_fd = fcntl(fd, F_DUPFD_CLOEXEC, 0);
@@ -482,7 +512,10 @@ static void maybe_check_caller(struct connection *connection)
     struct stored_token *caller;
     enum refusal refusal = access_identify(connection->server, &claim, &caller);
     connection->is_caller_checked = true;
-    if (refusal == REFUSAL_NONE) return;
+    if (refusal == REFUSAL_NONE) {
+        http_stranger_admit(connection);
+        return;
+    }
     connection->server->counters.denials[refusal]++;
     connection->failure = failure_of_refusal(refusal);
 }
@@ -539,7 +572,8 @@ void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req)
         return;
     }
     http_tls_end(connection);
-    if (req->res.status >= 400) keep_for_refusal(connection);
+    if (!connection->is_aborted && (req->res.status >= 400 || !connection->is_admitted))
+        keep_for_refusal(connection);
 }
 
 /* ---- accepting ---- */
@@ -587,6 +621,18 @@ static bool close_idlest(struct http_server *server)
     return false;
 }
 
+/* Closes a connection for a new one at the limit. Returns false if none can be closed. Without the
+ * exception for a few strangers, new clients would evict each other while old ones are idle. */
+static bool close_another(struct http_server *server)
+{
+    uint32_t count = server->http1->strangers.count;
+    bool are_few =
+        count < TL_MIN(DISPLACING_STRANGERS_MAX, server->options.connections_max / 4 + 1);
+    if (are_few && close_idlest(server)) return true;
+    if (count > 0) http_strangers_evict_one(server);
+    return count > 0;
+}
+
 void http_connection_accept(struct http_server *server, uv_stream_t *listener)
 {
     struct connection *connection = connection_create(server);
@@ -597,11 +643,13 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
         return;
     }
     server->counters.connections_accepted_count++;
-    if (server->connections_count > server->options.connections_max && !close_idlest(server)) {
+    if (server->connections_count > server->options.connections_max && !close_another(server)) {
         server->counters.connections_refused_count++;
         uv_close((uv_handle_t *)stream, on_connection_closed);
         return;
     }
+    connection->is_admitted = server->options.credentials == NULL;
+    if (!connection->is_admitted) http_stranger_add(connection);
     /* Best effort; a response is a single write anyway. */
     (void)uv_tcp_nodelay(&connection->tcp, 1);
     (void)uv_tcp_keepalive(&connection->tcp, 1, HTTP_TCP_KEEPALIVE_S); /* best effort */

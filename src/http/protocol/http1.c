@@ -105,8 +105,9 @@ static void count_memory(struct exchange *exchange)
 static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, size_t bytes,
                            size_t bytes_max)
 {
-    size_t counted_bytes = TL_MIN(old_bytes, http1_of(exchange)->connection->held_bytes);
-    return http_reserve_memory(exchange->server, bytes - counted_bytes, bytes_max);
+    const struct connection *connection = http1_of(exchange)->connection;
+    size_t counted_bytes = TL_MIN(old_bytes, connection->held_bytes);
+    return http_connection_reserve(connection, bytes - counted_bytes, bytes_max);
 }
 
 static bool has_next(const struct exchange *exchange)
@@ -171,6 +172,11 @@ static int on_request(h2o_handler_t *handler, h2o_req_t *req)
     }
     const struct failure *failure = http_connection_check(connection);
     struct exchange *exchange = create_exchange(connection, req);
+    /* A pipelined request is not read from the socket, so it would escape a stranger's limits. */
+    if (http_stranger_identify(connection, &exchange->request) != REFUSAL_NONE &&
+        (connection->head.is_chunked || has_next(exchange))) {
+        req->http1_is_persistent = 0;
+    }
     if (failure == NULL) {
         router_serve(exchange);
     } else {
@@ -189,11 +195,10 @@ void http1_create(struct http_server *server,
     TL_ASSERT(http1 != NULL);
     server->http1 = http1;
     http1->on_connection_closed = on_connection_closed;
-    h2o_linklist_init_anchor(&http1->connections);
-    h2o_linklist_init_anchor(&http1->streaming);
-    h2o_linklist_init_anchor(&http1->holding);
-    h2o_linklist_init_anchor(&http1->unsent);
-    h2o_linklist_init_anchor(&http1->written);
+    h2o_linklist_t *const lists[] = {&http1->connections, &http1->streaming, &http1->holding,
+                                     &http1->unsent,      &http1->written,   &http1->parked,
+                                     &http1->unread};
+    for (size_t i = 0; i < TL_COUNT_OF(lists); i++) h2o_linklist_init_anchor(lists[i]);
     h2o_globalconf_t *config = &http1->config;
     h2o_config_init(config);
     config->server_name = h2o_iovec_init(NULL, 0); /* respond.c adds the Server header */
@@ -237,15 +242,18 @@ void http1_on_turn(struct http_server *server)
 {
     http_socket_send_responses(server);
     http_socket_end_writes(server);
-    http_socket_resume_handshakes(server);
+    http_input_on_turn(server);
     const uint64_t *errors = server->http1->context.emitted_error_status;
     server->counters.unreadable_count =
         server->http1->unparsed_count + errors[H2O_STATUS_ERROR_400] + errors[H2O_STATUS_ERROR_417];
     server->counters.bodies_too_large_count = errors[H2O_STATUS_ERROR_413];
+    server->strangers_count = server->http1->strangers.count;
+    server->strangers_bytes = server->http1->strangers.bytes;
 }
 
 bool http1_has_work(const struct http_server *server)
 {
     struct http1 *http1 = server->http1;
-    return !h2o_linklist_is_empty(&http1->written) || admission_has_queued(&http1->handshakes);
+    return !h2o_linklist_is_empty(&http1->written) || http1->unread_count > 0 ||
+           admission_has_work(&http1->strangers) || http_strangers_can_unpark(server);
 }

@@ -16,6 +16,15 @@
 
 /* The memory that nghttp2 may need for any connection. Only the excess counts against the limit. */
 #define LIBRARY_BASE_BYTES (64u * 1024u)
+#define LIBRARY_CALL_BYTES 1024u /* the memory that nghttp2 may need for each call */
+#define LIBRARY_SLOT_BYTES 128u  /* the same in its table of streams, which never shrinks */
+/* The rate limit for frames that transfer nothing: a burst of this many, plus one per
+ * millisecond. */
+#define WASTE_BURST 10000u
+/* The output of a stranger in one step. It is less than a piece, so that a large response waits for
+ * the strangers' time again. */
+#define STRANGER_WRITE_BYTES (HTTP_PIECE_BYTES / 2)
+#define OUTPUT_TURN_NS 4000000u /* the time after which a turn runs no further session */
 /* The limit of unsent acknowledgements of pings and settings. A single read cannot cause this many,
  * so only a client that does not read reaches the limit. */
 #define UNSENT_ACKS_MAX 10000u
@@ -24,7 +33,7 @@
  * resets and window updates belong to no call. */
 #define BLOCKED_FRAMES_MAX (4u * HTTP2_CALLS_MAX)
 #define BLOCKED_FRAMES_SHORT_MAX 64u
-/* nghttp2's limit on resets is set above the limit in http2_request.c, so it is never reached. */
+/* nghttp2's limit on resets is set above WASTE_BURST, so it is never reached. */
 #define LIBRARY_RESETS_BURST 1000000u
 #define LIBRARY_RESETS_PER_S 1000000u
 
@@ -32,10 +41,13 @@
 
 size_t http2_held_bytes(const struct http2_session *session)
 {
-    const struct buf *records = session->connection->records;
-    size_t library_bytes = TL_MAX(session->library_bytes, (size_t)LIBRARY_BASE_BYTES);
-    return session->calls_bytes + library_bytes - LIBRARY_BASE_BYTES +
-           (records != NULL ? records->capacity : 0);
+    const struct connection *connection = session->connection;
+    size_t bytes = session->calls_bytes + session->library_bytes;
+    if (connection->is_admitted)
+        bytes -= TL_MIN(session->library_bytes, (size_t)LIBRARY_BASE_BYTES);
+    if (connection->records != NULL) bytes += connection->records->capacity;
+    if (session->unparsed != NULL) bytes += session->unparsed->capacity;
+    return bytes;
 }
 
 uint64_t http2_waiting_since_ms(const struct http2_session *session)
@@ -82,6 +94,32 @@ void http2_session_fail(struct http2_session *session, uint32_t code)
     abort_session(session, code);
 }
 
+void http2_session_count_waste(struct http2_session *session)
+{
+    uint64_t now_ms = uv_now(session->server->loop);
+    session->waste_credit =
+        TL_MIN(session->waste_credit + (now_ms - session->waste_ms), (uint64_t)WASTE_BURST);
+    session->waste_ms = now_ms;
+    if (session->waste_credit > 0) {
+        session->waste_credit--;
+    } else {
+        http2_session_fail(session, NGHTTP2_ENHANCE_YOUR_CALM);
+    }
+}
+
+/* nghttp2 cannot be denied an allocation without failing the session anyway, so its memory is
+ * checked after each step. The excess is in unfinished header fields or in unsent frames. */
+void http2_session_check_memory(struct http2_session *session)
+{
+    struct http_server *server = session->server;
+    size_t needed_bytes = LIBRARY_BASE_BYTES + (size_t)session->calls_count * LIBRARY_CALL_BYTES +
+                          (size_t)session->calls_count_max * LIBRARY_SLOT_BYTES;
+    if (session->library_bytes > needed_bytes &&
+        !http_connection_reserve(session->connection, 0, server->options.held_bytes_max)) {
+        http2_session_fail(session, NGHTTP2_ENHANCE_YOUR_CALM);
+    }
+}
+
 void http2_announce_stop(struct http2_session *session)
 {
     if (session->connection->is_aborted || session->is_ending) return;
@@ -104,7 +142,7 @@ void http2_stop(struct http2_session *session)
 static void close_socket(struct http2_session *session)
 {
     h2o_timeout_unlink(&session->timeout);
-    http2_unlink(&session->active);
+    http_unlink(&session->active);
     http_connection_close(session->connection);
 }
 
@@ -124,6 +162,7 @@ static void end_session(struct http2_session *session, bool lingers)
         http2_call_destroy(TL_CONTAINER_OF(session->calls.next, struct http2_call, link));
     }
     nghttp2_session_del(TL_TAKE(&session->frames));
+    buf_release(TL_TAKE(&session->unparsed));
     http_connection_count(connection);
     http_tls_end(connection);
     uv_os_fd_t fd;
@@ -196,7 +235,7 @@ void http2_session_open(struct connection *connection, struct bytes received)
     session->connection = connection;
     session->server = server;
     session->last_call_ms = uv_now(server->loop);
-    session->waste_credit = UINT32_MAX; /* the first use clamps it to WASTE_BURST */
+    session->waste_credit = WASTE_BURST;
     session->waste_ms = session->last_call_ms;
     h2o_linklist_t *const lists[] = {&session->calls, &session->queued, &session->has_input,
                                      &session->has_sent, &session->waiting};
@@ -208,12 +247,14 @@ void http2_session_open(struct connection *connection, struct bytes received)
     connection->http2 = session;
     session->timeout.cb = on_check;
     h2o_timeout_link(server->loop, &server->http1->session_timeout, &session->timeout);
-    if (!submit_settings(session) || !http2_socket_start(session)) {
+    if (!submit_settings(session) || !http_input_start(connection)) {
         end_session(session, false);
         return;
     }
     if (server->state != SERVER_OPEN) http2_stop(session);
-    http2_socket_take(session, received);
+    session->unparsed = buf_copy(received);
+    http_connection_count(connection);
+    http_input_enqueue(connection);
 }
 
 /* ---- turns ---- */
@@ -235,7 +276,7 @@ static void check_blocked(struct http2_session *session)
     size_t frames_count = nghttp2_session_get_outbound_queue_size(session->frames);
     if (frames_count <= session->calls_count + BLOCKED_FRAMES_SHORT_MAX) return;
     if (frames_count > BLOCKED_FRAMES_MAX ||
-        !http_reserve_memory(server, 0, server->options.held_bytes_max)) {
+        !http_connection_reserve(session->connection, 0, server->options.held_bytes_max)) {
         http2_session_fail(session, NGHTTP2_ENHANCE_YOUR_CALM);
     }
 }
@@ -260,8 +301,9 @@ static bool run_session(struct http2_session *session, size_t *budget_bytes)
     http2_requests_serve(session);
     if (credentials_has_client_expired(connection->tls)) http2_stop(session);
     if (session->is_ending && !connection->is_aborted) end_streams(session);
-    bool is_small = session->unsent_bytes <= HTTP_SMALL_BYTES;
+    bool is_small = session->unsent_bytes <= HTTP_SMALL_BYTES || !connection->is_admitted;
     size_t bytes_max = is_small ? HTTP_TURN_BYTES : *budget_bytes;
+    if (!connection->is_admitted) bytes_max = STRANGER_WRITE_BYTES;
     if (connection->is_aborted) bytes_max = HTTP_TURN_BYTES;
     size_t bytes = http2_socket_flush(session, bytes_max);
     if (!is_small) *budget_bytes -= TL_MIN(bytes, *budget_bytes);
@@ -299,26 +341,40 @@ void http2_end_writes(struct http_server *server)
     }
 }
 
+/* Runs a session, and removes it from its list. Returns whether the session must run again in the
+ * next turn. A stranger waits among the other strangers instead. */
+static bool take_turn(struct http2_session *session, size_t *budget_bytes)
+{
+    struct connection *connection = session->connection;
+    if (session->frames == NULL) {
+        h2o_linklist_unlink(&session->active);
+        if (session->is_broken) close_socket(session);
+        return false;
+    }
+    uint64_t began_ns = http_stranger_begin_work(connection);
+    bool has_work = run_session(session, budget_bytes);
+    http_stranger_end_work(connection, began_ns);
+    if (has_work && !connection->is_admitted) http_input_enqueue(connection);
+    return has_work && connection->is_admitted;
+}
+
 bool http2_on_turn(struct http_server *server)
 {
     h2o_linklist_t *active = &server->http2->active;
+    if (h2o_linklist_is_empty(active)) return false;
     h2o_linklist_t due;
     h2o_linklist_t served; /* sessions that had budget; queued after those that had none */
     h2o_linklist_init_anchor(&due);
     h2o_linklist_init_anchor(&served);
     h2o_linklist_insert_list(&due, active);
     size_t budget_bytes = HTTP_TURN_BYTES;
-    while (!h2o_linklist_is_empty(&due)) {
+    uint64_t deadline_ns = uv_hrtime() + OUTPUT_TURN_NS;
+    do {
         struct http2_session *session = TL_CONTAINER_OF(due.next, struct http2_session, active);
         h2o_linklist_t *list = budget_bytes > 0 ? &served : active;
-        session->has_read = false;
-        if (session->frames == NULL) {
-            h2o_linklist_unlink(&session->active);
-            if (session->is_broken) close_socket(session);
-        } else if (run_session(session, &budget_bytes)) {
-            h2o_linklist_insert(list, &session->active);
-        }
-    }
+        if (take_turn(session, &budget_bytes)) h2o_linklist_insert(list, &session->active);
+    } while (!h2o_linklist_is_empty(&due) && uv_hrtime() < deadline_ns);
+    h2o_linklist_insert_list(active->next, &due);
     h2o_linklist_insert_list(active, &served);
     if (h2o_linklist_is_empty(active)) return false;
     http_server_stay_awake(server);

@@ -6,7 +6,7 @@
  * Thread:     the loop thread.
  *
  * Invariants:
- *   1. nghttp2 reads and writes frames only in the socket's callback and in http2_on_turn(), never
+ *   1. nghttp2 reads and writes frames only in http2_socket_read() and http2_on_turn(), never
  *      inside a handler. Only these steps and the session's timer destroy calls, so no handler
  *      loses its exchange while it runs.
  *   2. Handlers start and continue only after nghttp2 has returned.
@@ -48,8 +48,7 @@ struct http2 {
      * (http2_memory.c). */
     struct http2_spare *spares[HTTP2_SPARE_LISTS];
     uint32_t spares_counts[HTTP2_SPARE_LISTS];
-    /* All sessions share these buffers, which keep nothing between two callbacks. */
-    uint8_t input[HTTP_PIECE_BYTES];
+    /* All sessions share this buffer, which keeps nothing between two callbacks. */
     uint8_t output[HTTP_TURN_BYTES + HTTP2_FRAME_BYTES_MAX];
 };
 
@@ -60,6 +59,8 @@ struct http2_session {
     nghttp2_session *frames; /* owned; NULL once the session has ended and its socket is closing */
     h2o_linklist_t active;   /* the link in http2->active */
     h2o_timeout_entry_t timeout;
+    struct buf *unparsed;   /* owned; plaintext for which the last step had no time, or NULL */
+    size_t data_left_bytes; /* a lower bound of the unparsed part of the current DATA frame */
 
     h2o_linklist_t calls;
     h2o_linklist_t queued;    /* calls that are ready to be served, oldest first */
@@ -67,6 +68,7 @@ struct http2_session {
     h2o_linklist_t has_sent;  /* calls for which respond_on_sent() is due */
     h2o_linklist_t waiting;   /* calls that wait for the client, longest wait first */
     uint32_t calls_count;
+    uint32_t calls_count_max; /* the most calls that the session has had at one time */
     uint32_t waiting_count;
     uint32_t overdrawn_count; /* calls that were denied memory, and exist only to send a 429 */
 
@@ -76,15 +78,13 @@ struct http2_session {
 
     uint64_t last_call_ms;     /* when the last call ended, or the session began */
     uint64_t blocked_since_ms; /* when connection->records began to wait for the socket */
-    /* The number of resets and empty frames that the client may still send. */
+    /* The number of resets, settings and empty frames that the client may still send. */
     uint64_t waste_credit;
     uint64_t waste_ms; /* when waste_credit was last refilled */
 
-    bool has_read;     /* true if the socket was read in this turn */
-    bool has_admitted; /* true if a caller on this connection has been admitted */
-    bool is_working;   /* true if the connection is in http1->streaming */
-    bool is_ending;    /* true after the final GOAWAY; new requests are then refused */
-    bool is_broken;    /* true if no more frames can be sent */
+    bool is_working; /* true if the connection is in http1->streaming */
+    bool is_ending;  /* true after the final GOAWAY; new requests are then refused */
+    bool is_broken;  /* true if no more frames can be sent */
     bool lingers; /* true if the session is aborted, but its client should still get the GOAWAY */
 };
 
@@ -147,6 +147,10 @@ static inline struct http2_session *http2_session_of(void *context)
 void http2_session_wake(struct http2_session *session);
 /* Aborts a session because of its client's input. The client gets a GOAWAY with the code. */
 void http2_session_fail(struct http2_session *session, uint32_t code);
+/* Counts a frame that costs work and transfers nothing, and aborts the session after a flood. */
+void http2_session_count_waste(struct http2_session *session);
+/* Aborts the session if memory is short and nghttp2 holds more than the session's calls need. */
+void http2_session_check_memory(struct http2_session *session);
 
 /* ---- http2_memory.c ---- */
 
@@ -156,10 +160,6 @@ void http2_memory_free_spares(struct http2 *http2);
 
 /* ---- http2_socket.c: socket I/O of a session ---- */
 
-/* Starts reading from the socket. Returns false if the socket has failed. */
-bool http2_socket_start(struct http2_session *session);
-/* Passes plaintext to nghttp2, and then starts the requests that have arrived. */
-void http2_socket_take(struct http2_session *session, struct bytes plaintext);
 /* Sends the frames that are ready, in one write, and stops after the frame that reaches bytes_max.
  * bytes_max must be at most HTTP_TURN_BYTES. Returns the size of the frames. */
 size_t http2_socket_flush(struct http2_session *session, size_t bytes_max);
@@ -187,18 +187,5 @@ void http2_response_set_callbacks(nghttp2_session_callbacks *callbacks);
 void http2_response_on_ping(struct http2_session *session, const nghttp2_ping *ping);
 /* Sends the interim response 100 Continue. */
 void http2_response_continue(struct http2_call *call);
-
-/* ---- lists ---- */
-
-static inline void http2_unlink(h2o_linklist_t *link)
-{
-    if (h2o_linklist_is_linked(link)) h2o_linklist_unlink(link);
-}
-
-/* Appends the link to the list, unless it is already in a list. */
-static inline void http2_link(h2o_linklist_t *list, h2o_linklist_t *link)
-{
-    if (!h2o_linklist_is_linked(link)) h2o_linklist_insert(list, link);
-}
 
 #endif

@@ -15,16 +15,10 @@
 #include <stdlib.h>
 
 #define POOL_CHUNK_BYTES 4096u /* what h2o allocates on the first use of a pool */
-/* The memory limit for the calls of a connection on which no caller has been admitted. It allows
- * for a browser, which requests all files of the dashboard at once and without a token. */
-#define UNAUTHENTICATED_BYTES_MAX (16u * HTTP_SMALL_BYTES)
 /* The limit of calls that exist only to send a 429, which needs memory too. Further requests get
  * REFUSED_STREAM. */
 #define OVERDRAWN_CALLS_MAX 4u
 #define START_COST_BYTES 512u /* the turn budget that a request costs, besides its body */
-/* The rate limit for resets and empty DATA frames: a burst of this many, plus one per
- * millisecond. */
-#define WASTE_BURST 10000u
 
 struct http2_call *http2_call_of(const struct http2_session *session, int32_t id)
 {
@@ -81,26 +75,13 @@ void http2_call_count(struct http2_call *call)
     set_bytes(call, held_bytes, unsent_bytes);
 }
 
-static enum refusal identify_caller(struct http2_call *call)
-{
-    const struct claim claim = claim_of(&call->head.request);
-    struct stored_token *caller;
-    enum refusal refusal = access_identify(call->session->server, &claim, &caller);
-    call->session->has_admitted |= refusal == REFUSAL_NONE;
-    return refusal;
-}
-
 /* Returns whether the call may keep its current memory and allocate `bytes` more. */
 static bool reserve(struct http2_call *call, size_t bytes)
 {
-    struct http2_session *session = call->session;
-    struct http_server *server = session->server;
+    const struct http2_session *session = call->session;
     if (session->calls_bytes + bytes <= HTTP2_ASSURED_BYTES) return true;
-    if (session->calls_bytes + bytes > UNAUTHENTICATED_BYTES_MAX && !session->has_admitted &&
-        identify_caller(call) != REFUSAL_NONE) {
-        return false;
-    }
-    return http_reserve_memory(server, bytes, server->options.held_bytes_max) &&
+    size_t bytes_max = session->server->options.held_bytes_max;
+    return http_connection_reserve(session->connection, bytes, bytes_max) &&
            !session->connection->is_aborted;
 }
 
@@ -119,6 +100,7 @@ static void create_call(struct http2_session *session, int32_t id)
     h2o_mem_init_pool(&call->pool);
     h2o_linklist_insert(&session->calls, &call->link);
     session->calls_count++;
+    session->calls_count_max = TL_MAX(session->calls_count_max, session->calls_count);
     session->connection->has_had_request = true;
     /* Cannot fail for an open stream. */
     (void)nghttp2_session_set_stream_user_data(session->frames, id, call);
@@ -130,8 +112,8 @@ void http2_call_destroy(struct http2_call *call)
     struct http2_session *session = call->session;
     if (call->state == CALL_SERVED) exchange_deinit(&call->exchange);
     h2o_linklist_unlink(&call->link);
-    http2_unlink(&call->due);
-    http2_unlink(&call->has_input);
+    http_unlink(&call->due);
+    http_unlink(&call->has_input);
     session->calls_count--;
     session->overdrawn_count -= call->is_overdrawn;
     session->last_call_ms = uv_now(session->server->loop);
@@ -159,7 +141,7 @@ void http2_call_reset(struct http2_call *call, uint32_t code)
 static void enqueue(struct http2_call *call)
 {
     call->state = CALL_QUEUED;
-    http2_link(&call->session->queued, &call->due);
+    http_link(&call->session->queued, &call->due);
     http2_call_count(call);
 }
 
@@ -190,7 +172,9 @@ static const struct failure *check_body(struct http2_call *call, uint64_t bytes)
     if (!call->is_caller_checked) {
         call->is_caller_checked = true;
         call->body_bytes_max = router_body_bytes_max(server, call->head.request.target);
-        enum refusal refusal = identify_caller(call);
+        const struct claim claim = claim_of(&call->head.request);
+        struct stored_token *caller;
+        enum refusal refusal = access_identify(server, &claim, &caller);
         if (refusal != REFUSAL_NONE) {
             server->counters.denials[refusal]++;
             return failure_of_refusal(refusal);
@@ -241,7 +225,7 @@ static void take_data(struct http2_call *call, struct bytes data)
         call->progress_ms = uv_now(session->server->loop);
         (void)nghttp2_session_consume_stream(session->frames, call->id, data.count);
     } else if (call->state == CALL_SERVED) {
-        http2_link(&session->has_input, &call->has_input);
+        http_link(&session->has_input, &call->has_input);
     }
     http2_call_count(call);
 }
@@ -253,13 +237,27 @@ static void end_request(struct http2_call *call)
     if (call->head.has_length && call->received_bytes != call->head.length) {
         refuse(call, failure_of_refusal(REFUSAL_BODY_LENGTH), NGHTTP2_PROTOCOL_ERROR);
     } else if (call->state == CALL_SERVED) {
-        http2_link(&call->session->has_input, &call->has_input);
+        http_link(&call->session->has_input, &call->has_input);
     } else {
         enqueue(call);
     }
 }
 
 /* ---- the head ---- */
+
+/* Admits the connection if the call has valid credentials. If the node requires TLS, a connection
+ * without TLS ends with its first request other than a health check. */
+static void identify_stranger(struct http2_call *call)
+{
+    struct http2_session *session = call->session;
+    if (http_stranger_identify(session->connection, &call->head.request) != REFUSAL_TLS_REQUIRED ||
+        router_is_health_check(call->head.request.target)) {
+        return;
+    }
+    session->server->counters.denials[REFUSAL_TLS_REQUIRED]++;
+    call->head.failure = failure_of_refusal(REFUSAL_TLS_REQUIRED);
+    http2_stop(session);
+}
 
 /* Checks a complete request head, and queues the call if it is refused or streamed. Returns false
  * if the call has been destroyed. */
@@ -269,6 +267,7 @@ static bool end_head(struct http2_call *call, bool has_body)
     struct http2_head *head = &call->head;
     http2_head_end(head);
     http2_call_count(call);
+    identify_stranger(call);
     if (!reserve(call, 0)) {
         if (session->overdrawn_count == OVERDRAWN_CALLS_MAX) {
             http2_call_reset(call, NGHTTP2_REFUSED_STREAM);
@@ -294,18 +293,11 @@ static int on_begin_frame(nghttp2_session *frames, const nghttp2_frame_hd *heade
 {
     (void)frames;
     struct http2_session *session = http2_session_of(context);
+    session->data_left_bytes = header->type == NGHTTP2_DATA ? header->length : 0;
     bool is_empty = header->type == NGHTTP2_DATA && header->length == 0 &&
                     (header->flags & NGHTTP2_FLAG_END_STREAM) == 0;
-    if (!is_empty && header->type != NGHTTP2_RST_STREAM) return 0;
-    uint64_t now_ms = uv_now(session->server->loop);
-    session->waste_credit =
-        TL_MIN(session->waste_credit + (now_ms - session->waste_ms), (uint64_t)WASTE_BURST);
-    session->waste_ms = now_ms;
-    if (session->waste_credit > 0) {
-        session->waste_credit--;
-    } else {
-        http2_session_fail(session, NGHTTP2_ENHANCE_YOUR_CALM);
-    }
+    if (is_empty || header->type == NGHTTP2_RST_STREAM || header->type == NGHTTP2_SETTINGS)
+        http2_session_count_waste(session);
     return 0;
 }
 

@@ -103,7 +103,7 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
     call->progress_ms = uv_now(session->server->loop);
     if (call->piece.count == 0 && !call->is_last_piece) {
         call->has_piece = false;
-        http2_link(&session->has_sent, &call->due);
+        http_link(&session->has_sent, &call->due);
     } else if (call->piece.count == 0) {
         *out_flags |= NGHTTP2_DATA_FLAG_EOF;
         if (call->exchange.trailers_count > 0) {
@@ -115,15 +115,24 @@ static ssize_t read_piece(nghttp2_session *frames, int32_t id, uint8_t *out_byte
     return (ssize_t)count;
 }
 
+/* Returns whether a frame is a reset that a client has provoked with an invalid frame. */
+static bool is_error_reset(const nghttp2_frame *frame)
+{
+    if (frame->hd.type != NGHTTP2_RST_STREAM) return false;
+    uint32_t code = frame->rst_stream.error_code;
+    return code != NGHTTP2_NO_ERROR && code != NGHTTP2_REFUSED_STREAM && code != NGHTTP2_CANCEL;
+}
+
 /* Tells a client whose response is complete that it need not send the rest of its request, by
  * resetting the stream (RFC 9113 8.1). curl 7.88 discards a response if it reads the reset together
  * with the response. So the reset of a refused upload waits until the client has acknowledged a
  * ping that follows the response. */
 static int on_frame_sent(nghttp2_session *frames, const nghttp2_frame *frame, void *context)
 {
+    struct http2_session *session = http2_session_of(context);
+    if (is_error_reset(frame)) http2_session_count_waste(session);
     if (frame->hd.type != NGHTTP2_HEADERS && frame->hd.type != NGHTTP2_DATA) return 0;
     if ((frame->hd.flags & NGHTTP2_FLAG_END_STREAM) == 0) return 0;
-    struct http2_session *session = http2_session_of(context);
     struct http2_call *call = http2_call_of(session, frame->hd.stream_id);
     if (call == NULL || call->has_ended) return 0;
     uint8_t payload[PING_BYTES] = {0};
@@ -178,7 +187,7 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
     call->piece = piece;
     call->is_last_piece = is_last;
     call->has_piece = piece.count > 0 || is_last;
-    if (!call->has_piece) http2_link(&session->has_sent, &call->due);
+    if (!call->has_piece) http_link(&session->has_sent, &call->due);
     if (piece.count > HTTP_SMALL_BYTES) interleave(call);
     if (!call->has_sent_head) {
         call->has_sent_head = true;
@@ -209,7 +218,7 @@ static bool reserve_memory(const struct exchange *exchange, size_t old_bytes, si
         call->session->calls_bytes + bytes - counted_bytes <= HTTP2_ASSURED_BYTES)
         return true;
     return !connection->is_aborted &&
-           http_reserve_memory(exchange->server, bytes - counted_bytes, bytes_max) &&
+           http_connection_reserve(connection, bytes - counted_bytes, bytes_max) &&
            !connection->is_aborted;
 }
 

@@ -1,7 +1,7 @@
 /* http2_socket.c - moves the bytes of an HTTP/2 session between its socket, TLS and nghttp2.
  *
- * A socket is read once per turn, even while its output is blocked, because the client's resets and
- * window updates must arrive. All frames of a turn leave in one write. What the kernel does not
+ * A socket is read even while its output is blocked, because the client's resets and window updates
+ * must arrive. All frames of a turn leave in one write. What the kernel does not
  * accept waits in connection->records, and no further frames are made until it has been written.
  */
 
@@ -10,8 +10,11 @@
 #include <errno.h>
 #include <sys/socket.h>
 
-/* Closes the connection in the next turn, without sending another frame. */
-static void break_connection(struct http2_session *session)
+/* The amount of input after which the time is checked, other than in a DATA frame. It can have 17
+ * SETTINGS frames, each of which makes nghttp2 visit all streams. */
+#define SLICE_BYTES ((size_t)256)
+
+void http2_break(struct http2_session *session)
 {
     session->is_broken = true;
     session->connection->is_aborted = true;
@@ -21,71 +24,79 @@ static void break_connection(struct http2_session *session)
 
 /* ---- reading ---- */
 
-static void receive(struct http2_session *session, struct bytes plaintext)
+/* Passes plaintext to nghttp2 until deadline_ns, and keeps the rest in session->unparsed. */
+static void parse(struct http2_session *session, struct bytes plaintext, uint64_t deadline_ns)
 {
-    if (session->connection->is_aborted || plaintext.count == 0) return;
-    if (nghttp2_session_mem_recv(session->frames, plaintext.data, plaintext.count) >= 0) return;
-    /* The preface is wrong, or nghttp2 has detected a flood. nghttp2 must not be given more
-     * input. */
-    if (!session->connection->is_aborted) session->server->counters.aborted_count++;
-    break_connection(session);
+    while (plaintext.count > 0 && !session->connection->is_aborted) {
+        size_t count = TL_MIN(plaintext.count, TL_MAX(session->data_left_bytes, SLICE_BYTES));
+        if (nghttp2_session_mem_recv(session->frames, plaintext.data, count) < 0) {
+            /* The preface is wrong, or nghttp2 has detected a flood. nghttp2 must not be given more
+             * input. */
+            if (!session->connection->is_aborted) session->server->counters.aborted_count++;
+            http2_break(session);
+            return;
+        }
+        session->data_left_bytes -= TL_MIN(count, session->data_left_bytes);
+        plaintext = bytes_skip(plaintext, count);
+        if (plaintext.count > 0 && uv_hrtime() >= deadline_ns) {
+            session->unparsed = buf_copy(plaintext);
+            return;
+        }
+    }
 }
 
-static void receive_records(struct http2_session *session)
+static void parse_records(struct http2_session *session, uint64_t deadline_ns)
 {
     struct tls *tls = session->connection->tls;
-    struct http2 *http2 = session->server->http2;
-    while (tls_has_input(tls) && !session->connection->is_aborted) {
-        receive(session,
-                bytes_make(http2->input, tls_read(tls, http2->input, sizeof http2->input)));
+    uint8_t *buffer = session->server->http1->input;
+    while (session->unparsed == NULL && tls_has_input(tls) && !session->connection->is_aborted) {
+        parse(session, bytes_make(buffer, tls_read(tls, buffer, HTTP_PIECE_BYTES)), deadline_ns);
+        if (tls_has_input(tls) && uv_hrtime() >= deadline_ns) break;
     }
     if (tls_state(tls) == TLS_FAILED) session->server->counters.bad_records_count++;
-    if (tls_state(tls) != TLS_ESTABLISHED) break_connection(session);
+    if (tls_state(tls) != TLS_ESTABLISHED) http2_break(session);
 }
 
-void http2_socket_take(struct http2_session *session, struct bytes plaintext)
+/* Returns whether the session has input that has left the socket and is not parsed yet. */
+static bool has_input(const struct http2_session *session)
 {
-    receive(session, plaintext);
-    if (session->connection->tls != NULL) receive_records(session);
-    http_connection_count(session->connection);
+    const struct connection *connection = session->connection;
+    return !connection->is_aborted && (session->unparsed != NULL ||
+                                       (connection->tls != NULL && tls_has_input(connection->tls)));
+}
+
+/* Reads from the socket. An aborted session discards the bytes. */
+static void receive(struct http2_session *session, uint64_t deadline_ns)
+{
+    struct connection *connection = session->connection;
+    uint8_t *buffer = session->server->http1->input;
+    ssize_t count = http_input_receive(connection, buffer, HTTP_PIECE_BYTES);
+    if (count < 0) http2_break(session);
+    if (count <= 0 || connection->is_aborted) return;
+    if (connection->tls != NULL) {
+        tls_feed(connection->tls, bytes_make(buffer, (size_t)count));
+    } else {
+        parse(session, bytes_make(buffer, (size_t)count), deadline_ns);
+    }
+}
+
+void http2_socket_read(struct http2_session *session, uint64_t deadline_ns)
+{
+    struct connection *connection = session->connection;
+    if (!has_input(session)) {
+        receive(session, deadline_ns);
+    } else if (session->unparsed != NULL) {
+        struct buf *unparsed = TL_TAKE(&session->unparsed);
+        parse(session, buf_bytes(unparsed), deadline_ns);
+        buf_release(unparsed);
+    }
+    if (connection->tls != NULL && !connection->is_aborted) parse_records(session, deadline_ns);
+    if (connection->is_aborted) return;
+    http_connection_count(connection);
+    http2_session_check_memory(session);
     http2_requests_serve(session);
     http2_session_wake(session);
-}
-
-/* Provides the read buffer. If the socket was already read in this turn, the buffer is empty, which
- * makes libuv report UV_ENOBUFS and retry in the next turn. */
-static void allocate_input(uv_handle_t *handle, size_t size, uv_buf_t *out_buffer)
-{
-    (void)size;
-    const struct http2_session *session = http_connection_of_tcp(handle)->http2;
-    struct http2 *http2 = session->server->http2;
-    *out_buffer = uv_buf_init((char *)http2->input, session->has_read ? 0 : sizeof http2->input);
-}
-
-static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
-{
-    struct connection *connection = http_connection_of_tcp(stream);
-    struct http2_session *session = connection->http2;
-    if (count == 0 || count == UV_ENOBUFS) return;
-    if (count < 0) {
-        break_connection(session);
-        return;
-    }
-    session->has_read = true;
-    struct bytes arrived = bytes_make(buffer->base, (size_t)count);
-    if (connection->is_aborted) {
-        http2_session_wake(session); /* the bytes are discarded */
-    } else if (connection->tls != NULL) {
-        tls_feed(connection->tls, arrived);
-        http2_socket_take(session, bytes_make(NULL, 0));
-    } else {
-        http2_socket_take(session, arrived);
-    }
-}
-
-bool http2_socket_start(struct http2_session *session)
-{
-    return uv_read_start((uv_stream_t *)&session->connection->tcp, allocate_input, on_input) == 0;
+    if (has_input(session)) http_input_enqueue(connection);
 }
 
 /* ---- writing ---- */
@@ -95,7 +106,7 @@ static void on_rest_written(uv_write_t *request, int status)
     struct connection *connection = http_connection_of_tcp(request->handle);
     buf_release(TL_TAKE(&connection->records));
     if (uv_is_closing((const uv_handle_t *)request->handle)) return;
-    if (status != 0) break_connection(connection->http2);
+    if (status != 0) http2_break(connection->http2);
     http_connection_count(connection);
     http2_session_wake(connection->http2);
 }
@@ -149,7 +160,7 @@ size_t http2_socket_flush(struct http2_session *session, size_t bytes_max)
         bytes += (size_t)count;
     }
     if (count < 0 || (bytes > 0 && !write_plaintext(session, bytes_make(output, bytes)))) {
-        break_connection(session);
+        http2_break(session);
     }
     http_connection_count(session->connection);
     return bytes;

@@ -24,9 +24,20 @@
 /* The kernel's limit of unsent bytes per socket. */
 #define HTTP_UNSENT_BYTES (2u * HTTP_PIECE_BYTES)
 #define HTTP_HANDSHAKE_TIMEOUT_MS 10000u
-#define HTTP_HANDSHAKES_MAX 1024u
-#define HTTP_PARTS_MAX 8u    /* the most buffers in one write: the headers and h2o's body parts */
-#define HTTP2_CHECK_MS 5000u /* the interval at which an HTTP/2 session checks for timeouts */
+/* The limits for strangers, that is, connections on which no caller has been admitted yet. Together
+ * they may have half as much memory as held_bytes_max, but at most HTTP_STRANGERS_BYTES_MAX. */
+#define HTTP_STRANGERS_MAX 4096u
+#define HTTP_STRANGERS_BYTES_MAX (64u * 1024u * 1024u)
+/* The memory limit for the requests of one stranger. It allows for a browser, which requests all
+ * files of the dashboard at once and without a token. */
+#define HTTP_STRANGER_BYTES_MAX (16u * HTTP_SMALL_BYTES)
+/* The time for which one turn reads and parses the input of admitted connections. */
+#define HTTP_INPUT_TURN_NS 4000000u
+/* The time after which a connection lets the others read. */
+#define HTTP_INPUT_STEP_NS 250000u
+#define HTTP_PARTS_MAX 8u /* the most buffers in one write: the headers and h2o's body parts */
+#define HTTP2_FIRST_BYTES "PRI " /* the beginning of the preface of HTTP/2 */
+#define HTTP2_CHECK_MS 5000u     /* the interval at which an HTTP/2 session checks for timeouts */
 
 /* The state of h2o, and the connections of both protocols. */
 struct http1 {
@@ -41,10 +52,17 @@ struct http1 {
     h2o_linklist_t written;  /* connections with a completed write that h2o has not been told of */
     uint64_t unparsed_count; /* inputs that h2o has refused without counting them */
     size_t untrimmed_bytes;  /* growth of the held memory since the heap was last trimmed */
-    struct admission handshakes;
+    struct admission strangers;
+    h2o_linklist_t parked;    /* strangers that wait for the memory of a handshake, oldest first */
+    uint64_t unpark_retry_ms; /* when to look again for a stranger to evict for a parked one */
+    h2o_linklist_t unread;    /* admitted connections whose input waits for a later turn */
+    uint32_t unread_count;
+    uint64_t input_ns; /* the part of HTTP_INPUT_TURN_NS that this turn has used */
     h2o_timeout_t handshake_timeout;
     h2o_timeout_t session_timeout; /* h2o's timeout queue for HTTP2_CHECK_MS */
     void (*on_connection_closed)(struct http_server *server);
+    /* All connections share this buffer, which keeps nothing between two reads. */
+    uint8_t input[HTTP_PIECE_BYTES];
 };
 
 /* An accepted connection. It is owned by h2o, or by its HTTP/2 session after a switch. When the
@@ -69,7 +87,11 @@ struct connection {
     struct tls *tls;         /* owned; NULL if the connection does not use TLS */
     struct buf *records;     /* the output of TLS or HTTP/2 that `rest` is writing, or NULL */
     struct http_remote remote;
-    struct admission_entry handshake;      /* the link in http1->handshakes, during the handshake */
+    struct admission_entry stranger; /* the entry in http1->strangers, until a caller is admitted */
+    bool is_admitted;
+    uint64_t received_first_ms;            /* when the first byte was read */
+    h2o_linklist_t parked;                 /* the link in http1->parked */
+    h2o_linklist_t unread;                 /* the link in http1->unread */
     h2o_timeout_entry_t handshake_timeout; /* linked during the handshake */
     struct http2_session *http2;           /* owned; NULL for HTTP/1.1 */
     struct buf *preface; /* owned; the input so far, while h2o hands the connection to HTTP/2 */
@@ -83,9 +105,22 @@ struct connection {
     bool has_read;   /* true if input has arrived since the last request began */
     bool is_aborted; /* true if the socket is shut down, or h2o has closed it */
     int refused_fd;  /* the duplicated descriptor for refuse_the_rest(), or -1 */
-    /* The time limit while `tcp` discards input after a refusal. */
+    /* The time limit while `tcp` discards input after a refusal; linked only during that time. */
     h2o_timeout_entry_t refusal_timeout;
 };
+
+/* ---- lists ---- */
+
+static inline void http_unlink(h2o_linklist_t *link)
+{
+    if (h2o_linklist_is_linked(link)) h2o_linklist_unlink(link);
+}
+
+/* Appends the link to the list, unless it is already in a list. */
+static inline void http_link(h2o_linklist_t *list, h2o_linklist_t *link)
+{
+    if (!h2o_linklist_is_linked(link)) h2o_linklist_insert(list, link);
+}
 
 /* ---- http1.c ---- */
 
@@ -94,7 +129,7 @@ void http1_create(struct http_server *server,
                   void (*on_connection_closed)(struct http_server *server));
 /* Frees server->http1. All connections must be closed. */
 void http1_destroy(struct http_server *server);
-/* Sends the responses of the last turn, continues handshakes, and copies h2o's counters to the
+/* Sends the responses of the last turn, continues postponed input, and copies h2o's counters to the
  * server. */
 void http1_on_turn(struct http_server *server);
 /* Returns whether http1_on_turn() has work to do, even if no input arrives. */
@@ -137,6 +172,10 @@ bool http_connection_is_lost(struct connection *connection);
 void http_connection_abort(struct connection *connection, const struct failure *failure);
 /* Closes a connection from which h2o is reading, without a response. */
 void http_connection_drop(struct connection *connection);
+/* Closes a connection in any state, without sending anything. */
+void http_connection_cut(struct connection *connection);
+/* Reads and discards the input that follows a refused request. */
+void http_connection_discard(struct connection *connection);
 /* Takes the connection away from h2o if its input begins with the HTTP/2 preface. Returns whether
  * it did. */
 bool http_connection_maybe_switch(struct connection *connection);
@@ -148,6 +187,52 @@ void http_connection_close(struct connection *connection);
 /* Returns whether server->held_bytes can grow by `bytes` without exceeding bytes_max. Disconnects
  * slow clients if that is necessary. */
 bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_max);
+/* Returns whether a connection may allocate `bytes`: within the limit of one stranger, or else as
+ * by http_reserve_memory(). */
+bool http_connection_reserve(const struct connection *connection, size_t bytes, size_t bytes_max);
+
+/* ---- input.c ---- */
+
+/* Makes the loop read the connection whenever it has input. Returns false if the socket has
+ * failed. */
+bool http_input_start(struct connection *connection);
+/* Makes a later turn read the connection, even if no input arrives. */
+void http_input_enqueue(struct connection *connection);
+/* Removes a closed connection from the queue. */
+void http_input_forget(struct connection *connection);
+/* Reads from the socket without blocking. Returns the number of bytes, 0 if none have arrived, and
+ * -1 at the end of the input or after an error. */
+ssize_t http_input_receive(struct connection *connection, void *out_bytes, size_t capacity);
+/* Reads the queued connections and accepts postponed ones, as far as the turn's time allows. */
+void http_input_on_turn(struct http_server *server);
+
+/* ---- strangers.c ---- */
+
+/* Makes an accepted connection a stranger, and evicts another if there are too many. */
+void http_stranger_add(struct connection *connection);
+void http_stranger_remove(struct connection *connection);
+/* Queues a stranger for its next step. */
+void http_stranger_enqueue(struct connection *connection);
+/* Ends the limits of a stranger. Does nothing for an admitted connection. */
+void http_stranger_admit(struct connection *connection);
+/* Admits a stranger whose request has valid credentials. Returns why they are refused, or
+ * REFUSAL_NONE, which an admitted connection always gets. */
+enum refusal http_stranger_identify(struct connection *connection,
+                                    const struct http_request *request);
+/* Evicts the oldest stranger of the address that has the most. There must be a stranger. */
+void http_strangers_evict_one(struct http_server *server);
+/* Returns whether the first bytes of a stranger may be read. Otherwise they begin a TLS handshake
+ * for which there is no memory, and the connection is parked until there is. */
+bool http_stranger_may_begin(struct connection *connection);
+/* Returns a parked connection that the caller must read now, or NULL if there is no time or no
+ * memory for another handshake. */
+struct connection *http_strangers_unpark(struct http_server *server);
+/* Returns whether http_strangers_unpark() is worth calling. */
+bool http_strangers_can_unpark(const struct http_server *server);
+/* These functions enclose work for a connection. If it is a stranger, the time is charged, and
+ * strangers that exceed the memory limits are evicted, possibly this one. */
+uint64_t http_stranger_begin_work(const struct connection *connection);
+void http_stranger_end_work(struct connection *connection, uint64_t began_ns);
 
 /* ---- http2.c ---- */
 
@@ -160,12 +245,18 @@ bool http2_on_turn(struct http_server *server);
 /* Creates the session in connection->http2. `received` is the plaintext that has arrived so far. */
 void http2_session_open(struct connection *connection, struct bytes received);
 void http2_session_destroy(struct http2_session *session);
+/* Reads and parses input until about deadline_ns (uv_hrtime()), and starts the requests in it. */
+void http2_socket_read(struct http2_session *session, uint64_t deadline_ns);
+/* Returns the memory of a session. That of an admitted one does not include the amount that any
+ * connection needs. */
 size_t http2_held_bytes(const struct http2_session *session);
 /* Returns the time at which the server began to wait for the client, or UINT64_MAX if it is not
  * waiting. */
 uint64_t http2_waiting_since_ms(const struct http2_session *session);
 /* Ends the session in the next turn. May be called while a handler of the session is running. */
 void http2_abort(struct http2_session *session);
+/* Closes the connection in the next turn, without sending another frame. */
+void http2_break(struct http2_session *session);
 /* These functions send the first and the second GOAWAY of a closing server. */
 void http2_announce_stop(struct http2_session *session);
 void http2_stop(struct http2_session *session);
@@ -178,9 +269,6 @@ void http_tls_begin(struct connection *connection);
 /* Decrypts bytes from the socket into h2o's buffer, and returns the size of the plaintext. Returns
  * 0 during the handshake, and if the connection was closed. */
 size_t http_tls_receive(struct connection *connection, struct bytes arrived);
-/* Continues a handshake that was postponed to this turn. Returns the size of the new plaintext, as
- * http_tls_receive() does. */
-size_t http_tls_continue(struct connection *connection);
 /* Sends the output of the TLS session, and returns whether the kernel has accepted all of it. */
 bool http_tls_send_now(struct connection *connection);
 /* Sends the TLS close_notify alert, if the connection has TLS and no write is in progress. */
@@ -192,13 +280,11 @@ void http_tls_on_closed(struct connection *connection);
 /* Verifies that libh2o calls the replacement functions in socket.c. Returns an error if it does
  * not. */
 enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault);
-/* Watches the socket for a disconnection while h2o is not reading from it. */
-void http_socket_watch_input(struct connection *connection);
+/* Reads input for h2o until about deadline_ns (uv_hrtime()). */
+void http_socket_read(struct connection *connection, uint64_t deadline_ns);
 /* Calls h2o's write callback for each socket whose write has completed since the last call. */
 void http_socket_end_writes(struct http_server *server);
 /* Sends the responses that have been created since the last call. */
 void http_socket_send_responses(struct http_server *server);
-/* Continues postponed TLS handshakes, as far as the turn's time budget allows. */
-void http_socket_resume_handshakes(struct http_server *server);
 
 #endif

@@ -3,7 +3,7 @@
  * libh2o 2.2.5 reads requests itself and has no hook for a partly received body. So this file
  * replaces its h2o_socket_read_start(), h2o_socket_read_stop() and h2o_socket_write(): the dynamic
  * linker prefers a program's definitions to those of a shared library, and they are weak symbols in
- * the static library of scripts/build-h2o. All bytes from clients arrive in on_input(), which
+ * the static library of scripts/build-h2o. All bytes from clients arrive in pass_input(), which
  * checks and counts them before h2o sees them.
  *
  * These functions also save system calls. libh2o stops reading while it handles a request. libuv
@@ -20,17 +20,6 @@
 #define JOINED_BYTES_MAX 2048u
 
 /* ---- reading ---- */
-
-static void allocate_input(uv_handle_t *handle, size_t size, uv_buf_t *out_buffer)
-{
-    (void)size;
-    h2o_socket_t *socket = http_connection_of_tcp(handle)->socket;
-    h2o_iovec_t space = {NULL, 0}; /* an empty buffer makes libuv report UV_ENOBUFS */
-    if (h2o_socket_is_reading(socket)) {
-        space = h2o_buffer_reserve(&socket->input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
-    }
-    *out_buffer = uv_buf_init(space.base, (unsigned)space.len);
-}
 
 /* Checks the input after h2o has seen it. While h2o waits for more, no handler runs that could
  * refuse the request. */
@@ -66,53 +55,67 @@ static void pass_plaintext(struct connection *connection, size_t new_bytes)
     }
 }
 
-/* Handles input from a client. Reading stops only if more bytes arrive before the response is sent.
- * They are left in the socket, because the request points into h2o's buffer, which may move when it
- * grows. During a stream any input means that the client has disconnected, because no further
- * request would get a response. */
-static void on_input(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
+/* Passes bytes to h2o that have been read into the shared buffer. They are encrypted, or the first
+ * of their connection. */
+static void take_shared(struct connection *connection, struct bytes arrived)
 {
-    struct connection *connection = http_connection_of_tcp(stream);
-    h2o_socket_t *socket = connection->socket;
-    if (!h2o_socket_is_reading(socket)) {
-        (void)uv_read_stop(stream); /* always succeeds */
+    if (!connection->has_received) {
+        connection->has_received = true;
+        connection->received_first_ms = uv_now(connection->server->loop);
+        if (arrived.data[0] == TLS_FIRST_BYTE) http_tls_begin(connection);
+        if (connection->tls == NULL && http_is_open(connection->server))
+            http_stranger_admit(connection);
+    }
+    if (connection->tls != NULL) {
+        pass_plaintext(connection, http_tls_receive(connection, arrived));
+        return;
+    }
+    h2o_buffer_t **input = &connection->socket->input;
+    h2o_iovec_t space = h2o_buffer_reserve(input, arrived.count);
+    if (space.base != NULL) memcpy(space.base, arrived.data, arrived.count);
+    size_t count = space.base != NULL ? arrived.count : 0;
+    (*input)->size += count;
+    pass_input(connection, count, count == 0);
+}
+
+/* Reads from the socket once. Returns whether the socket probably has more input. */
+static bool read_once(struct connection *connection)
+{
+    h2o_buffer_t **input = &connection->socket->input;
+    bool is_shared = connection->tls != NULL || !connection->has_received;
+    h2o_iovec_t space = h2o_iovec_init(connection->server->http1->input, HTTP_PIECE_BYTES);
+    if (!is_shared) space = h2o_buffer_reserve(input, H2O_SOCKET_INITIAL_INPUT_BUFFER_SIZE);
+    /* Bytes that arrived before a connection was shut down could still be read. */
+    bool is_over = connection->is_aborted || space.base == NULL;
+    ssize_t count = is_over ? -1 : http_input_receive(connection, space.base, space.len);
+    if (count <= 0) {
+        if (count < 0) pass_input(connection, 0, true);
+        return false;
+    }
+    if (is_shared) {
+        take_shared(connection, bytes_make(space.base, (size_t)count));
+    } else {
+        (*input)->size += (size_t)count;
+        pass_input(connection, (size_t)count, false);
+    }
+    return (size_t)count == TL_MIN(space.len, (size_t)HTTP_PIECE_BYTES);
+}
+
+/* Reading stops only if more bytes arrive before the response is sent. They are left in the socket,
+ * because the request points into h2o's buffer, which may move when it grows. During a stream any
+ * input means that the client has disconnected, because no further request would get a response. */
+void http_socket_read(struct connection *connection, uint64_t deadline_ns)
+{
+    if (!h2o_socket_is_reading(connection->socket)) {
+        (void)uv_read_stop((uv_stream_t *)&connection->tcp); /* always succeeds */
         struct exchange *exchange = connection->exchange;
         if (exchange != NULL && exchange->stream != NULL) stream_on_client_gone(exchange);
         return;
     }
-    /* Bytes that arrived before a connection was shut down can still be read. */
-    if (count < 0 || connection->is_aborted) {
-        pass_input(connection, 0, true);
-        return;
-    }
-    if (count == 0) return;
-    struct bytes arrived = bytes_make(buffer->base, (size_t)count);
-    if (!connection->has_received && arrived.data[0] == TLS_FIRST_BYTE) http_tls_begin(connection);
-    connection->has_received = true;
-    if (connection->tls != NULL) {
-        pass_plaintext(connection, http_tls_receive(connection, arrived));
-    } else {
-        socket->input->size += arrived.count;
-        pass_input(connection, arrived.count, false);
-    }
-}
-
-void http_socket_watch_input(struct connection *connection)
-{
-    /* UV_EALREADY only means that reading had not stopped. After any other error the next write
-     * fails. */
-    (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
-}
-
-void http_socket_resume_handshakes(struct http_server *server)
-{
-    struct admission *handshakes = &server->http1->handshakes;
-    admission_begin_turn(handshakes);
-    for (struct admission_entry *entry; (entry = admission_dequeue(handshakes)) != NULL;) {
-        struct connection *connection = TL_CONTAINER_OF(entry, struct connection, handshake);
-        /* If this fails, the timeout of the handshake closes the connection. */
-        (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
-        pass_plaintext(connection, http_tls_continue(connection));
+    bool is_new_stranger = !connection->has_received && admission_contains(&connection->stranger);
+    if (is_new_stranger && !http_stranger_may_begin(connection)) return;
+    while (read_once(connection) && connection->socket != NULL &&
+           h2o_socket_is_reading(connection->socket) && uv_hrtime() < deadline_ns) {
     }
 }
 
@@ -121,9 +124,7 @@ void h2o_socket_read_start(h2o_socket_t *socket, h2o_socket_cb on_read)
     struct connection *connection = TL_CAST(connection, socket->on_close.data, CONNECTION_MAGIC);
     connection->socket = socket;
     socket->_cb.read = on_read;
-    /* Errors are harmless. UV_EALREADY means that reading had not stopped, and after UV_ENOTCONN
-     * h2o's timeout closes the connection. */
-    (void)uv_read_start((uv_stream_t *)&connection->tcp, allocate_input, on_input);
+    (void)http_input_start(connection); /* after a failure, h2o's timeout closes the connection */
     /* The beginning of the next request may have arrived with the previous request. */
     if (connection->head.bytes == 0) http_connection_take_input(connection, socket->input->size);
     http_connection_count(connection);
@@ -142,9 +143,11 @@ static void end_write(struct connection *connection)
     h2o_socket_t *socket = connection->socket;
     h2o_socket_cb on_written = TL_TAKE(&socket->_cb.write);
     TL_ASSERT(on_written != NULL);
+    uint64_t began_ns = http_stranger_begin_work(connection);
     /* The callback may close the connection, or start a pipelined request. */
     on_written(socket, TL_TAKE(&connection->write_error));
     check_input(connection);
+    http_stranger_end_work(connection, began_ns);
 }
 
 static void on_rest_written(uv_write_t *request, int status)
@@ -270,7 +273,9 @@ void http_socket_send_responses(struct http_server *server)
     while (!h2o_linklist_is_empty(unsent)) {
         struct connection *connection = TL_CONTAINER_OF(unsent->next, struct connection, written);
         h2o_linklist_unlink(&connection->written);
+        uint64_t began_ns = http_stranger_begin_work(connection);
         begin_write(connection);
+        http_stranger_end_work(connection, began_ns);
     }
 }
 
@@ -298,7 +303,8 @@ static void on_trial_closed(uv_handle_t *handle)
  * socket that is not open, on a temporary loop. */
 enum tl_err http_socket_try(struct http_server *server, struct tl_fault *out_fault)
 {
-    struct connection connection = {.magic = CONNECTION_MAGIC, .server = server};
+    struct connection connection = {
+        .magic = CONNECTION_MAGIC, .server = server, .is_admitted = true};
     uv_loop_t loop;
     int err = uv_loop_init(&loop);
     if (err != 0) {

@@ -1,22 +1,15 @@
 /* tls.c - TLS below the HTTP parser: handshakes, and the decryption of input.
  *
- * The first byte of a connection decides whether it uses TLS. Bytes from the socket arrive in the
- * free space of h2o's buffer, as they do without TLS. The session copies them, and its plaintext
- * takes their place. h2o sees nothing of a connection until its handshake is complete.
+ * The first byte of a connection decides whether it uses TLS. The session decrypts the input into
+ * h2o's buffer. h2o sees nothing of a connection until its handshake is complete.
  */
 
 #include "protocol.h"
 
-static void end_handshake(struct connection *connection)
-{
-    admission_remove(&connection->server->http1->handshakes, &connection->handshake);
-    h2o_timeout_unlink(&connection->handshake_timeout);
-}
-
 static void fail_handshake(struct connection *connection, enum handshake_result result)
 {
     connection->server->counters.handshakes[result]++;
-    end_handshake(connection);
+    h2o_timeout_unlink(&connection->handshake_timeout);
     http_connection_drop(connection);
 }
 
@@ -35,11 +28,6 @@ void http_tls_begin(struct connection *connection)
         server->counters.handshakes[HANDSHAKE_FAILED]++;
         return;
     }
-    if (http1->handshakes.count == HTTP_HANDSHAKES_MAX) {
-        struct admission_entry *victim = admission_choose_victim(&http1->handshakes);
-        fail_handshake(TL_CONTAINER_OF(victim, struct connection, handshake), HANDSHAKE_EVICTED);
-    }
-    admission_add(&http1->handshakes, &connection->handshake, &connection->tcp);
     connection->handshake_timeout = (h2o_timeout_entry_t){.cb = on_handshake_timeout};
     h2o_timeout_link(server->loop, &http1->handshake_timeout, &connection->handshake_timeout);
 }
@@ -48,7 +36,7 @@ void http_tls_begin(struct connection *connection)
 static bool continue_handshake(struct connection *connection)
 {
     struct http_server *server = connection->server;
-    enum tls_state state = admission_handshake(&server->http1->handshakes, connection->tls);
+    enum tls_state state = tls_handshake(connection->tls);
     /* The socket buffer has space for every handshake message, unless the client misbehaves. */
     if (!http_tls_send_now(connection) || state == TLS_FAILED) {
         fail_handshake(connection, HANDSHAKE_FAILED);
@@ -56,13 +44,15 @@ static bool continue_handshake(struct connection *connection)
     }
     if (state == TLS_HANDSHAKING) return false;
     server->counters.handshakes[HANDSHAKE_COMPLETED]++;
-    end_handshake(connection);
+    h2o_timeout_unlink(&connection->handshake_timeout);
+    if (http_is_open(server)) http_stranger_admit(connection);
     return true;
 }
 
-size_t http_tls_continue(struct connection *connection)
+size_t http_tls_receive(struct connection *connection, struct bytes arrived)
 {
     struct tls *tls = connection->tls;
+    tls_feed(tls, arrived);
     if (tls_state(tls) == TLS_HANDSHAKING && !continue_handshake(connection)) return 0;
     h2o_buffer_t **input = &connection->socket->input;
     size_t bytes = 0;
@@ -77,19 +67,6 @@ size_t http_tls_continue(struct connection *connection)
     if (http_tls_send_now(connection) && tls_state(tls) != TLS_FAILED) return bytes;
     connection->server->counters.bad_records_count++;
     http_connection_drop(connection);
-    return 0;
-}
-
-size_t http_tls_receive(struct connection *connection, struct bytes arrived)
-{
-    struct http_server *server = connection->server;
-    tls_feed(connection->tls, arrived);
-    if (tls_state(connection->tls) != TLS_HANDSHAKING ||
-        admission_may_continue(&server->http1->handshakes, &connection->handshake)) {
-        return http_tls_continue(connection);
-    }
-    (void)uv_read_stop((uv_stream_t *)&connection->tcp); /* always succeeds */
-    http_server_stay_awake(server);
     return 0;
 }
 
@@ -112,9 +89,9 @@ void http_tls_end(struct connection *connection)
 
 void http_tls_on_closed(struct connection *connection)
 {
-    if (connection->handshake.listed.is_linked) {
+    if (h2o_timeout_is_linked(&connection->handshake_timeout)) {
         connection->server->counters.handshakes[HANDSHAKE_FAILED]++;
-        end_handshake(connection);
+        h2o_timeout_unlink(&connection->handshake_timeout);
     }
     tls_destroy(TL_TAKE(&connection->tls));
 }

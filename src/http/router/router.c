@@ -129,13 +129,23 @@ static size_t body_bytes_max(const struct http_server *server, enum http_family 
     }
 }
 
-size_t router_body_bytes_max(const struct http_server *server, struct bytes target)
+static enum http_family family_of(struct bytes target)
 {
     struct bytes path;
     struct bytes query;
     split_target(target, &path, &query);
     const struct route *route = route_of(path);
-    return body_bytes_max(server, route != NULL ? route->family : FAMILY_OTHER);
+    return route != NULL ? route->family : FAMILY_OTHER;
+}
+
+size_t router_body_bytes_max(const struct http_server *server, struct bytes target)
+{
+    return body_bytes_max(server, family_of(target));
+}
+
+bool router_is_health_check(struct bytes target)
+{
+    return family_of(target) == FAMILY_HEALTH;
 }
 
 bool router_streams_body(struct bytes target)

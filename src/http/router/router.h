@@ -19,6 +19,8 @@ void router_refuse(struct exchange *exchange, const struct failure *failure);
 /* Returns whether the resource reads its request body as a stream. A protocol with peek() then
  * serves the request as soon as its headers have arrived, with an empty body. */
 bool router_streams_body(struct bytes target);
+/* Returns whether a request target is a health check, which is served without TLS. */
+bool router_is_health_check(struct bytes target);
 /* Returns the largest body that the resource with this request target accepts. */
 size_t router_body_bytes_max(const struct http_server *server, struct bytes target);
 /* Returns the path of the route with this index, or NULL after the last route. Tests use this

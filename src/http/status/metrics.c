@@ -648,6 +648,17 @@ static void add_http(struct text *text, const struct http_server *server)
     add_gauge(text, "http_held_limit_bytes", "Limit of http_held_bytes (--client-memory).",
               server->options.held_bytes_max);
     add_gauge(text, "http_connections", "Connections open.", server->connections_count);
+    add_gauge(text, "http_strangers", "Connections that have not presented valid credentials.",
+              server->strangers_count);
+    add_gauge(text, "http_strangers_bytes", "Memory of these connections.",
+              server->strangers_bytes);
+    add_counter(text, "http_strangers_evicted_total",
+                "Connections without valid credentials that were closed at one of their limits.",
+                counters->strangers_evicted_count);
+    add_head(text, "http_strangers_seconds_total", "counter",
+             "Time of the loop's thread for connections without valid credentials.");
+    text_printf(text, "trilith_http_strangers_seconds_total %.6f\n",
+                (double)counters->strangers_ns * 1e-9);
     add_gauge(text, "http_waiting", "Requests that wait for the node.",
               server->exchanges_waiting_count);
 }

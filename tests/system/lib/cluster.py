@@ -136,6 +136,7 @@ class Keys:
     def __init__(self, path):
         subprocess.run([program("trilith"), "init", path], check=True, capture_output=True, timeout=120)
         self.secret_file, self.ca_file = os.path.join(path, "secret"), os.path.join(path, "ca.pem")
+        self.token_file = os.path.join(path, "root.token")
         with open(self.secret_file) as file:
             self.secret = file.read().strip()
         self.id, self.root = self.derive("peer id")[:32], "trl_" + self.derive("root")

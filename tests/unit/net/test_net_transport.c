@@ -302,11 +302,11 @@ static bool has_accepted(void *context)
 
 Test(net_transport, a_burst_of_connections_is_spread_over_turns)
 {
-    int fds[3 * PUMP_TURN_ACCEPTS_MAX];
+    int fds[3 * ADMISSION_TURN_ACCEPTS_MAX];
     uint32_t count = TL_COUNT_OF(fds);
     for (uint32_t i = 0; i < count; i++) fds[i] = world_connect(ports[0]);
     (void)uv_run(&world_loop, UV_RUN_NOWAIT);
-    cr_assert_leq(pump_get_metrics(low)->connections_accepted_count, PUMP_TURN_ACCEPTS_MAX);
+    cr_assert_leq(pump_get_metrics(low)->connections_accepted_count, ADMISSION_TURN_ACCEPTS_MAX);
     cr_assert(world_run(has_accepted, &count, 10000));
     for (uint32_t i = 0; i < count; i++) (void)close(fds[i]);
 }
@@ -315,7 +315,9 @@ static struct buf *reply_slowly(void *context, const struct inquiry *inquiry)
 {
     (void)inquiry;
     *(uint32_t *)context += 1;
-    (void)usleep(2 * ADMISSION_TURN_NS / 1000);
+    uint64_t end_ns = clock_thread_cpu_ns() + 2 * (uint64_t)ADMISSION_TURN_NS;
+    while (clock_thread_cpu_ns() < end_ns) {
+    }
     return buf_copy(bytes_of("{}"));
 }
 

@@ -1,0 +1,222 @@
+/* strangers.c - limits the connections on which no caller has been admitted yet.
+ *
+ * A connection is a stranger until it presents a valid token or client certificate, or the node
+ * admits anonymous callers. All strangers share a fixed amount of time (input.c), memory and
+ * connections. Their memory is not a part of server->held_bytes, so they cannot cause a refusal or
+ * the disconnection of an admitted client.
+ *
+ * At a limit, the oldest stranger of the address that has the most is evicted. But a crowd of
+ * legitimate clients must not evict its own members. So when memory is short, new TLS handshakes
+ * are parked until earlier ones have ended.
+ */
+
+#include "protocol.h"
+
+#include <sys/socket.h>
+
+/* The age from which a stranger is evicted for a new handshake: in general, and if its address has
+ * more than twice as many connections as that of the new handshake. */
+#define STALLED_MS HTTP_HANDSHAKE_TIMEOUT_MS
+#define STALLED_SURPLUS_MS 500u
+#define UNPARK_RETRY_MS 10u
+/* The memory that TLS and nghttp2 may need in addition to HTTP_STRANGER_BYTES_MAX. */
+#define LIBRARIES_BYTES_MAX (256u * 1024u)
+
+/* Each kind has its own queue, so that a flood in one protocol does not delay the health checks and
+ * the clients that share the attacker's address. */
+enum stranger_kind { STRANGER_HTTP1, STRANGER_HTTP2, STRANGER_TLS };
+_Static_assert(STRANGER_TLS + 1 == ADMISSION_KINDS_COUNT, "each kind has its queue");
+
+static struct connection *connection_of(struct admission_entry *entry)
+{
+    return TL_CONTAINER_OF(entry, struct connection, stranger);
+}
+
+static size_t bytes_max_of(const struct http_server *server)
+{
+    return TL_MIN(server->options.held_bytes_max / 2, (size_t)HTTP_STRANGERS_BYTES_MAX);
+}
+
+void http_stranger_remove(struct connection *connection)
+{
+    admission_remove(&connection->server->http1->strangers, &connection->stranger);
+    http_unlink(&connection->parked);
+}
+
+static void evict(struct connection *connection)
+{
+    struct http_counters *counters = &connection->server->counters;
+    counters->strangers_evicted_count++;
+    if (h2o_timeout_is_linked(&connection->handshake_timeout)) {
+        counters->handshakes[HANDSHAKE_EVICTED]++;
+        h2o_timeout_unlink(&connection->handshake_timeout);
+    }
+    http_stranger_remove(connection);
+    http_connection_cut(connection);
+}
+
+void http_strangers_evict_one(struct http_server *server)
+{
+    evict(connection_of(admission_choose_victim(&server->http1->strangers)));
+}
+
+void http_stranger_add(struct connection *connection)
+{
+    struct http_server *server = connection->server;
+    if (server->http1->strangers.count == HTTP_STRANGERS_MAX) http_strangers_evict_one(server);
+    admission_add(&server->http1->strangers, &connection->stranger, &connection->tcp);
+}
+
+/* Returns the kind of a connection by its first bytes, which stay in the socket. */
+static enum stranger_kind peek_kind(const struct connection *connection)
+{
+    uv_os_fd_t fd;
+    uint8_t first[sizeof HTTP2_FIRST_BYTES - 1] = {0};
+    if (uv_fileno((const uv_handle_t *)&connection->tcp, &fd) != 0 ||
+        recv(fd, first, sizeof first, MSG_PEEK) <= 0) {
+        return STRANGER_HTTP1;
+    }
+    if (first[0] == TLS_FIRST_BYTE) return STRANGER_TLS;
+    return memcmp(first, HTTP2_FIRST_BYTES, sizeof first) == 0 ? STRANGER_HTTP2 : STRANGER_HTTP1;
+}
+
+void http_stranger_enqueue(struct connection *connection)
+{
+    struct admission_entry *entry = &connection->stranger;
+    if (entry->queued.is_linked) return;
+    if (!connection->has_received) entry->kind = peek_kind(connection);
+    if (connection->http2 != NULL && connection->tls == NULL) entry->kind = STRANGER_HTTP2;
+    struct admission *strangers = &connection->server->http1->strangers;
+    admission_enqueue(strangers, entry);
+    if (!admission_has_work(strangers)) exchanges_wake_later(connection->server);
+}
+
+void http_stranger_admit(struct connection *connection)
+{
+    if (connection->is_admitted) return;
+    connection->is_admitted = true;
+    admission_admit(&connection->server->http1->strangers, &connection->stranger);
+    if (connection->tls != NULL) tls_keep_buffers(connection->tls);
+    http_connection_count(connection);
+}
+
+enum refusal http_stranger_identify(struct connection *connection,
+                                    const struct http_request *request)
+{
+    if (connection->is_admitted) return REFUSAL_NONE;
+    const struct claim claim = claim_of(request);
+    struct stored_token *caller;
+    enum refusal refusal = access_identify(connection->server, &claim, &caller);
+    if (refusal == REFUSAL_NONE) http_stranger_admit(connection);
+    return refusal;
+}
+
+/* ---- memory for handshakes ---- */
+
+/* Returns whether the strangers have so much memory that no handshake should begin. The last
+ * quarter is left for the connections that have begun. */
+static bool is_memory_short(const struct http_server *server)
+{
+    return server->http1->strangers.bytes > bytes_max_of(server) / 4 * 3;
+}
+
+/* Returns whether a stranger may well be a legitimate client that needs a little more time, so that
+ * the handshake of `waiter` should not evict it. */
+static bool is_spared(const struct connection *connection, const struct connection *waiter)
+{
+    const struct admission_entry *entry = &connection->stranger;
+    bool is_surplus = entry->source->count > 2 * waiter->stranger.source->count + 2;
+    uint64_t age_ms = uv_now(connection->server->loop) - connection->received_first_ms;
+    return connection->tls != NULL && !connection->has_had_request &&
+           entry->bytes <= 2 * TLS_HANDSHAKE_BYTES &&
+           age_ms < (is_surplus ? STALLED_SURPLUS_MS : STALLED_MS);
+}
+
+/* Evicts strangers until there is memory for the handshake of `waiter`. Returns false if the next
+ * victim is spared. */
+static bool free_memory_for(const struct connection *waiter)
+{
+    struct http_server *server = waiter->server;
+    while (is_memory_short(server)) {
+        struct connection *victim =
+            connection_of(admission_choose_holder(&server->http1->strangers));
+        if (is_spared(victim, waiter)) return false;
+        evict(victim);
+    }
+    return true;
+}
+
+bool http_stranger_may_begin(struct connection *connection)
+{
+    struct http1 *http1 = connection->server->http1;
+    if (h2o_linklist_is_linked(&connection->parked)) { /* chosen by http_strangers_unpark() */
+        h2o_linklist_unlink(&connection->parked);
+        return true;
+    }
+    if (connection->stranger.kind != STRANGER_TLS ||
+        (h2o_linklist_is_empty(&http1->parked) && !is_memory_short(connection->server))) {
+        return true;
+    }
+    (void)uv_read_stop((uv_stream_t *)&connection->tcp); /* always succeeds */
+    h2o_linklist_insert(&http1->parked, &connection->parked);
+    return false;
+}
+
+/* Returns the newest parked connection of the address that has the fewest connections. */
+static struct connection *choose_parked(const struct http1 *http1)
+{
+    struct connection *chosen = NULL;
+    for (h2o_linklist_t *link = http1->parked.prev; link != &http1->parked; link = link->prev) {
+        struct connection *connection = TL_CONTAINER_OF(link, struct connection, parked);
+        if (chosen == NULL || connection->stranger.source->count < chosen->stranger.source->count)
+            chosen = connection;
+    }
+    return chosen;
+}
+
+struct connection *http_strangers_unpark(struct http_server *server)
+{
+    struct http1 *http1 = server->http1;
+    if (!http_strangers_can_unpark(server)) return NULL;
+    uint64_t began_ns = clock_thread_cpu_ns();
+    struct connection *connection = choose_parked(http1);
+    bool has_memory = free_memory_for(connection);
+    if (!has_memory) http1->unpark_retry_ms = uv_now(server->loop) + UNPARK_RETRY_MS;
+    admission_charge(&http1->strangers, &connection->stranger, clock_thread_cpu_ns() - began_ns);
+    return has_memory ? connection : NULL;
+}
+
+bool http_strangers_can_unpark(const struct http_server *server)
+{
+    struct http1 *http1 = server->http1;
+    return !h2o_linklist_is_empty(&http1->parked) && admission_has_time(&http1->strangers) &&
+           (!is_memory_short(server) || uv_now(server->loop) >= http1->unpark_retry_ms);
+}
+
+/* ---- work ---- */
+
+uint64_t http_stranger_begin_work(const struct connection *connection)
+{
+    return connection->is_admitted ? 0 : clock_thread_cpu_ns();
+}
+
+void http_stranger_end_work(struct connection *connection, uint64_t began_ns)
+{
+    if (began_ns == 0) return;
+    struct http_server *server = connection->server;
+    struct admission *strangers = &server->http1->strangers;
+    http_connection_count(connection);
+    if (connection->stranger.bytes > HTTP_STRANGER_BYTES_MAX + LIBRARIES_BYTES_MAX) {
+        evict(connection);
+    }
+    while (strangers->bytes > bytes_max_of(server)) {
+        evict(connection_of(admission_choose_holder(strangers)));
+    }
+    uint64_t used_ns = clock_thread_cpu_ns() - began_ns;
+    admission_charge(strangers, &connection->stranger, used_ns);
+    if (connection->is_admitted) {
+        admission_admit(strangers, &connection->stranger); /* refunds this step too */
+    } else {
+        server->counters.strangers_ns += used_ns;
+    }
+}
