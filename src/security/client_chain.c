@@ -76,8 +76,7 @@ static bool is_common_algorithm(const X509_ALGOR *algorithm)
     X509_ALGOR_get0(&name, &parameter_type, &parameter, algorithm);
     int nid = OBJ_obj2nid(name);
     if (nid != NID_X9_62_id_ecPublicKey) {
-        return nid == NID_rsaEncryption || nid == NID_rsassaPss || nid == NID_ED25519 ||
-               nid == NID_ED448;
+        return nid == NID_rsaEncryption || nid == NID_rsassaPss || nid == NID_ED25519;
     }
     int curve = parameter_type == V_ASN1_OBJECT ? OBJ_obj2nid(parameter) : NID_undef;
     return curve == NID_X9_62_prime256v1 || curve == NID_secp384r1 || curve == NID_secp521r1;

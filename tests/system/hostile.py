@@ -62,7 +62,7 @@ SERVED = 50                      # requests of others that are answered during e
 P99_TIMES_MAX = 5                # of others, against the control run, on a quiet machine
 TURN_MS_MAX = 20                 # CPU time of the longest turn, on a quiet machine
 LONG_TURN_MS = 200               # CPU time that no turn reaches on any machine
-STALLED_S = 10                   # after which a node closes an unfinished handshake
+STALLED_S = 10                   # after which a node closes an unfinished handshake of a crowd
 STRANGER = "127.0.0.2"
 ESTABLISHED = 1
 IP_BIND_ADDRESS_NO_PORT = 24
@@ -490,6 +490,7 @@ def reconnect(cluster, node, _):
             writer.transport.abort()
         return [line for line, _ in results]
 
+    wait_for(lambda: node.metrics().get("trilith_http_strangers", 0) < 10, 60, "the strangers of earlier attacks to be closed", node)
     began, evicted = time.monotonic(), []
     lines = asyncio.run(request_all())
     at_most("reconnect: clients that had to connect again", len(evicted), 0)

@@ -293,6 +293,7 @@ def floods():
     """The connections of the attacker are evicted, and not an older handshake of another address."""
     with Cluster(3, ["--client-memory", "32MiB"], secured=True) as cluster:
         node, hello = cluster.leader(), client_hello()
+        large_hello = b"\x16\x03\x01\x3f\xff\x01\x00\x3f\xfb" + bytes(15000)        # Its end is missing.
         elections = elections_of(cluster.nodes)
         with Load(cluster, clients=1) as load:
             def outlasts_flood():
@@ -301,9 +302,9 @@ def floods():
                 with connect(node) as older, contextlib.ExitStack() as stack:
                     older.sendall(hello[:1])
                     for _ in range(1000):
-                        stack.enter_context(connect(node, source=ATTACKER)).sendall(hello)
-                    # Each request for the metrics needs a handshake, for which the node evicts one of the attacker's.
-                    wait_metric(node, handshakes("evicted"), before[handshakes("evicted")] + 5)
+                        with contextlib.suppress(ConnectionError):
+                            stack.enter_context(connect(node, source=ATTACKER)).sendall(large_hello)
+                    wait_metric(node, handshakes("evicted"), before[handshakes("evicted")] + 100)
                     is_open = not closed_ones([older])
                 assert is_open or node.metrics()[handshakes("timeout")] > before[handshakes("timeout")]
                 return is_open
@@ -526,9 +527,10 @@ def stalled_handshakes_from_many_addresses():
     """They have all the memory for handshakes. A client from another address does not wait for their timeout."""
     with Cluster(1, ["--client-memory", "32MiB"], secured=True) as cluster, contextlib.ExitStack() as stack:
         node = cluster.nodes[0]
-        for number in range(1000):
-            stack.enter_context(connect(node, source=f"127.0.1.{1 + number % 20}")).sendall(b"\x16")
-        wait_metric(node, "trilith_http_strangers_bytes", 11 * MIB)
+        for number in range(400):
+            stack.enter_context(connect(node, source=f"127.0.{1 + number // 200}.{1 + number % 200}")).sendall(b"\x16")
+        with Session(node, cluster.tls, cluster.headers) as session:
+            expect(session.request("GET", "/v1/status"), 200)
         wait_metric(node, handshakes("evicted"), 1)
         stop(node)
 

@@ -14,10 +14,9 @@
 
 #include <sys/socket.h>
 
-/* The age from which a stranger is evicted for a new handshake: in general, and if its address has
- * more than twice as many connections as that of the new handshake. */
-#define STALLED_MS HTTP_HANDSHAKE_TIMEOUT_MS
-#define STALLED_SURPLUS_MS 500u
+/* An address with more strangers than this has a crowd. The handshakes of a crowd may be slow,
+ * because they share one machine or proxy. */
+#define CROWD_COUNT 32u
 #define UNPARK_RETRY_MS 10u
 /* The memory that TLS and nghttp2 may need in addition to HTTP_STRANGER_BYTES_MAX. */
 #define LIBRARIES_BYTES_MAX (256u * 1024u)
@@ -113,11 +112,18 @@ enum refusal http_stranger_identify(struct connection *connection,
 
 /* ---- memory for handshakes ---- */
 
-/* Returns whether the strangers have so much memory that no handshake should begin. The last
- * quarter is left for the connections that have begun. */
-static bool is_memory_short(const struct http_server *server)
+static bool is_in_crowd(const struct connection *connection)
 {
-    return server->http1->strangers.bytes > bytes_max_of(server) / 4 * 3;
+    return connection->stranger.source->count > CROWD_COUNT;
+}
+
+/* Returns whether the strangers have so much memory that the handshake of `waiter` should not
+ * begin. A crowd leaves a part to other addresses, and all leave a part to those that have begun. */
+static bool is_memory_short(const struct connection *waiter)
+{
+    const struct http_server *server = waiter->server;
+    size_t eighths = is_in_crowd(waiter) ? 5 : 7;
+    return server->http1->strangers.bytes > bytes_max_of(server) / 8 * eighths;
 }
 
 /* Returns whether a stranger may well be a legitimate client that needs a little more time, so that
@@ -125,11 +131,12 @@ static bool is_memory_short(const struct http_server *server)
 static bool is_spared(const struct connection *connection, const struct connection *waiter)
 {
     const struct admission_entry *entry = &connection->stranger;
-    bool is_surplus = entry->source->count > 2 * waiter->stranger.source->count + 2;
+    bool are_equal_crowds = is_in_crowd(connection) && is_in_crowd(waiter) &&
+                            entry->source->count <= 2 * waiter->stranger.source->count;
     uint64_t age_ms = uv_now(connection->server->loop) - connection->received_first_ms;
     return connection->tls != NULL && !connection->has_had_request &&
            entry->bytes <= 2 * TLS_HANDSHAKE_BYTES &&
-           age_ms < (is_surplus ? STALLED_SURPLUS_MS : STALLED_MS);
+           age_ms < (are_equal_crowds ? HTTP_HANDSHAKE_TIMEOUT_MS : HTTP_PATIENCE_MS);
 }
 
 /* Evicts strangers until there is memory for the handshake of `waiter`. Returns false if the next
@@ -137,7 +144,7 @@ static bool is_spared(const struct connection *connection, const struct connecti
 static bool free_memory_for(const struct connection *waiter)
 {
     struct http_server *server = waiter->server;
-    while (is_memory_short(server)) {
+    while (is_memory_short(waiter)) {
         struct connection *victim =
             connection_of(admission_choose_holder(&server->http1->strangers));
         if (is_spared(victim, waiter)) return false;
@@ -154,7 +161,7 @@ bool http_stranger_may_begin(struct connection *connection)
         return true;
     }
     if (connection->stranger.kind != STRANGER_TLS ||
-        (h2o_linklist_is_empty(&http1->parked) && !is_memory_short(connection->server))) {
+        (h2o_linklist_is_empty(&http1->parked) && !is_memory_short(connection))) {
         return true;
     }
     (void)uv_read_stop((uv_stream_t *)&connection->tcp); /* always succeeds */
@@ -190,7 +197,7 @@ bool http_strangers_can_unpark(const struct http_server *server)
 {
     struct http1 *http1 = server->http1;
     return !h2o_linklist_is_empty(&http1->parked) && admission_has_time(&http1->strangers) &&
-           (!is_memory_short(server) || uv_now(server->loop) >= http1->unpark_retry_ms);
+           uv_now(server->loop) >= http1->unpark_retry_ms;
 }
 
 /* ---- work ---- */
