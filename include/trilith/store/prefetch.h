@@ -52,8 +52,8 @@ uint32_t prefetch_units_count(const struct prefetch *prefetch);
 
 void prefetch_add_key(struct prefetch *prefetch, struct bytes env_key);
 void prefetch_add_row(struct prefetch *prefetch, struct bytes key); /* adds a user's key */
-/* Adds the row of a transaction's condition: only its header, or with compares_value its whole value
- * even beyond the limit of the unit, because the size of compared values has no limit. */
+/* Adds the row of a transaction's condition. Only its header is read, unless compares_value is
+ * true. The value is then read even beyond the limit of the unit, as the state machine reads it. */
 void prefetch_add_condition(struct prefetch *prefetch, struct bytes key, bool compares_value);
 void prefetch_add_range(struct prefetch *prefetch, const struct prefetch_range *range);
 /* Adds a range whose bounds are user keys. An empty `end` is no bound. */

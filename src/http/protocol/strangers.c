@@ -118,7 +118,8 @@ static bool is_in_crowd(const struct connection *connection)
 }
 
 /* Returns whether the strangers have so much memory that the handshake of `waiter` should not
- * begin. A crowd leaves a part to other addresses, and all leave a part to those that have begun. */
+ * begin. Some memory is left for the handshakes that have begun, and a crowd leaves some more for
+ * other addresses. */
 static bool is_memory_short(const struct connection *waiter)
 {
     const struct http_server *server = waiter->server;
