@@ -119,28 +119,6 @@ struct meta {
     uint16_t flags[META_TREES_COUNT];
 };
 
-/* These functions read integers in native byte order, as LMDB writes them. */
-static uint16_t native_u16(const uint8_t *at)
-{
-    uint16_t value;
-    memcpy(&value, at, sizeof value);
-    return value;
-}
-
-static uint32_t native_u32(const uint8_t *at)
-{
-    uint32_t value;
-    memcpy(&value, at, sizeof value);
-    return value;
-}
-
-static uint64_t native_u64(const uint8_t *at)
-{
-    uint64_t value;
-    memcpy(&value, at, sizeof value);
-    return value;
-}
-
 /* Reads the meta page at `offset`; *out_reason describes an error. */
 static enum tl_err read_meta(int fd, off_t offset, struct meta *out_meta, const char **out_reason)
 {

@@ -79,4 +79,26 @@ TL_MUST_CHECK int writeout_step(struct writeout *writeout, int fd, uint64_t byte
 TL_MUST_CHECK enum tl_err lmdb_env_sync_dir(const char *dir, uint32_t group,
                                             struct tl_fault *out_fault);
 
+/* These functions read integers in native byte order, as LMDB writes them. */
+static inline uint16_t native_u16(const uint8_t *at)
+{
+    uint16_t value;
+    memcpy(&value, at, sizeof value);
+    return value;
+}
+
+static inline uint32_t native_u32(const uint8_t *at)
+{
+    uint32_t value;
+    memcpy(&value, at, sizeof value);
+    return value;
+}
+
+static inline uint64_t native_u64(const uint8_t *at)
+{
+    uint64_t value;
+    memcpy(&value, at, sizeof value);
+    return value;
+}
+
 #endif

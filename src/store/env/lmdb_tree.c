@@ -15,6 +15,8 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "lmdb_env.h"
+
 #define PAGE_HEADER_BYTES 16u
 #define PAGE_FLAGS_AT 10u
 #define PAGE_LOWER_AT 12u
@@ -44,20 +46,6 @@ struct node {
     uint16_t flags;
     struct bytes key;
 };
-
-static uint16_t native_u16(const uint8_t *at)
-{
-    uint16_t value;
-    memcpy(&value, at, sizeof value);
-    return value;
-}
-
-static uint64_t native_u64(const uint8_t *at)
-{
-    uint64_t value;
-    memcpy(&value, at, sizeof value);
-    return value;
-}
 
 uint64_t lmdb_tree_newest_root(const uint8_t *map, size_t page_bytes)
 {
