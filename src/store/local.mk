@@ -10,7 +10,8 @@ libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/memt
     src/store/data_dir_aside.c src/store/data_dir_aside.h src/store/data_dir_mark.c \
     src/store/data_dir_tables.c
 libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/store/env/lmdb_tree.c \
-    src/store/env/lmdb_tree.h
+    src/store/env/lmdb_tree.h src/store/env/lmdb_page.h src/store/env/lmdb_walk.c \
+    src/store/env/lmdb_walk.h
 libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c \
     src/store/log/log_store_file.c src/store/log/log_store_install.c \
     src/store/log/log_store_internal.h src/store/log/log_store_outbox.c \

@@ -1,13 +1,4 @@
-/* lmdb_env.c - checks of an LMDB data file that LMDB 0.9 does not make itself.
- *
- * Layout (lmdb 0.9, mdb.c "struct MDB_meta"; 64-bit, native byte order): pages 0 and 1 are metas.
- * After a page header of 16 bytes each has magic u32, version u32, address u64, map size u64,
- * two tree records of 48 bytes (free list, main), last page number u64, transaction id u64. A tree
- * record: page size u32 (in the free list's only), flags u16, depth u16, four counters u64, root
- * page number u64. A commit writes the meta whose number is the low bit of its transaction id, so
- * the two ids differ by one; both are 0 in a file without a commit. The last page number never
- * decreases.
- */
+/* lmdb_env.c - checks of an LMDB data file that LMDB 0.9 does not make itself. */
 
 #include "lmdb_env.h"
 
@@ -19,18 +10,10 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
+#include "lmdb_page.h"
+
 #define META_MAGIC 0xbeefc0deu
 #define META_VERSION 1u
-#define META_OFFSET 16u
-#define META_BYTES 136u
-#define META_TREES_COUNT 2u
-#define META_TREES_OFFSET 24u
-#define META_TREE_BYTES 48u
-#define ROOT_NONE UINT64_MAX
-#define TREE_FLAGS_MASK 0x7fu /* flags for key order and duplicates; higher bits are env flags */
-#define PAGE_FLAG_META 0x08u
-#define PAGE_BYTES_MIN 512u
-#define PAGE_BYTES_MAX 65536u
 #define MAP_UNIT_BYTES 65536u /* a multiple of the page size of any machine */
 
 _Static_assert(sizeof(size_t) == 8, "the layout of LMDB's metas is that of a 64-bit machine");
@@ -111,95 +94,77 @@ size_t lmdb_env_map_bytes(const char *dir, size_t map_bytes, size_t headroom_byt
     return rounded_bytes;
 }
 
-struct meta {
-    uint32_t page_bytes;
-    uint64_t last_page;
-    uint64_t txn_id;
-    uint64_t roots[META_TREES_COUNT];
-    uint16_t flags[META_TREES_COUNT];
-};
+static const char other_version[] = "a meta page has another version of LMDB";
+static const size_t tree_offsets[] = {META_FREE_AT, META_MAIN_AT};
 
-/* Reads the meta page at `offset`; *out_reason describes an error. */
-static enum tl_err read_meta(int fd, off_t offset, struct meta *out_meta, const char **out_reason)
+const char *lmdb_meta_defect(const uint8_t *page)
 {
-    TL_ASSERT(offset == 0 || offset >= (off_t)PAGE_BYTES_MIN);
-    uint8_t page[META_OFFSET + META_BYTES];
-    ssize_t count = pread(fd, page, sizeof page, offset);
-    if (count < 0) {
-        *out_reason = "a meta page cannot be read";
-        return TL_ERR_IO;
+    if ((native_u16(page + PAGE_FLAGS_AT) & PAGE_META) == 0 ||
+        native_u32(page + PAGE_HEADER_BYTES) != META_MAGIC) {
+        return "a meta page is malformed";
     }
-    const uint8_t *meta = page + META_OFFSET;
-    if ((size_t)count < sizeof page || (native_u16(page + 10) & PAGE_FLAG_META) == 0 ||
-        native_u32(meta) != META_MAGIC) {
-        *out_reason = "a meta page is malformed";
-        return TL_ERR_CORRUPT;
+    if (native_u32(page + PAGE_HEADER_BYTES + 4) != META_VERSION) return other_version;
+    uint32_t page_bytes = native_u32(page + META_FREE_AT);
+    if (page_bytes < PAGE_BYTES_MIN || page_bytes > PAGE_BYTES_MAX ||
+        (page_bytes & (page_bytes - 1)) != 0) {
+        return "a meta page names an impossible page size";
     }
-    if (native_u32(meta + 4) != META_VERSION) {
-        *out_reason = "a meta page has another version of LMDB";
-        return TL_ERR_NEWER_FORMAT;
-    }
-    *out_meta = (struct meta){
-        .page_bytes = native_u32(meta + META_TREES_OFFSET),
-        .last_page = native_u64(meta + 120),
-        .txn_id = native_u64(meta + 128),
-    };
-    for (unsigned i = 0; i < META_TREES_COUNT; i++) {
-        const uint8_t *tree = meta + META_TREES_OFFSET + i * (size_t)META_TREE_BYTES;
-        out_meta->flags[i] = native_u16(tree + 4) & TREE_FLAGS_MASK;
-        out_meta->roots[i] = native_u64(tree + 40);
-    }
-    return TL_OK;
-}
-
-/* Returns a description of the first defect of a meta page, or NULL if it is valid. */
-static const char *meta_reason(const struct meta *meta)
-{
-    if (meta->last_page < 1 || meta->last_page > UINT64_MAX / PAGE_BYTES_MAX - 1) {
+    uint64_t last_page = native_u64(page + META_LAST_PAGE_AT);
+    if (last_page < 1 || last_page > UINT64_MAX / PAGE_BYTES_MAX - 1) {
         return "a meta page names an impossible last page";
     }
-    if (meta->flags[0] != MDB_INTEGERKEY || meta->flags[1] != 0) {
+    if ((native_u16(page + META_FREE_AT + TREE_FLAGS_AT) & TREE_FLAGS_MASK) != MDB_INTEGERKEY ||
+        (native_u16(page + META_MAIN_AT + TREE_FLAGS_AT) & TREE_FLAGS_MASK) != 0) {
         return "a meta page names another order of keys";
     }
-    for (unsigned i = 0; i < META_TREES_COUNT; i++) {
-        uint64_t root = meta->roots[i];
-        if (root != ROOT_NONE && (root < 2 || root > meta->last_page)) {
+    for (size_t i = 0; i < TL_COUNT_OF(tree_offsets); i++) {
+        uint64_t root = native_u64(page + tree_offsets[i] + TREE_ROOT_AT);
+        if (root != TREE_ROOT_NONE && (root < META_PAGES_COUNT || root > last_page)) {
             return "a meta page names a root outside its pages";
         }
     }
     return NULL;
 }
 
-/* Returns a description of the first defect of the two meta pages of a file of file_bytes, or NULL
- * if they are valid. */
-static const char *metas_reason(const struct meta metas[2], uint64_t file_bytes)
+const char *lmdb_metas_defect(const uint8_t *first, const uint8_t *second, uint64_t file_bytes)
 {
-    for (unsigned i = 0; i < 2; i++) {
-        const char *reason = meta_reason(&metas[i]);
-        if (reason != NULL) {
-            return reason;
-        }
-    }
-    unsigned newer = metas[1].txn_id > metas[0].txn_id ? 1 : 0;
-    const struct meta *meta = &metas[newer];
-    const struct meta *older = &metas[1 - newer];
-    if (meta->page_bytes != older->page_bytes) {
+    bool is_second = native_u64(second + META_TXN_ID_AT) > native_u64(first + META_TXN_ID_AT);
+    const uint8_t *newer = is_second ? second : first;
+    const uint8_t *older = is_second ? first : second;
+    uint32_t page_bytes = native_u32(newer + META_FREE_AT);
+    if (page_bytes != native_u32(older + META_FREE_AT)) {
         return "the meta pages name different page sizes";
     }
-    if (meta->txn_id > 0 && (meta->txn_id - older->txn_id != 1 || (meta->txn_id & 1) != newer)) {
+    uint64_t txn_id = native_u64(newer + META_TXN_ID_AT);
+    if (txn_id > 0 &&
+        (txn_id - native_u64(older + META_TXN_ID_AT) != 1 || (txn_id % 2 == 1) != is_second)) {
         return "the meta pages are not one transaction apart";
     }
-    if (meta->last_page < older->last_page) {
+    if (native_u64(newer + META_LAST_PAGE_AT) < native_u64(older + META_LAST_PAGE_AT)) {
         return "the last page of the newer meta page is below that of the older";
     }
     /* Only the root pages of the newer meta page have to exist. */
-    for (unsigned i = 0; i < META_TREES_COUNT; i++) {
-        uint64_t root = meta->roots[i];
-        if (root != ROOT_NONE && (root + 1) * meta->page_bytes > file_bytes) {
+    for (size_t i = 0; i < TL_COUNT_OF(tree_offsets); i++) {
+        uint64_t root = native_u64(newer + tree_offsets[i] + TREE_ROOT_AT);
+        if (root != TREE_ROOT_NONE && (root + 1) * page_bytes > file_bytes) {
             return "the file ends before a root page";
         }
     }
     return NULL;
+}
+
+/* Reads and checks the meta page at `offset`; *out_reason describes an error. */
+static enum tl_err read_meta(int fd, off_t offset, uint8_t out_page[META_BYTES],
+                             const char **out_reason)
+{
+    ssize_t count = pread(fd, out_page, META_BYTES, offset);
+    if (count < 0) {
+        *out_reason = "a meta page cannot be read";
+        return TL_ERR_IO;
+    }
+    *out_reason = count < META_BYTES ? "a meta page is malformed" : lmdb_meta_defect(out_page);
+    if (*out_reason == NULL) return TL_OK;
+    return *out_reason == other_version ? TL_ERR_NEWER_FORMAT : TL_ERR_CORRUPT;
 }
 
 static enum tl_err check_fd(int fd, bool *out_exists, const char **out_reason)
@@ -209,22 +174,16 @@ static enum tl_err check_fd(int fd, bool *out_exists, const char **out_reason)
         *out_reason = "the data file's length cannot be read";
         return TL_ERR_IO;
     }
-    struct meta metas[2];
-    enum tl_err err = read_meta(fd, 0, &metas[0], out_reason);
+    uint8_t first[META_BYTES];
+    uint8_t second[META_BYTES];
+    enum tl_err err = read_meta(fd, 0, first, out_reason);
+    if (err == TL_OK) {
+        err = read_meta(fd, (off_t)native_u32(first + META_FREE_AT), second, out_reason);
+    }
     if (err != TL_OK) {
         return err;
     }
-    uint32_t page_bytes = metas[0].page_bytes;
-    if (page_bytes < PAGE_BYTES_MIN || page_bytes > PAGE_BYTES_MAX ||
-        (page_bytes & (page_bytes - 1)) != 0) {
-        *out_reason = "a meta page names an impossible page size";
-        return TL_ERR_CORRUPT;
-    }
-    err = read_meta(fd, (off_t)page_bytes, &metas[1], out_reason);
-    if (err != TL_OK) {
-        return err;
-    }
-    *out_reason = metas_reason(metas, (uint64_t)status.st_size);
+    *out_reason = lmdb_metas_defect(first, second, (uint64_t)status.st_size);
     if (*out_reason != NULL) {
         return TL_ERR_CORRUPT;
     }
@@ -367,7 +326,7 @@ enum tl_err lmdb_env_check_named(MDB_env *env, const char *path, uint32_t group,
 /* Rewrites the used bytes of both meta pages, and flushes the file. Returns 0 or an errno. */
 static int rewrite_metas(int fd)
 {
-    uint8_t page[META_OFFSET + META_BYTES];
+    uint8_t page[META_BYTES];
     off_t offset = 0;
     for (unsigned i = 0; i < 2; i++) {
         ssize_t count = pread(fd, page, sizeof page, offset);
@@ -375,7 +334,7 @@ static int rewrite_metas(int fd)
         if (count != (ssize_t)sizeof page) {
             return count < 0 ? errno : EIO;
         }
-        offset = (off_t)native_u32(page + META_OFFSET + META_TREES_OFFSET);
+        offset = (off_t)native_u32(page + META_FREE_AT);
     }
     return fdatasync(fd) == 0 ? 0 : errno;
 }
@@ -391,7 +350,7 @@ static int rewrite_metas(int fd)
  * transactions, as in a commit; and they are within one sector.
  *
  * A commit instead would write the other meta. After a power cut the file could then have metas
- * that are several transactions apart, which looks like damage (metas_reason()).
+ * that are several transactions apart, which looks like damage (lmdb_metas_defect()).
  *
  * Dropping the cache (POSIX_FADV_DONTNEED) and reading again is not reliable: the call is advisory
  * and skips pages in use, and a large table would begin with a cold cache. */

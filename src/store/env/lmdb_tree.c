@@ -1,32 +1,11 @@
-/* lmdb_tree.c - reads the branch and leaf pages of LMDB to request pages in advance.
- *
- * Layout (lmdb 0.9, mdb.c "struct MDB_page" and "struct MDB_node"; 64-bit, native byte order): a
- * page has its number u64, padding u16, flags u16, and the two bounds of its free space u16. The
- * offsets u16 of its nodes follow, in the order of their keys. A node has a number u32, flags u16,
- * the key's length u16, and the key. In a branch page, the number and the flags are the child's
- * page number, and the first key is ignored. In a leaf, the number is the size of the value. The
- * value follows the key, or the number of the first of the overflow pages that contain it.
- *
- * Pages may be damaged, so every offset and page number is checked before it is used.
- */
+/* lmdb_tree.c - reads the branch and leaf pages of LMDB to request pages in advance. */
 
 #include "lmdb_tree.h"
 
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "lmdb_env.h"
-
-#define PAGE_HEADER_BYTES 16u
-#define PAGE_FLAGS_AT 10u
-#define PAGE_LOWER_AT 12u
-#define PAGE_BRANCH 0x01u
-#define PAGE_LEAF 0x02u
-#define NODE_HEADER_BYTES 8u
-#define NODE_OVERFLOW 0x01u
-#define META_ROOT_AT (PAGE_HEADER_BYTES + 112u)
-#define META_TXN_ID_AT (PAGE_HEADER_BYTES + 128u)
-#define PAGE_NONE 0u /* page 0 is a meta page, so it is not part of a tree */
+#include "lmdb_page.h"
 
 /* The kernel ignores the part of a request that exceeds the device's read-ahead size, which is at
  * least this large by default. */
@@ -41,75 +20,23 @@
 
 /* ---- pages and nodes ---- */
 
-struct node {
-    uint32_t number;
-    uint16_t flags;
-    struct bytes key;
-};
-
 uint64_t lmdb_tree_newest_root(const uint8_t *map, size_t page_bytes)
 {
     const uint8_t *second = map + page_bytes;
     bool is_second = native_u64(second + META_TXN_ID_AT) > native_u64(map + META_TXN_ID_AT);
-    return native_u64((is_second ? second : map) + META_ROOT_AT);
-}
-
-static bool is_leaf(const uint8_t *page)
-{
-    return (native_u16(page + PAGE_FLAGS_AT) & PAGE_LEAF) != 0;
-}
-
-static uint32_t nodes_count_of(const uint8_t *page)
-{
-    return (native_u16(page + PAGE_LOWER_AT) - PAGE_HEADER_BYTES) / 2;
-}
-
-/* Reads a branch page or leaf. Returns NULL if the page is not valid or has no nodes. */
-static const uint8_t *read_page(const struct lmdb_tree *tree, uint64_t number)
-{
-    if (number == PAGE_NONE || number >= tree->pages_count) return NULL;
-    const uint8_t *page = tree->map + number * tree->page_bytes;
-    uint16_t lower = native_u16(page + PAGE_LOWER_AT);
-    bool is_valid = native_u64(page) == number &&
-                    (native_u16(page + PAGE_FLAGS_AT) & (PAGE_BRANCH | PAGE_LEAF)) != 0 &&
-                    lower >= PAGE_HEADER_BYTES + 2 && lower <= tree->page_bytes;
-    return is_valid ? page : NULL;
-}
-
-/* Returns a node of a page, or a zeroed node if the node does not lie within the page. */
-static struct node node_at(const struct lmdb_tree *tree, const uint8_t *page, uint32_t index)
-{
-    struct node node = {0};
-    size_t offset_at = PAGE_HEADER_BYTES + 2 * (size_t)index;
-    if (offset_at + 2 > tree->page_bytes) return node;
-    size_t at = native_u16(page + offset_at);
-    if (at + NODE_HEADER_BYTES > tree->page_bytes) return node;
-    size_t key_bytes = native_u16(page + at + 6);
-    uint16_t flags = native_u16(page + at + 4);
-    size_t link_bytes = is_leaf(page) && (flags & NODE_OVERFLOW) != 0 ? sizeof(uint64_t) : 0;
-    if (at + NODE_HEADER_BYTES + key_bytes + link_bytes > tree->page_bytes) return node;
-    memcpy(&node.number, page + at, sizeof node.number);
-    node.flags = flags;
-    node.key = bytes_make(page + at + NODE_HEADER_BYTES, key_bytes);
-    return node;
-}
-
-static uint64_t child_at(const struct lmdb_tree *tree, const uint8_t *branch, uint32_t index)
-{
-    struct node node = node_at(tree, branch, index);
-    return node.number | (uint64_t)node.flags << 32;
+    return native_u64((is_second ? second : map) + META_MAIN_AT + TREE_ROOT_AT);
 }
 
 /* Returns the index of the first key >= `key` in a leaf, or of the child of a branch page that
  * covers `key`. */
 static uint32_t find_node(const struct lmdb_tree *tree, const uint8_t *page, struct bytes key)
 {
-    uint32_t branch = is_leaf(page) ? 0 : 1;
+    uint32_t branch = page_is_leaf(page) ? 0 : 1;
     uint32_t low = branch;
-    uint32_t high = nodes_count_of(page);
+    uint32_t high = page_nodes_count(page);
     while (low < high) {
         uint32_t middle = low + (high - low) / 2;
-        int order = bytes_compare(node_at(tree, page, middle).key, key);
+        int order = bytes_compare(page_node_at(tree, page, middle).key, key);
         if (order == 0) return middle;
         if (order < 0) {
             low = middle + 1;
@@ -169,7 +96,7 @@ static void run_add(struct run *run, const struct lmdb_tree *tree, uint64_t numb
 }
 
 /* Adds the overflow pages of a leaf's node to the run, if the node has any. */
-static void add_value(struct run *run, const struct lmdb_tree *tree, struct node node,
+static void add_value(struct run *run, const struct lmdb_tree *tree, struct page_node node,
                       size_t value_bytes_max)
 {
     if ((node.flags & NODE_OVERFLOW) == 0) return;
@@ -185,7 +112,7 @@ static void add_value(struct run *run, const struct lmdb_tree *tree, struct node
 static uint64_t path_descend(struct lmdb_path *path, const struct lmdb_tree *tree, uint64_t number,
                              struct bytes key)
 {
-    const uint8_t *page = path->depth < LMDB_TREE_DEPTH_MAX ? read_page(tree, number) : NULL;
+    const uint8_t *page = path->depth < LMDB_TREE_DEPTH_MAX ? page_at(tree, number) : NULL;
     if (page == NULL) {
         path->depth = 0;
         return PAGE_NONE;
@@ -193,7 +120,7 @@ static uint64_t path_descend(struct lmdb_path *path, const struct lmdb_tree *tre
     uint32_t index = find_node(tree, page, key);
     path->pages[path->depth] = page;
     path->indexes[path->depth++] = index;
-    return is_leaf(page) ? PAGE_NONE : child_at(tree, page, index);
+    return page_is_leaf(page) ? PAGE_NONE : page_child_at(tree, page, index);
 }
 
 static void path_find(struct lmdb_path *path, const struct lmdb_tree *tree, struct bytes key)
@@ -207,7 +134,7 @@ static void path_find(struct lmdb_path *path, const struct lmdb_tree *tree, stru
 static bool has_next_node(const struct lmdb_path *path, uint32_t level, bool is_reverse)
 {
     uint32_t index = path->indexes[level];
-    return is_reverse ? index > 0 : index + 1 < nodes_count_of(path->pages[level]);
+    return is_reverse ? index > 0 : index + 1 < page_nodes_count(path->pages[level]);
 }
 
 /* Moves the branch pages of the path to the next leaf, and returns that leaf's number without
@@ -221,20 +148,21 @@ static uint64_t path_next_leaf(struct lmdb_path *path, const struct lmdb_tree *t
     while (level > 0 && !has_next_node(path, level - 1, is_reverse)) level--;
     if (level-- == 0) return PAGE_NONE;
     uint32_t *index = &path->indexes[level];
-    struct bytes boundary = node_at(tree, path->pages[level], *index + (is_reverse ? 0 : 1)).key;
+    struct bytes boundary =
+        page_node_at(tree, path->pages[level], *index + (is_reverse ? 0 : 1)).key;
     int order = end.count > 0 ? bytes_compare(boundary, end) : 0;
     if (is_reverse ? order < 0 : order > 0) return PAGE_NONE;
     *index = is_reverse ? *index - 1 : *index + 1;
-    uint64_t number = child_at(tree, path->pages[level], *index);
+    uint64_t number = page_child_at(tree, path->pages[level], *index);
     while (++level < branches_count) {
-        const uint8_t *page = read_page(tree, number);
-        if (page == NULL || is_leaf(page)) {
+        const uint8_t *page = page_at(tree, number);
+        if (page == NULL || page_is_leaf(page)) {
             path->depth = 0;
             return PAGE_NONE;
         }
         path->pages[level] = page;
-        path->indexes[level] = is_reverse ? nodes_count_of(page) - 1 : 0;
-        number = child_at(tree, page, path->indexes[level]);
+        path->indexes[level] = is_reverse ? page_nodes_count(page) - 1 : 0;
+        number = page_child_at(tree, page, path->indexes[level]);
     }
     return number;
 }
@@ -260,13 +188,14 @@ static void add_after_leaf(struct run *run, struct lmdb_search *search)
     struct lmdb_path *path = &search->path;
     const uint8_t *leaf = path->pages[path->depth - 1];
     uint32_t index = path->indexes[path->depth - 1];
-    uint32_t count = nodes_count_of(leaf);
-    bool is_found = index < count && bytes_equal(node_at(tree, leaf, index).key, search->key);
+    uint32_t count = page_nodes_count(leaf);
+    bool is_found = index < count && bytes_equal(page_node_at(tree, leaf, index).key, search->key);
     /* The lookup of an absent key checks both neighbours, which may be in other leaves. */
     if (index < count) {
-        add_value(run, tree, node_at(tree, leaf, index), is_found ? search->value_bytes_max : 0);
+        add_value(run, tree, page_node_at(tree, leaf, index),
+                  is_found ? search->value_bytes_max : 0);
     }
-    if (!is_found && index > 0) add_value(run, tree, node_at(tree, leaf, index - 1), 0);
+    if (!is_found && index > 0) add_value(run, tree, page_node_at(tree, leaf, index - 1), 0);
     if (!is_found && (index == 0 || index == count)) {
         struct lmdb_path copy = *path;
         add_leaves(run, &copy, tree, index == 0, bytes_make(NULL, 0), 1);
@@ -293,7 +222,7 @@ void lmdb_tree_prefetch(struct lmdb_search *searches, uint32_t count)
             if (search->next_page != PAGE_NONE) {
                 run_add(&children, search->tree, search->next_page, 1);
                 has_more = true;
-            } else if (path->depth > 0 && is_leaf(path->pages[path->depth - 1]) &&
+            } else if (path->depth > 0 && page_is_leaf(path->pages[path->depth - 1]) &&
                        after_leaves.total_bytes < PREFETCH_BYTES_MAX) {
                 add_after_leaf(&after_leaves, search);
             }
@@ -326,14 +255,14 @@ static void enter_leaf(struct lmdb_read_ahead *ahead, struct bytes key)
 static void request_values(struct lmdb_read_ahead *ahead, struct bytes key)
 {
     const struct lmdb_tree *tree = ahead->tree;
-    const uint8_t *leaf = read_page(tree, (uint64_t)(ahead->leaf - tree->map) / tree->page_bytes);
-    if (leaf == NULL || !is_leaf(leaf)) return;
+    const uint8_t *leaf = page_at(tree, (uint64_t)(ahead->leaf - tree->map) / tree->page_bytes);
+    if (leaf == NULL || !page_is_leaf(leaf)) return;
     size_t bytes_max =
         TL_MIN(TL_MAX(ahead->value_bytes, VALUES_AHEAD_BYTES_MIN), VALUES_AHEAD_BYTES_MAX);
     struct run run = {0};
     uint32_t index = find_node(tree, leaf, key);
-    while (index < nodes_count_of(leaf) && run.total_bytes < bytes_max) {
-        add_value(&run, tree, node_at(tree, leaf, index), ahead->value_bytes_max);
+    while (index < page_nodes_count(leaf) && run.total_bytes < bytes_max) {
+        add_value(&run, tree, page_node_at(tree, leaf, index), ahead->value_bytes_max);
         ahead->items_ahead++;
         index = ahead->is_reverse ? index - 1 : index + 1; /* wraps around before the first node */
     }

@@ -14,12 +14,15 @@
 
 #define LMDB_TREE_DEPTH_MAX 12u /* pages below this depth are not requested */
 
-/* One committed version of the main tree of an env. A zeroed struct is an empty tree. */
+/* One committed version of a tree of an env. A zeroed struct is an empty tree. */
 struct lmdb_tree {
     const uint8_t *map; /* the start of the memory map */
     size_t page_bytes;
     uint64_t pages_count; /* the number of allocated pages */
     uint64_t root;        /* the number of the root page */
+    /* Only a walk (lmdb_walk.h) needs these fields. */
+    uint64_t items_count;
+    bool has_integer_keys;
 };
 
 /* Returns the root page of the newest commit. No commit may run during the call. */
