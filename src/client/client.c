@@ -41,7 +41,10 @@
 #define SAME_MISSES_MAX 32u
 #define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
 #define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX
+/* The time for a new connection, with its TLS handshake. It is short, so that another endpoint is
+ * tried soon. connect_timeout_ms() extends it for slow handshakes. */
 #define CONNECT_TIMEOUT_MS 500L
+#define CONNECT_SHIFT_MAX 4u
 #define PAUSE_MS_MIN 20u
 #define PAUSE_MS_MAX 200u
 /* A 503 that takes at least this long means that the node waited for a leader or a quorum. */
@@ -82,6 +85,7 @@ struct trilith_client {
     char cluster_id[CLUSTER_ID_BYTES]; /* the expected cluster id; "" if not known yet */
     uint32_t trusted; /* index of the endpoint known to be in the cluster; ENDPOINTS_MAX if none */
     uint32_t silent;  /* bit n is set if the last request to endpoint n got no response */
+    uint32_t slow_handshakes_count; /* number of TLS handshakes that timed out in sequence */
     uint32_t tls_failed; /* bit n is set if TLS setup failed in the last attempt at endpoint n */
     char node[ENDPOINT_BYTES_MAX]; /* the only node whose responses are accepted; "" for any */
     bool is_routing;
@@ -443,7 +447,6 @@ static void set_request(struct trilith_client *client, const struct request *req
         (void)curl_easy_setopt(curl, CURLOPT_HTTPAUTH, CURLAUTH_BEARER);
         (void)curl_easy_setopt(curl, CURLOPT_XOAUTH2_BEARER, client->credentials->token);
     }
-    (void)curl_easy_setopt(curl, CURLOPT_CONNECTTIMEOUT_MS, CONNECT_TIMEOUT_MS);
     (void)curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)left_ms);
     if (request->is_once) {
         /* Use a new connection, because libcurl resends a request if a reused one breaks. */
@@ -468,6 +471,16 @@ static void set_request(struct trilith_client *client, const struct request *req
     if (request->stream != NULL) set_stream(client, request, response, left_ms);
 }
 
+/* Returns the time limit for a new connection. A handshake with the only endpoint gets the longest
+ * limit at once, and with several endpoints the limit doubles after each round. */
+static long connect_timeout_ms(const struct trilith_client *client, bool may_be_slow)
+{
+    if (!may_be_slow) return CONNECT_TIMEOUT_MS;
+    uint32_t rounds_count = client->slow_handshakes_count / client->endpoints_count;
+    bool is_longest = client->endpoints_count == 1 || rounds_count > CONNECT_SHIFT_MAX;
+    return CONNECT_TIMEOUT_MS << (is_longest ? CONNECT_SHIFT_MAX : rounds_count);
+}
+
 /* Sends the request once. `hint` holds the endpoint's addresses in CURLOPT_RESOLVE format. */
 static enum client_verdict transfer(struct trilith_client *client, const char *endpoint,
                                     const char *hint, const struct request *request,
@@ -485,11 +498,18 @@ static enum client_verdict transfer(struct trilith_client *client, const char *e
     set_request(client, request, response, url);
     struct curl_slist *hints = hint[0] != '\0' ? curl_slist_append(NULL, hint) : NULL;
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, hints);
+    (void)curl_easy_setopt(client->curl, CURLOPT_CONNECTTIMEOUT_MS,
+                           connect_timeout_ms(client, uses_tls && !request->is_routed));
     CURLcode code = uses_tls ? client_tls_set(client->curl, client->credentials) : CURLE_OK;
     if (code == CURLE_OK) code = curl_easy_perform(client->curl);
     (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, NULL);
     curl_slist_free_all(hints);
     free(url);
+    if (client->sends_count > 0) {
+        client->slow_handshakes_count = 0;
+    } else if (uses_tls && code == CURLE_OPERATION_TIMEDOUT) {
+        client->slow_handshakes_count++;
+    }
     if (code != CURLE_OK) return classify_transport_error(client, endpoint, code, response);
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
