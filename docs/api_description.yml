@@ -1282,6 +1282,7 @@ paths:
                       age_s: {type: integer, description: 'Seconds since the last complete scrub, or since the node started'}
                   tables_damaged: {type: integer, description: Tables found to be damaged since the node started}
                   tables_repaired: {type: integer, description: Tables repaired since the node started}
+                  logs_damaged: {type: integer, description: Times that a log had damaged entries that were not needed}
                   defrag:
                     type: object
                     description: The latest rewrite of a table; absent if there was none since the node started

@@ -44,6 +44,7 @@ static void scatter(const struct log_writer *writer, const struct job_list *part
         for (uint32_t i = 0; i < batch->ops_count; i++, from++) {
             batch->ops[i].out_has_base = from->out_has_base;
             batch->ops[i].out_base = from->out_base;
+            batch->ops[i].out_damaged_index = from->out_damaged_index;
         }
     }
 }

@@ -9,6 +9,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "trilith/store/crash.h"
+
 uint64_t clock_boottime_ns(void)
 {
     struct timespec now;
@@ -143,6 +145,7 @@ static void io_set_peers(void *context, const struct store_id *cluster_id,
 {
     struct pump *pump = TL_CAST(pump, context, PUMP_MAGIC);
     transport_set_peers(&pump->transport, cluster_id, members, members_count);
+    store_crash_set_members(members, members_count);
 }
 
 static void io_ask(void *context, const char *peer_address, struct buf *frame)

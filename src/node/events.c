@@ -10,6 +10,15 @@
 
 /* ---- completions ---- */
 
+static void report_undeleted(struct node_group *group, raft_index index)
+{
+    struct tl_fault fault;
+    tl_fault_set(&fault, "log", group->id, index, "an old log record fails its check");
+    if (!node_group_absorb_log_damage(group, &fault)) {
+        node_store_fail(group->node, TL_ERR_CORRUPT, &fault);
+    }
+}
+
 static void batch_done(struct node *node, struct node_batch *batch)
 {
     TL_ASSERT(!node->is_failed);
@@ -38,13 +47,18 @@ static void batch_done(struct node *node, struct node_batch *batch)
         TL_ASSERT(group != NULL); /* a replica is not destroyed before its log writes are done */
         struct raft *raft = node_group_input(group);
         if (raft == NULL) return;
-        raft_append_done(raft, batch->sequences[i]);
+        if (op->damaged_index != 0) {
+            group->log.is_dropping = false;
+        } else {
+            raft_append_done(raft, batch->sequences[i]);
+        }
         if (op->install != NULL) {
             node_install_done(group);
         } else if (op->out_has_base) {
             raft_compacted(raft, &op->out_base);
             group->log.base_index = op->out_base.index;
         }
+        if (op->out_damaged_index != 0) report_undeleted(group, op->out_damaged_index);
     }
 }
 
@@ -131,8 +145,10 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         return;
     }
     struct node_group *group = node_find_group(node, read->group);
+    bool is_absorbed =
+        err == TL_ERR_CORRUPT && !node->is_failed && node_group_absorb_log_damage(group, fault);
     /* A read of entries that were compacted away is not a storage error; it returns no entries. */
-    if (err != TL_OK && err != TL_ERR_COMPACTED) node_store_fail(node, err, fault);
+    if (err != TL_OK && err != TL_ERR_COMPACTED && !is_absorbed) node_store_fail(node, err, fault);
     if (node->is_failed) return;
     TL_ASSERT(group != NULL); /* a replica is not destroyed before its log reads are done */
     switch (read->purpose) {
@@ -141,7 +157,12 @@ void node_on_log_read_done(struct node *node, struct node_log_read *read, enum t
         node_free_job(node, job);
         break;
     case NODE_LOG_READ_APPLY:
-        node_group_replay_read_done(group, job);
+        /* The entry before the read is damaged. The read is repeated until that is the base. */
+        if (is_absorbed && !job->is_stale) {
+            node_free_job(node, TL_TAKE(&group->apply.replay_ahead));
+        } else {
+            node_group_replay_read_done(group, job);
+        }
         break;
     case NODE_LOG_READ_VERIFY:
         verify_read_done(group, job);

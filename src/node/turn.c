@@ -248,6 +248,7 @@ static void turn_groups(struct node *node)
     node_changes_step(node);
     drain_step(node);
     for (uint32_t i = 0; i < node->groups_count; i++) {
+        node_group_drop_log_damage(node->groups[i]);
         node_group_maybe_freeze(node->groups[i]);
         views_collect(node->groups[i]->storage.views);
         node_group_prefetch_entries(node->groups[i]);

@@ -12,6 +12,8 @@ libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/memt
 libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/store/env/lmdb_tree.c \
     src/store/env/lmdb_tree.h src/store/env/lmdb_page.h src/store/env/lmdb_walk.c \
     src/store/env/lmdb_walk.h
+libstore_a_SOURCES += include/trilith/store/crash.h src/store/env/lmdb_crash.c \
+    src/store/env/lmdb_crash.h
 libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c \
     src/store/log/log_store_file.c src/store/log/log_store_install.c \
     src/store/log/log_store_internal.h src/store/log/log_store_outbox.c \
@@ -24,7 +26,7 @@ libstore_a_SOURCES += src/store/memtable/arena.c src/store/memtable/arena.h \
 libstore_a_SOURCES += src/store/table/history_table.c src/store/table/history_table.h \
     src/store/table/snapshot_cut.c src/store/table/snapshot_stage.c src/store/table/spool.c \
     src/store/table/spool.h src/store/table/table.c src/store/table/table_builder.c \
-    src/store/table/table_builder.h src/store/table/table_damage.c src/store/table/table_damage.h \
+    src/store/table/table_builder.h \
     src/store/table/table_delete.c src/store/table/table_internal.h src/store/table/table_sums.c \
     src/store/table/table_verify.c
 libstore_a_SOURCES += src/store/view/kv_table.c src/store/view/revision_scan.c \

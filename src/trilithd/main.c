@@ -37,6 +37,7 @@
 #include "trilith/node/status.h"
 #include "trilith/base/std_streams.h"
 #include "trilith/base/variables.h"
+#include "trilith/store/crash.h"
 #include "version.h"
 
 #define PROGRAM_MAGIC 0x474f5250u
@@ -89,15 +90,15 @@ struct program {
 };
 
 /* SIGBUS means that a mapped page cannot be read: the disk has a bad sector, or a data file was
- * truncated. Damage in a table's page structure can cause SIGBUS or SIGSEGV, too. The node must not
- * acknowledge anything afterwards, so the process ends. If a table is the cause, it is marked, and
- * the next process repairs it. The handlers use only async-signal-safe functions. */
+ * truncated. Damage in LMDB's page structure can cause SIGBUS or SIGSEGV, too. The node must not
+ * acknowledge anything afterwards, so the process ends. The table or log that is the cause is
+ * marked for the next process. The handlers use only async-signal-safe functions. */
 struct prepared_line {
     char text[512];
     size_t count;
 };
 static struct prepared_line sigbus_line;
-static struct prepared_line table_line;
+static struct prepared_line page_line;
 static struct sigaction usual_sigsegv;
 
 static _Noreturn void exit_with(const struct prepared_line *line)
@@ -111,11 +112,22 @@ static void on_invalid_access(int number, siginfo_t *info, void *context)
 {
     (void)context;
     bool is_fault = info->si_code > 0; /* otherwise kill(2) has sent the signal */
-    if (is_fault && table_record_crash(info->si_addr)) exit_with(&table_line);
+    if (is_fault && store_record_crash(info->si_addr)) exit_with(&page_line);
     if (number == SIGBUS) exit_with(&sigbus_line);
     /* A real fault recurs when the handler returns, and then reaches the original handler. */
     (void)sigaction(SIGSEGV, &usual_sigsegv, NULL);
     if (!is_fault) (void)raise(SIGSEGV);
+}
+
+/* Ends the process after LMDB has failed an assertion, on any thread. */
+static void on_lmdb_assertion(const char *dir, const char *text)
+{
+    struct tl_fault fault;
+    tl_fault_set(&fault, dir, UINT32_MAX, 0, "a page is damaged: %s", text);
+    log_fault("storage_failed", &fault);
+    log_flush();
+    backoff_count_failure();
+    _exit(EXIT_STORAGE);
 }
 
 /* Handles a stop signal that arrives before the event loop runs, when there is nothing to shut
@@ -153,8 +165,9 @@ static void handle_signals(const struct options *options)
 {
     prepare_line(options, "a mapped page of the data directory cannot be read (SIGBUS)",
                  &sigbus_line);
-    prepare_line(options, "a page of a table cannot be read; a restart repairs the table",
-                 &table_line);
+    prepare_line(options, "a page of a table or of the log cannot be read; it is marked as damaged",
+                 &page_line);
+    store_crash_init(options->data_dir, on_lmdb_assertion);
     struct sigaction ignore = {.sa_handler = SIG_IGN};
     struct sigaction access = {.sa_sigaction = on_invalid_access, .sa_flags = SA_SIGINFO};
     int rc = sigaction(SIGPIPE, &ignore, NULL); /* a write to a closed socket returns an error */

@@ -8,13 +8,16 @@
 
 #include <limits.h>
 #include <netdb.h>
+#include <signal.h>
 #include <stdio.h>
 #include <sys/socket.h>
+#include <sys/wait.h>
 #include <unistd.h>
 #include <uv.h>
 
 #include "dial.h"
 #include "trilith/base/log.h"
+#include "trilith/store/crash.h"
 #include "trilith/store/data_dir.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/frame.h"
@@ -155,8 +158,8 @@ static const struct member *ask_all(const struct options *options, const struct 
 
 /* ---- the decision ---- */
 
-/* Writes the number of tentative writes in the log, or "unknown" if they cannot be read. */
-static void count_tentative(const struct options *options, char *out_text, size_t text_bytes)
+/* Returns the number of tentative writes in the log, or -1 if they cannot be read. */
+static int read_tentative_count(const struct options *options)
 {
     char path[PATH_MAX];
     (void)snprintf(path, sizeof path, "%s/log", options->data_dir);
@@ -167,13 +170,36 @@ static void count_tentative(const struct options *options, char *out_text, size_
     struct log_store *log = NULL;
     struct outbox outbox = {.count = 0};
     struct tl_fault fault;
-    (void)snprintf(out_text, text_bytes, "unknown");
-    if (log_store_open(&log_options, &log, &fault) != TL_OK) return;
-    if (log_store_outbox(log, &outbox, &fault) == TL_OK) {
-        (void)snprintf(out_text, text_bytes, "%u", outbox.count);
-    }
+    if (log_store_open(&log_options, &log, &fault) != TL_OK) return -1;
+    int count = log_store_outbox(log, &outbox, &fault) == TL_OK ? (int)outbox.count : -1;
     outbox_clear(&outbox);
     log_store_close(log);
+    return count;
+}
+
+/* Writes the number of tentative writes in the log, or "unknown". A child process reads them,
+ * because LMDB may crash on the damaged file. */
+static void count_tentative(const struct options *options, char *out_text, size_t text_bytes)
+{
+    int fds[2];
+    int count = -1;
+    (void)snprintf(out_text, text_bytes, "unknown");
+    if (pipe(fds) != 0) return;
+    pid_t pid = fork();
+    if (pid == 0) {
+        store_crash_init(NULL, NULL);
+        (void)signal(SIGSEGV, _exit);
+        (void)signal(SIGBUS, _exit);
+        (void)signal(SIGABRT, _exit);
+        count = read_tentative_count(options);
+        _exit(write(fds[1], &count, sizeof count) < 0);
+    }
+    (void)close(fds[1]);
+    if (read(fds[0], &count, sizeof count) == sizeof count && count >= 0) {
+        (void)snprintf(out_text, text_bytes, "%d", count);
+    }
+    (void)close(fds[0]);
+    if (pid > 0) (void)waitpid(pid, NULL, 0);
 }
 
 static enum tl_err keep_store(const char *reason)

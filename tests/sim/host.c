@@ -258,6 +258,12 @@ static void io_fail(void *context, int exit_code, const struct tl_fault *fault)
         return;
     }
     sim_trace(sim, "n%u must end: %d %s", node->number, exit_code, fault->reason);
+    const struct node_group *group = node_find_group(node->node, fault->group);
+    if (group != NULL && fault->index != 0 && fault->index <= group->state.group.index &&
+        node->disk->logs[group->id].damaged != NULL && !node->disk->is_altered &&
+        fault->index == node->disk->logs[group->id].damaged_index) {
+        sim_fail(sim, "[45] node %u ends because of an entry that it has applied", node->number);
+    }
     bool has_waited = has_waited_for(sim, node->taken) || has_waited_for(sim, node->queue);
     bool is_disk =
         exit_code == EXIT_STORAGE && (node->has_failed || has_waited || rot_explains(node));

@@ -148,11 +148,25 @@ static void log_retain(struct mem_disk *disk, struct mem_log *log, struct log_op
             count < LOG_DELETE_MAX && used_before - log->used_bytes < 2 * piece_bytes;
         if (count >= always_count && !is_in_piece) break;
         if (log->used_bytes <= kept_bytes(log, op, retain_bytes)) break;
+        if (log->damaged != NULL && log->damaged_index == log->base.index + 1) {
+            op->out_damaged_index = log->damaged_index;
+            break;
+        }
         log_delete_first(log);
         disk->deletions_count++;
         op->out_has_base = true;
         op->out_base = log->base;
     }
+}
+
+/* Deletes the damaged entry and its successor, as far as the table contains them. */
+static void log_drop(struct mem_log *log, struct log_op *op)
+{
+    if (op->damaged_index <= log->base.index) return;
+    while (log->base.index < TL_MIN(op->damaged_index + 1, op->deletable)) log_delete_first(log);
+    if (log->base.index == op->flushed.index) log->base = op->flushed;
+    op->out_has_base = true;
+    op->out_base = log->base;
 }
 
 static void log_install(struct mem_disk *disk, struct mem_log *log, struct log_op *op)
@@ -289,9 +303,14 @@ void mem_log_apply(struct mem_disk *disk, struct log_op *op, uint64_t retain_byt
     for (uint32_t i = 0; i < op->entries_count; i++) log_append(log, op->entries[i]);
     if (op->hard_state != NULL) log->hard_state = *op->hard_state;
     op->out_has_base = false;
+    op->out_damaged_index = 0;
     if (op->install != NULL) log_install(disk, log, op);
     TL_ASSERT(log->hard_state.commit <= log->last);
-    log_retain(disk, log, op, retain_bytes);
+    if (op->damaged_index != 0) {
+        log_drop(log, op);
+    } else {
+        log_retain(disk, log, op, retain_bytes);
+    }
 }
 
 enum tl_err log_store_open(const struct log_store_options *options, struct log_store **out_store,
@@ -313,6 +332,14 @@ void log_store_close(struct log_store *store)
     free(store);
 }
 
+/* Reports the damaged record, whose hash may have failed the check of its successor. */
+static enum tl_err bad_record(struct mem_disk *disk, raft_group group, const char *reason,
+                              struct tl_fault *fault)
+{
+    tl_fault_set(fault, disk->path, group, disk->logs[group].damaged_index, "%s", reason);
+    return TL_ERR_CORRUPT;
+}
+
 /* Checks a record; previous_hash NULL: without its chain hash. */
 static enum tl_err check_record(struct mem_disk *disk, raft_group group, raft_index index,
                                 const struct hash128 *previous_hash, struct hash128 *out_hash,
@@ -321,13 +348,13 @@ static enum tl_err check_record(struct mem_disk *disk, raft_group group, raft_in
     struct bytes record = buf_bytes(mem_log_record(disk, &disk->logs[group], index));
     struct entry_header header;
     if (entry_decode(record, &header) != TL_OK) {
-        return mem_disk_damaged(disk, group, index, "a log record is not an entry", fault);
+        return bad_record(disk, group, "a log record is not an entry", fault);
     }
     if (header.group != group || header.index != index) {
-        return mem_disk_damaged(disk, group, index, "a log record is another entry", fault);
+        return bad_record(disk, group, "a log record is another entry", fault);
     }
     if (previous_hash != NULL && !entry_hash_is_valid(record, *previous_hash)) {
-        return mem_disk_damaged(disk, group, index, "a log record fails its chain hash", fault);
+        return bad_record(disk, group, "a log record fails its chain hash", fault);
     }
     *out_hash = header.hash;
     return TL_OK;

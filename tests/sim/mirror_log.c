@@ -295,6 +295,7 @@ bool mirror_log_commit(struct mirror_log *mirror, const struct log_op *ops, uint
     for (uint32_t i = 0; i < ops_count; i++) {
         tail_firsts[i] = first_in_tail(mirror, ops[i].group);
         copies[i] = ops[i];
+        copies[i].damaged_index = 0; /* the mirror has no damage */
         copies[i].deletable = TL_MIN(ops[i].deletable, mirror->disk->logs[ops[i].group].base.index);
     }
     uint64_t drains_count = mirror->store->tail.drains_count;

@@ -141,6 +141,9 @@ static void on_log_op(void *context, struct mem_disk *disk, const struct log_op 
     if (op->install != NULL) check_install(sim, node, log, op);
     if (op->install != NULL) ack_on_install(sim, node, log, op);
     conf_on_log_op(sim, node, log, op);
+    if (op->damaged_index > op->deletable) {
+        sim_fail(sim, "[25] node %u would delete a damaged entry that is not flushed", node);
+    }
     /* Invariant 25: only what a durable flush covers may be deleted. */
     if (op->deletable > table_index(disk, op->group)) {
         sim_fail(sim,

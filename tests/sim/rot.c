@@ -6,9 +6,10 @@
  *               error during encoding. Only a comparison with other replicas detects that.
  *
  * Only one disk is damaged at a time, and only while the others have all acknowledged data. A
- * replica whose table is damaged must be repaired by a peer, at the latest after a scrub. A process
- * that reads damaged bytes of a log or of group 0 must exit with code 4, without serving, applying,
- * sending, truncating or repairing them. After a restart it must exit again. After its disk was
+ * replica whose table is damaged must be repaired by a peer, at the latest after a scrub. A damaged
+ * entry that the table contains is deleted. A process that reads other damaged bytes of a log or of
+ * group 0 must exit with code 4, without serving, applying, sending or truncating them.
+ * After a restart it must exit again. After its disk was
  * emptied, the node replaces its old store. Damage that is never read is not found. So at the end
  * all nodes are restarted and check their logs, and the operator empties the remaining damaged
  * disks.

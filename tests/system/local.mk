@@ -35,7 +35,8 @@ system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 sanitized_system_tests = tests/system/basic.py tests/system/command_line.py tests/system/faults.py \
     tests/system/security_hostile.py tests/system/shell.py
 release_system_tests = tests/system/api_description.py tests/system/completion.sh tests/system/linear.py \
-    tests/system/log_verify.py tests/system/manual.sh tests/system/one_key_space.py tests/system/set_aside.py
+    tests/system/log_verify.py tests/system/manual.sh tests/system/one_key_space.py tests/system/set_aside.py \
+    tests/system/log_damage.py
 TESTS += $(sanitized_system_tests) $(release_system_tests)
 
 # ---- tests of `make check-system` ----

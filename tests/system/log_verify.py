@@ -169,9 +169,11 @@ def a_flipped_byte_is_named(cluster):
     os.mkdir(os.path.join(victim.dir, "set-aside"))     # This folder keeps the node from replacing its store.
     logged = len(victim.log_text())
     victim.start()
-    assert victim.wait() == 4
-    named = rf"event=(start|storage)_failed .*data.mdb.* group=1 index={index}\b"
-    assert re.search(named, victim.log_text()[logged:])
+    named = rf"event=(start_failed|storage_failed|log_entry_damaged) .*group=1 index={index}\b"
+    wait_for(lambda: re.search(named, victim.log_text()[logged:]), 10, "the node to name the entry")
+    if group["table"]["index"] < index:
+        assert victim.wait() == 4
+    victim.kill()
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "verify", "--cluster")
     assert code == 5 and f"{victim.address} does not respond" in out, (code, out)
 

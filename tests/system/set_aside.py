@@ -44,14 +44,14 @@ def read(path):
         return file.read()
 
 
-def flip_records(node):
-    """Flips one bit in every copy of some records, because LMDB may have left older copies of a page."""
+def erase_records(node):
+    """Zeroes every page with a copy of some records, because LMDB may have left older copies of a page."""
     with open(path_of(node, "log", "data.mdb"), "r+b") as file:
         places = [found.start() for found in re.finditer(MARKER + rb"1\d;", file.read())]
         assert places, "the values are not in the log"
         for at in places:
-            file.seek(at)
-            file.write(bytes([MARKER[0] ^ 1]))
+            file.seek(at - at % 4096)
+            file.write(bytes(4096))
 
 
 def overwrite_head(path):
@@ -63,7 +63,7 @@ def overwrite_head(path):
 def fail_by_check(node):
     """Damages the log of a running node, which then finds the damage and leaves the mark."""
     node.process.send_signal(signal.SIGSTOP)  # A running node may reuse a page that has an old copy of a record.
-    flip_records(node)
+    erase_records(node)
     node.process.send_signal(signal.SIGCONT)
     try:
         node.request("GET", "/v1/log/verify?group=1")

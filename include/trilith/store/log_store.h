@@ -11,7 +11,7 @@
  *             latched: the outcome of that commit is unknown until the next open, every later
  *             commit returns the same error, and the process must end (exit 4). It must not retry:
  *             after a failed fsync the kernel may mark dirty pages as clean (fsyncgate; ATC'20).
- *             After a failed check no data is truncated or repaired.
+ *             A damaged entry is deleted only on request (log_op.damaged_index).
  * Limits:     LOG_STORE_GROUPS_MAX.
  */
 
@@ -92,6 +92,11 @@ struct log_op {
      * deletable, until the log reaches LOG_RETAIN_TRANSFER_FACTOR times the retention. Then the
      * transfer fails, which is better than a full disk. */
     raft_index keep_from;
+    /* A damaged entry at or below `deletable`, or 0. The op then only deletes entries up to that
+     * one, regardless of the retention and keep_from. A commit deletes about LOG_DELETE_MAX at
+     * most, so the caller repeats the op until the base has reached this index. */
+    raft_index damaged_index;
+    struct raft_base flushed; /* with damaged_index: entry `deletable` as the table describes it */
     /* A snapshot to install, or NULL. An op with an install may have a hard state, but nothing
      * else. */
     const struct log_install *install;
@@ -107,6 +112,7 @@ struct log_op {
      * is the new base. */
     bool out_has_base;
     struct raft_base out_base;
+    raft_index out_damaged_index; /* output: a damaged entry that stopped the retention, or 0 */
 };
 
 /* A commit deletes at most as many entries as it appends plus LOG_DELETE_EXTRA, or, if that is

@@ -55,10 +55,6 @@ struct table *table_open_stand_in(const struct table_options *options,
 TL_MUST_CHECK enum tl_err table_mark_damaged(const char *dir, struct tl_fault *out_fault);
 bool table_is_marked_damaged(const char *dir);
 
-/* Marks a table as damaged and returns true if `address` is in its memory map, or if this thread is
- * reading or flushing it. Meant for the handlers of SIGSEGV and SIGBUS; async-signal-safe. */
-bool table_record_crash(const void *address);
-
 const char *table_dir(const struct table *table); /* may be called from any thread */
 
 /* Deletes the directory of a table, which must not be open, and its files. After a crash in the

@@ -62,6 +62,7 @@ static void put_maintenance(json_t *root, const struct http_server *server,
     json_put_u64(scrub, "age_s", node->scrub_age_s);
     json_put_u64(root, "tables_damaged", metrics->tables_damaged_count);
     json_put_u64(root, "tables_repaired", metrics->tables_repaired_count);
+    json_put_u64(root, "logs_damaged", metrics->logs_damaged_count);
     if (node->defrag.number == 0) return;
     json_t *defrag = json_put_object(root, "defrag");
     json_put_u64(defrag, "number", node->defrag.number);

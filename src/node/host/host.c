@@ -181,6 +181,11 @@ void node_report_read_error(struct node *node, raft_group group, enum tl_err err
     node_group_fail(node_find_group(node, group), err, fault);
 }
 
+raft_index node_group_table_index_min(const struct node_group *group)
+{
+    return TL_MAX(group->log.base_index, group->log.damaged_index);
+}
+
 bool node_group_is_rewound(const struct node_group *group)
 {
     return group->state.group.index < raft_applied_index(group->raft);

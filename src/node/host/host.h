@@ -51,6 +51,9 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
  * the metadata group, records the damage on disk, and the replica waits for a snapshot from a peer.
  * Any other error stops the node. */
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault);
+/* Returns the lowest index that a replacement of the group's table may have. The log cannot supply
+ * the entries up to this index, because they are deleted or damaged. */
+raft_index node_group_table_index_min(const struct node_group *group);
 /* Returns whether the replica is applying log entries for a second time, because its LMDB table was
  * replaced by a copy with a lower applied index. */
 bool node_group_is_rewound(const struct node_group *group);

@@ -661,6 +661,8 @@ struct group_log {
     /* true if the log must not be compacted, because the group's LMDB table will be replaced (for
      * repair or defragmentation) by a copy from which entries may have to be applied again */
     bool is_held;
+    raft_index damaged_index; /* the last damaged entry that is waiting for its deletion, or 0 */
+    bool is_dropping;         /* true while a log commit deletes entries up to damaged_index */
     bool is_verifying;
     struct log_install *install; /* the log operation that switches to a snapshot, or NULL */
     struct log_time time; /* the clock for the timestamps of entries that this node proposes */

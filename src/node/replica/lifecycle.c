@@ -219,8 +219,8 @@ static enum tl_err open_healthy_table(struct node_group *group, const struct tab
                                       struct tl_fault *out_fault)
 {
     /* An LMDB table that was marked as damaged before the restart is not opened, but replaced with
-     * a copy from a peer. Group 0 (the cluster's metadata) cannot be repaired that way, and an
-     * unrelated crash may have left its mark, so it is opened regardless. */
+     * a copy from a peer. Group 0 (the cluster's metadata) cannot be repaired that way; its damage
+     * is marked in the data directory. */
     if (group->id > 0 && table_is_marked_damaged(options->dir)) {
         tl_fault_set(out_fault, options->dir, group->id, 0,
                      "the table was marked as damaged before the restart");

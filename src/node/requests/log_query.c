@@ -170,6 +170,8 @@ static void start_read(struct node *node, struct node_log_query *query, raft_ind
 
 static void report_damage(struct node *node, const struct tl_fault *fault)
 {
+    struct node_group *group = node_find_group(node, fault->group);
+    if (group != NULL && node_group_absorb_log_damage(group, fault)) return;
     if (node->log_queries.damage_ns != 0) return;
     node->log_queries.damage = *fault;
     node->log_queries.damage_ns = node->now_ns + NODE_DAMAGE_GRACE_NS;
@@ -427,7 +429,9 @@ void node_log_queries_close(struct node *node)
 static void on_start_checked(struct node_log_query *query, enum tl_err err)
 {
     struct node_group *group = query->context;
-    if (err == TL_ERR_CORRUPT) node_store_fail(group->node, err, &query->fault);
+    if (err == TL_ERR_CORRUPT && !node_group_absorb_log_damage(group, &query->fault)) {
+        node_store_fail(group->node, err, &query->fault);
+    }
     if (err != TL_OK) return;
     char hash[HASH_TEXT_BYTES];
     hash_format(query->last_hash, hash);
@@ -451,5 +455,8 @@ void node_group_check_log(struct node_group *group)
 
 bool node_group_is_checking_log(const struct node_group *group)
 {
-    return group->log.start_check.state != LOG_QUERY_IDLE;
+    /* A check continues after a damaged entry is deleted, unless that waits for a repair. */
+    bool is_paused =
+        group->log.damaged_index != 0 && !group->repair.is_damaged && !group->replica.is_muted;
+    return is_paused || group->log.start_check.state != LOG_QUERY_IDLE;
 }

@@ -47,6 +47,14 @@ void node_log_queries_close(struct node *node);
  * NODE_DAMAGE_GRACE_NS after the discovery, so that the query's client gets its reply first. */
 void node_check_damage(struct node *node);
 
+/* ---- log_damage.c ---- */
+/* Handles a failed check of the group's log. Returns true if the fault names an entry that this
+ * replica does not need, which is then deleted. Otherwise the caller must stop the node. */
+TL_MUST_CHECK bool node_group_absorb_log_damage(struct node_group *group,
+                                                const struct tl_fault *fault);
+/* Takes the next step towards deleting a damaged entry. Called before a turn starts a flush. */
+void node_group_drop_log_damage(struct node_group *group);
+
 /* ---- read.c ---- */
 void node_group_begin_reads(struct node_group *group);
 void node_group_ready_reads(struct node_group *group);

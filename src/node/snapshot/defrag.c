@@ -59,10 +59,14 @@ void node_defrag_step(struct node *node, struct node_receiving *receiving)
 {
     TL_ASSERT(receiving->state == RECEIVING_COPYING);
     struct node_group *group = node_find_group(node, receiving->group);
-    if (node->is_draining || group->replica.is_muted || group->repair.is_damaged) {
+    /* The copy holds the log, and peers may be waiting for the deletion of a damaged entry. */
+    bool is_log_damaged = group->log.damaged_index != 0;
+    if (node->is_draining || group->replica.is_muted || group->repair.is_damaged ||
+        is_log_damaged) {
         atomic_store(&receiving->job.is_canceled, true);
-        if (!receiving->job.is_in_flight)
-            node_receive_end(node, receiving, "the replica has stopped");
+        if (receiving->job.is_in_flight) return;
+        node_receive_end(node, receiving,
+                         is_log_damaged ? "the log is damaged" : "the replica has stopped");
     } else if (!receiving->job.is_in_flight &&
                group->flush.durable_index >= receiving->info.state.index) {
         begin_copy(group, receiving);

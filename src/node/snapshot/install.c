@@ -44,10 +44,10 @@ static void begin_table_switch(struct node_group *group, struct node_receiving *
     struct node *node = group->node;
     raft_index index = receiving->info.state.index;
     TL_ASSERT(group->log.is_held);
-    if (index < group->log.base_index) {
+    if (index < node_group_table_index_min(group)) {
         group->snapshot.installing = NULL;
         node_receive_reply(node, receiving, SNAPSHOT_REPLY_BROKEN, 0);
-        node_receive_end(node, receiving, "the log entries after the snapshot have been deleted");
+        node_receive_end(node, receiving, "log entries after the snapshot are deleted or damaged");
         return;
     }
     /* Wait until the snapshot's last entry is committed and durable in the local log, and until no

@@ -220,7 +220,7 @@ bool node_receive_is_wanted(const struct node_group *group, raft_index index)
 {
     /* A damaged LMDB table can be replaced by any snapshot, even an old one, as long as the local
      * log still has all entries after the snapshot's index. */
-    if (group->repair.is_damaged) return index >= group->log.base_index;
+    if (group->repair.is_damaged) return index >= node_group_table_index_min(group);
     return raft_snapshot_is_wanted(group->raft, index);
 }
 

@@ -61,7 +61,7 @@ static void ask(struct node_group *group)
     const struct repair_request request = {
         .group = group->id,
         .replica = group->replica.id,
-        .index_min = TL_MAX(group->log.base_index, 1u),
+        .index_min = TL_MAX(node_group_table_index_min(group), 1u),
     };
     node_repair_send(node, source->id, &request);
 }

@@ -79,6 +79,8 @@ enum tl_err log_store_fail(const struct log_store *store, int rc, const char *ca
                            raft_group group, raft_index index, struct tl_fault *fault)
 {
     TL_ASSERT(rc != MDB_SUCCESS);
+    /* The store never causes these errors in an intact file. */
+    if (rc == MDB_KEYEXIST || rc == MDB_BAD_TXN || rc == MDB_BAD_VALSIZE) rc = MDB_CORRUPTED;
     if (rc == MDB_NOTFOUND) {
         tl_fault_set(fault, store->path, group, index, "%s: it is missing", call);
         return TL_ERR_CORRUPT;
@@ -597,7 +599,12 @@ static enum tl_err open_env(struct log_store *store, const struct log_store_opti
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_env_open", UINT32_MAX, 0, fault);
     }
-    return load(store, options->dir, fault);
+    store->map = (struct lmdb_map){.dir = store->path, .marks_store = true};
+    lmdb_map_catch_assertions(&store->map, store->env);
+    (void)lmdb_map_set_current(&store->map);
+    err = load(store, options->dir, fault);
+    (void)lmdb_map_set_current(NULL);
+    return err;
 }
 
 enum tl_err log_store_open(const struct log_store_options *options, struct log_store **out_store,
@@ -698,7 +705,9 @@ enum tl_err log_store_base_conf(struct log_store *store, raft_group group, raft_
     if (rc != MDB_SUCCESS) {
         return load_fail(&load, rc, "mdb_txn_begin", 0);
     }
+    (void)lmdb_map_set_current(&store->map);
     enum tl_err err = read_base_conf(&load, base, out_conf);
+    (void)lmdb_map_set_current(NULL);
     mdb_txn_abort(load.txn);
     return err;
 }
@@ -717,7 +726,10 @@ enum tl_err log_store_recover(struct log_store *store, raft_group group,
                               .group = found,
                               .has_tail = atomic_load(&store->has_tail),
                               .fault = out_fault};
-    return recover_group(&load, out_info);
+    (void)lmdb_map_set_current(&store->map);
+    enum tl_err err = recover_group(&load, out_info);
+    (void)lmdb_map_set_current(NULL);
+    return err;
 }
 
 uint32_t log_store_groups(const struct log_store *store,

@@ -21,6 +21,8 @@
 /* Upper bound of the leaf and branch pages that the deletion of one record frees by merging, in
  * addition to its overflow pages. */
 #define FREED_TREE_PAGES_MAX 4u
+/* The size after which a commit stops deleting the entries before a damaged entry. */
+#define DROP_BYTES_MAX (8u * 1024u * 1024u)
 
 enum tl_err log_commit_corrupt(const struct log_commit *commit, raft_index index,
                                const char *reason)
@@ -412,9 +414,8 @@ static bool exceeds_retention(const struct log_store *store, uint64_t retain_byt
 }
 
 /* Deletes the first record, if the retention allows it, and makes it the base; *out_bytes is 0
- * otherwise. The record is checked first, because a damaged record is reported and never deleted.
- */
-static enum tl_err delete_first(const struct log_commit *commit, const struct log_op *op,
+ * otherwise. A damaged record cannot become the base, so it stays, and is reported in the op. */
+static enum tl_err delete_first(const struct log_commit *commit, struct log_op *op,
                                 size_t *out_bytes)
 {
     struct log_state *state = &commit->group->pending;
@@ -427,22 +428,19 @@ static enum tl_err delete_first(const struct log_commit *commit, const struct lo
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(commit, rc, "reading the log's first record", index);
     }
-    if (!log_key_index(&key, &found) || found != index) {
-        return log_commit_corrupt(commit, index, "the log does not begin right after its base");
-    }
     uint64_t retain_bytes = retain_bytes_for(commit->store, op, index);
     *out_bytes = 0;
     if (!exceeds_retention(commit->store, retain_bytes, value.mv_size)) {
         return TL_OK;
     }
-    *out_bytes = value.mv_size;
     struct entry_header header;
-    enum tl_err err =
+    if (!log_key_index(&key, &found) || found != index ||
         log_entry_check_chain(commit->store, commit->group->group, index, log_val_bytes(&value),
-                              state->base.hash, &header, commit->fault);
-    if (err != TL_OK) {
-        return err;
+                              state->base.hash, &header, NULL) != TL_OK) {
+        op->out_damaged_index = index;
+        return TL_OK;
     }
+    *out_bytes = value.mv_size;
     rc = mdb_cursor_del(commit->cursor, 0);
     if (rc != MDB_SUCCESS) {
         return log_commit_fail(commit, rc, "deleting an old entry", index);
@@ -450,6 +448,19 @@ static enum tl_err delete_first(const struct log_commit *commit, const struct lo
     state->base = (struct raft_base){
         .index = index, .term = header.term, .hash = header.hash, .time_us = header.time_us};
     return log_commit_count_pages(commit);
+}
+
+/* Stores the base after old entries were deleted. */
+static enum tl_err finish_deletion(const struct log_commit *commit, struct log_op *op)
+{
+    const struct log_state *state = &commit->group->pending;
+    TL_ASSERT(state->base.index <= op->deletable); /* deleted entries are in the table */
+    op->out_base = state->base;                    /* out_has_base is set after the commit */
+    enum tl_err err = log_commit_put_base(commit, &state->base);
+    if (err == TL_OK && state->confs_count > 1) {
+        err = with_conf_cursor(commit, state->base.index, delete_old_confs);
+    }
+    return err;
 }
 
 static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op)
@@ -478,16 +489,72 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
         count++;
         bytes += last_bytes;
     }
-    if (state->base.index == base_index_before) {
-        return TL_OK;
+    return state->base.index == base_index_before ? TL_OK : finish_deletion(commit, op);
+}
+
+/* ---- damaged entries ---- */
+
+/* Returns whether a record that may be damaged can be deleted as entry `index`. Its key or its
+ * header must name that index. Its length must be that in its header, because otherwise LMDB's page
+ * may be damaged, and the deletion could move or free the wrong bytes. */
+static bool can_drop(const MDB_val *key, struct bytes record, raft_index index)
+{
+    if (record.count < ENTRY_HEADER_BYTES ||
+        entry_claimed_payload_bytes(record.data) != record.count - ENTRY_HEADER_BYTES) {
+        return false;
     }
-    TL_ASSERT(state->base.index <= op->deletable); /* deleted entries are in the table */
-    op->out_base = state->base;                    /* out_has_base is set after the commit */
-    enum tl_err err = log_commit_put_base(commit, &state->base);
-    if (err == TL_OK && state->confs_count > 1) {
-        err = with_conf_cursor(commit, state->base.index, delete_old_confs);
+    raft_index found;
+    struct entry_header header;
+    return log_key_index(key, &found) &&
+           (found == index || (entry_decode(record, &header) == TL_OK && header.index == index));
+}
+
+/* Deletes the first record even if it is damaged, and makes it the base. That base is valid only if
+ * *out_is_intact is true. Adds the record's size to *bytes. */
+static enum tl_err drop_first(const struct log_commit *commit, bool *out_is_intact, uint64_t *bytes)
+{
+    struct raft_base *base = &commit->group->pending.base;
+    raft_index index = base->index + 1;
+    MDB_val key;
+    MDB_val value;
+    int rc = mdb_cursor_get(commit->cursor, &key, &value, MDB_FIRST);
+    if (rc != MDB_SUCCESS) {
+        return log_commit_fail(commit, rc, "reading the log's first record", index);
     }
-    return err;
+    if (!can_drop(&key, log_val_bytes(&value), index)) {
+        return log_commit_corrupt(commit, index, "a page of the log is damaged");
+    }
+    struct entry_header header = {.index = 0};
+    *out_is_intact =
+        log_entry_check_chain(commit->store, commit->group->group, index, log_val_bytes(&value),
+                              base->hash, &header, NULL) == TL_OK;
+    *base = (struct raft_base){
+        .index = index, .term = header.term, .hash = header.hash, .time_us = header.time_us};
+    *bytes += value.mv_size;
+    rc = mdb_cursor_del(commit->cursor, 0);
+    return rc == MDB_SUCCESS ? TL_OK : log_commit_fail(commit, rc, "deleting an old entry", index);
+}
+
+/* Deletes entries up to op->damaged_index, or a part of them. The new base is an intact entry, or
+ * the table's last entry. */
+static enum tl_err drop_damaged(const struct log_commit *commit, struct log_op *op)
+{
+    struct log_state *state = &commit->group->pending;
+    TL_ASSERT(op->damaged_index <= op->deletable);
+    TL_ASSERT(op->flushed.index == op->deletable);
+    if (op->damaged_index <= state->base.index) return TL_OK;
+    enum tl_err err =
+        op->deletable > log_state_last_drained(state) ? log_tail_drain(commit) : TL_OK;
+    raft_index last = TL_MIN(op->damaged_index, state->base.index + LOG_DELETE_MAX);
+    uint64_t bytes = 0;
+    while (err == TL_OK && state->base.index < op->deletable) {
+        bool is_intact = false;
+        err = drop_first(commit, &is_intact, &bytes);
+        if (is_intact && (state->base.index >= last || bytes >= DROP_BYTES_MAX)) break;
+    }
+    if (state->base.index == op->deletable) state->base = op->flushed;
+    if (err == TL_OK) err = log_commit_count_pages(commit);
+    return err == TL_OK ? finish_deletion(commit, op) : err;
 }
 
 /* ---- the transaction ---- */
@@ -495,6 +562,7 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
 static enum tl_err change_log(struct log_commit *commit, struct log_op *op)
 {
     TL_ASSERT(commit->cursor != NULL);
+    if (op->damaged_index > 0) return drop_damaged(commit, op);
     enum tl_err err = TL_OK;
     if (op->truncate_from > 0) err = truncate_log(commit, op->truncate_from);
     for (uint32_t i = 0; i < op->entries_count && err == TL_OK; i++) {
@@ -529,6 +597,7 @@ static enum tl_err prepare_tail(struct log_commit *commit, const struct log_op *
 static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
 {
     op->out_has_base = false;
+    op->out_damaged_index = 0;
     op->out_base = (struct raft_base){.index = 0};
     if (op->outbox != NULL) {
         commit->group = NULL;
@@ -655,7 +724,9 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
         store->groups[i].pending = store->groups[i].durable;
     }
     struct tl_fault fault = {.group = UINT32_MAX};
+    (void)lmdb_map_set_current(&store->map);
     enum tl_err err = write_ops(store, ops, ops_count, &fault);
+    (void)lmdb_map_set_current(NULL);
     if (err != TL_OK) {
         return latch(store, err, &fault, out_fault);
     }

@@ -30,6 +30,7 @@
 #include <lmdb.h>
 #include <stdatomic.h>
 
+#include "../env/lmdb_crash.h"
 #include "trilith/base/prng.h"
 #include "trilith/store/log_store.h"
 
@@ -113,6 +114,7 @@ struct log_store {
     bool is_read_only;
     bool is_salvaging;
     char path[PATH_MAX]; /* path of the data file */
+    struct lmdb_map map; /* the current map of each thread that accesses the file's pages */
 
     /* Owned by the log writer thread. */
     enum tl_err latched;

@@ -236,7 +236,9 @@ enum tl_err log_store_outbox(struct log_store *store, struct outbox *out_outbox,
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_txn_begin", UINT32_MAX, 0, out_fault);
     }
+    (void)lmdb_map_set_current(&store->map);
     enum tl_err err = load_all(store, txn, out_outbox, out_fault);
+    (void)lmdb_map_set_current(NULL);
     mdb_txn_abort(txn); /* a read transaction has nothing to commit */
     if (err != TL_OK) outbox_clear(out_outbox);
     return err;

@@ -192,7 +192,9 @@ enum tl_err log_reader_read(struct log_reader *reader, raft_group group, raft_in
     if (rc != MDB_SUCCESS) {
         return fail(&read, rc, "mdb_txn_renew", first);
     }
+    (void)lmdb_map_set_current(&reader->store->map);
     enum tl_err err = read_group(&read);
+    (void)lmdb_map_set_current(NULL);
     mdb_txn_reset(reader->txn);
     if (err != TL_OK) {
         for (uint32_t i = 0; i < read.count; i++) buf_release(TL_TAKE(&out_entries[i]));

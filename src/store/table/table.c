@@ -30,8 +30,8 @@
 #include <unistd.h>
 
 #include "history_table.h"
+#include "../env/lmdb_crash.h"
 #include "../env/lmdb_env.h"
-#include "table_damage.h"
 
 #define GROUP_0_RESERVED_BYTES (1024 * 1024)
 #define RESERVED_BYTES (128 * 1024)
@@ -47,7 +47,7 @@ struct table {
     bool is_read_only;
     MDB_env *env; /* NULL in the stand-in for a damaged table */
     MDB_dbi dbi;
-    struct table_map map;
+    struct lmdb_map map;
     size_t page_bytes;
 
     /* Owned by the flusher thread during a flush, and otherwise by the thread that opened the
@@ -110,17 +110,17 @@ enum tl_err table_corrupt(const struct table *table, raft_index index, const cha
 static int cursor_get(const struct table *table, MDB_cursor *cursor, MDB_val *key, MDB_val *value,
                       MDB_cursor_op op)
 {
-    const struct table_map *outer = table_map_set_current(&table->map);
+    const struct lmdb_map *outer = lmdb_map_set_current(&table->map);
     int rc = mdb_cursor_get(cursor, key, value, op);
-    (void)table_map_set_current(outer);
+    (void)lmdb_map_set_current(outer);
     return rc;
 }
 
 static int get(const struct table *table, MDB_txn *txn, MDB_val *key, MDB_val *value)
 {
-    const struct table_map *outer = table_map_set_current(&table->map);
+    const struct lmdb_map *outer = lmdb_map_set_current(&table->map);
     int rc = mdb_get(txn, table->dbi, key, value);
-    (void)table_map_set_current(outer);
+    (void)lmdb_map_set_current(outer);
     return rc;
 }
 
@@ -408,13 +408,11 @@ static enum tl_err open_steps(struct table *table, const struct table_options *o
         return table_fail(table, rc, "mdb_env_open", out_fault);
     }
     if (options->is_read_only) return table_load(table, out_fault);
-    rc = mdb_env_set_userctx(table->env, &table->map);
-    if (rc == MDB_SUCCESS) rc = mdb_env_set_assert(table->env, table_map_on_assertion);
-    TL_ASSERT(rc == MDB_SUCCESS);             /* both fail only for a null pointer */
-    (void)table_map_set_current(&table->map); /* the address of the map is not known yet */
+    lmdb_map_catch_assertions(&table->map, table->env);
+    (void)lmdb_map_set_current(&table->map); /* the address of the map is not known yet */
     err = table_load(table, out_fault);
-    (void)table_map_set_current(NULL);
-    if (err == TL_OK) table_map_watch(&table->map);
+    (void)lmdb_map_set_current(NULL);
+    if (err == TL_OK) lmdb_map_watch(&table->map);
     return err;
 }
 
@@ -426,6 +424,7 @@ static struct table *table_allocate(const struct table_options *options)
     table->dir = strdup(options->dir);
     TL_ASSERT(table->dir != NULL);
     table->map.dir = table->dir;
+    table->map.marks_store = options->group == 0;
     table->group = options->group;
     table->is_read_only = options->is_read_only;
     return table;
@@ -471,10 +470,22 @@ void table_close(struct table *table)
         return;
     }
     TL_ASSERT(atomic_load(&table->readers_count) == 0); /* invariant 4 */
-    table_map_unwatch(&table->map);
+    lmdb_map_unwatch(&table->map);
     if (table->env != NULL) mdb_env_close(table->env);
     free(table->dir);
     free(table);
+}
+
+enum tl_err table_mark_damaged(const char *dir, struct tl_fault *out_fault)
+{
+    int error = lmdb_mark_create(dir, "");
+    if (error != 0) return lmdb_env_fail(error, "marking the table", dir, UINT32_MAX, out_fault);
+    return lmdb_env_sync_dir(dir, UINT32_MAX, out_fault);
+}
+
+bool table_is_marked_damaged(const char *dir)
+{
+    return lmdb_mark_exists(dir);
 }
 
 const char *table_dir(const struct table *table)
@@ -699,9 +710,9 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
         tl_fault_set(out_fault, table->dir, table->group, 0, "an earlier flush failed");
         return table->latched;
     }
-    (void)table_map_set_current(&table->map);
+    (void)lmdb_map_set_current(&table->map);
     table->latched = flush_steps(table, memtable, out_fault);
-    (void)table_map_set_current(NULL);
+    (void)lmdb_map_set_current(NULL);
     if (table->latched != TL_OK) {
         return table->latched;
     }

@@ -206,25 +206,32 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
     const char *address = job->member->address;
     long long found = count_since_start(job, "tables_damaged");
     long long repaired = count_since_start(job, "tables_repaired");
+    long long logs = count_since_start(job, "logs_damaged");
     uint64_t repairing = cli_groups_with_table(job->status, "repairing");
     uint64_t waiting = cli_groups_with_table(job->status, "damaged");
-    bool is_healthy = !has_failed(job) && found == 0 && (repairing | waiting) == 0;
+    bool has_damaged_table = found > 0 || (repairing | waiting) != 0;
+    bool is_healthy = !has_failed(job) && !has_damaged_table && logs == 0;
     if (cli->format == CLI_FORMAT_JSON) {
         (void)json_array_append_new(
             results,
-            json_pack("{s:s, s:b, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok", is_healthy,
-                      "found", (json_int_t)found, "repaired", (json_int_t)repaired, "repairing",
-                      cli_group_array(repairing), "without_healthy_peer", cli_group_array(waiting),
-                      "error", has_failed(job) ? job->error : NULL));
+            json_pack("{s:s, s:b, s:I, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok",
+                      is_healthy, "found", (json_int_t)found, "repaired", (json_int_t)repaired,
+                      "logs_damaged", (json_int_t)logs, "repairing", cli_group_array(repairing),
+                      "without_healthy_peer", cli_group_array(waiting), "error",
+                      has_failed(job) ? job->error : NULL));
     } else if (has_failed(job)) {
         (void)printf("%s: not checked: %s.\n", address, job->error);
     } else if (is_healthy) {
         (void)printf("%s: no damage.\n", address);
-    } else {
+    } else if (has_damaged_table) {
         (void)printf("%s: %lld damaged table%s found, %lld repaired, %d being repaired, %d waiting "
                      "without a healthy peer.\n",
                      address, found, found == 1 ? "" : "s", repaired,
                      __builtin_popcountll(repairing), __builtin_popcountll(waiting));
+    }
+    if (cli->format != CLI_FORMAT_JSON && logs > 0) {
+        (void)printf("%s: damaged log entries found; they are not needed, and are deleted.\n",
+                     address);
     }
     return is_healthy;
 }

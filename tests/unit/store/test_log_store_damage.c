@@ -1,4 +1,4 @@
-/* log_store: damage is reported, and never repaired, served, or mistaken for the end of the log. */
+/* log_store: damage is reported, and never served, or mistaken for the end of the log. */
 
 #include <criterion/criterion.h>
 #include <fcntl.h>
@@ -230,16 +230,53 @@ Test(log_store_damage, a_damaged_entry_is_not_deleted_by_the_retention)
     fixture_options.retain_bytes = 0;
     fixture_open();
     struct log_op op = {.group = 5, .hard_state = &committed, .deletable = 40};
-    cr_assert_eq(model_commit(model, &op), TL_ERR_CORRUPT);
-    assert_fault(20);
-    cr_assert_not(op.out_has_base);
-    struct log_op nothing = {.group = 5};
-    fixture_fault.index = 0;
-    cr_assert_eq(model_commit(model, &nothing), TL_ERR_CORRUPT, "latched");
-    assert_fault(20);
-    flip_entry(20, 100);
+    cr_assert_eq(model_commit(model, &op), TL_OK);
+    cr_assert_eq(op.out_damaged_index, 20);
+    cr_assert_eq(op.out_base.index, 19);
+}
+
+static enum tl_err drop(raft_index damaged_index, raft_index flushed_index)
+{
+    const struct buf *entry = model->entries[flushed_index];
+    struct log_op op = {.group = 5,
+                        .deletable = flushed_index,
+                        .damaged_index = damaged_index,
+                        .flushed = {.index = flushed_index,
+                                    .term = entry_term(entry),
+                                    .hash = entry_hash(entry),
+                                    .time_us = entry_time_us(entry)}};
     fixture_open();
-    model_assert_stored(model, "nothing was deleted");
+    return model_commit(model, &op);
+}
+
+Test(log_store_damage, the_base_moves_to_an_intact_entry_after_the_damaged_entry)
+{
+    flip_entry(20, 45);
+    cr_assert_eq(drop(20, 40), TL_OK);
+    cr_assert_leq(model->base.index, 22);
+    fixture_reopen();
+    model_assert_stored(model, "after the deletion");
+}
+
+Test(log_store_damage, the_base_comes_from_the_table_if_its_last_entry_is_damaged)
+{
+    flip_entry(40, 45);
+    cr_assert_eq(drop(40, 40), TL_OK);
+    cr_assert_eq(model->base.index, 40);
+    fixture_reopen();
+    model_assert_stored(model, "after the deletion");
+}
+
+Test(log_store_damage, a_record_of_the_wrong_length_is_not_deleted)
+{
+    raft_index index = 20;
+    edit((struct edit){.database = "log.5",
+                       .key = &index,
+                       .key_bytes = sizeof index,
+                       .with = (const uint8_t[100]){0},
+                       .with_bytes = 100});
+    cr_assert_eq(drop(20, 40), TL_ERR_CORRUPT);
+    assert_fault(20);
 }
 
 Test(log_store_damage, a_damaged_entry_before_a_truncation_stops_it)

@@ -1,0 +1,127 @@
+/* lmdb_crash.c - creates the marker file `damaged` when LMDB crashes: FORMAT.md 1 and 3.
+ *
+ * A signal handler creates the file, so only async-signal-safe functions are used for that, and the
+ * file's text is prepared in advance.
+ */
+
+#include "lmdb_crash.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#define MARK_NAME "/damaged"
+#define FILE_MODE 0600
+#define WATCHED_MAX 256u /* more than the number of tables that a node has open at once */
+#define MEMBERS_BYTES_MAX (RAFT_MEMBERS_MAX * 2u * ADDRESS_BYTES_MAX + 1u)
+
+static _Atomic(const struct lmdb_map *) watched[WATCHED_MAX];
+/* the environment that this thread is accessing, or NULL */
+static _Thread_local const struct lmdb_map *current;
+static const char *store_dir;
+static void (*assertion_handler)(const char *dir, const char *text);
+/* The lines of the data directory's marker file. A crash reads one copy while the other changes. */
+static char members_texts[2][MEMBERS_BYTES_MAX];
+static atomic_uint members_version;
+
+static bool make_path(const char *dir, char out_path[PATH_MAX])
+{
+    size_t count = strlen(dir);
+    if (count + sizeof MARK_NAME > PATH_MAX) return false;
+    memcpy(out_path, dir, count);
+    memcpy(out_path + count, MARK_NAME, sizeof MARK_NAME);
+    return true;
+}
+
+int lmdb_mark_create(const char *dir, const char *text)
+{
+    char path[PATH_MAX];
+    if (!make_path(dir, path)) return ENAMETOOLONG;
+    int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, FILE_MODE);
+    if (fd < 0) return errno == EEXIST ? 0 : errno;
+    if (text[0] != '\0') (void)!write(fd, text, strlen(text));
+    (void)close(fd); /* an incomplete file is a valid mark */
+    return 0;
+}
+
+bool lmdb_mark_exists(const char *dir)
+{
+    char path[PATH_MAX];
+    return make_path(dir, path) && access(path, F_OK) == 0;
+}
+
+void lmdb_map_watch(const struct lmdb_map *map)
+{
+    for (uint32_t i = 0; i < WATCHED_MAX; i++) {
+        const struct lmdb_map *none = NULL;
+        if (atomic_compare_exchange_strong(&watched[i], &none, map)) return;
+    }
+}
+
+void lmdb_map_unwatch(const struct lmdb_map *map)
+{
+    for (uint32_t i = 0; i < WATCHED_MAX; i++) {
+        if (atomic_load(&watched[i]) == map) atomic_store(&watched[i], NULL);
+    }
+}
+
+const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map)
+{
+    const struct lmdb_map *previous = current;
+    current = map;
+    return previous;
+}
+
+static bool mark(const struct lmdb_map *map)
+{
+    if (!map->marks_store) return lmdb_mark_create(map->dir, "") == 0;
+    return store_dir != NULL &&
+           lmdb_mark_create(store_dir, members_texts[atomic_load(&members_version) % 2]) == 0;
+}
+
+static void on_assertion(MDB_env *env, const char *text)
+{
+    const struct lmdb_map *map = mdb_env_get_userctx(env);
+    (void)mark(map); /* after a failure, the next process finds the damage again */
+    if (assertion_handler != NULL) assertion_handler(map->dir, text);
+}
+
+void lmdb_map_catch_assertions(struct lmdb_map *map, MDB_env *env)
+{
+    int rc = mdb_env_set_userctx(env, map);
+    if (rc == MDB_SUCCESS) rc = mdb_env_set_assert(env, on_assertion);
+    TL_ASSERT(rc == MDB_SUCCESS); /* both fail only for a null pointer */
+}
+
+void store_crash_init(const char *data_dir, void (*handler)(const char *dir, const char *text))
+{
+    store_dir = data_dir;
+    assertion_handler = handler;
+}
+
+void store_crash_set_members(const struct member *members, uint32_t count)
+{
+    TL_ASSERT(count <= RAFT_MEMBERS_MAX);
+    unsigned version = atomic_load(&members_version) + 1;
+    char *text = members_texts[version % 2];
+    size_t at = 0;
+    text[0] = '\0';
+    for (uint32_t i = 0; i < count; i++) {
+        at += (size_t)snprintf(text + at, MEMBERS_BYTES_MAX - at, "%s %s\n", members[i].address,
+                               members[i].peer_address);
+    }
+    atomic_store(&members_version, version);
+}
+
+bool store_record_crash(const void *address)
+{
+    const struct lmdb_map *found = current;
+    for (uint32_t i = 0; i < WATCHED_MAX; i++) {
+        const struct lmdb_map *map = atomic_load(&watched[i]);
+        if (map != NULL && (uintptr_t)address - map->begin < map->bytes) found = map;
+    }
+    return found != NULL && mark(found);
+}

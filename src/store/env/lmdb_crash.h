@@ -1,0 +1,40 @@
+/* lmdb_crash.h - attributes a crash inside LMDB to an environment (store_record_crash()).
+ *
+ * Thread:     any.
+ */
+
+#ifndef TL_STORE_LMDB_CRASH_H
+#define TL_STORE_LMDB_CRASH_H
+
+#include <lmdb.h>
+
+#include "trilith/store/crash.h"
+
+/* An environment, and the addresses at which its file is mapped if they are known. */
+struct lmdb_map {
+    const char *dir;
+    /* true for the log and the table of group 0, whose marker file is in the data directory */
+    bool marks_store;
+    uintptr_t begin;
+    size_t bytes;
+};
+
+/* These functions register and unregister a map, so that a crash at one of its addresses is
+ * attributed to its environment. The map is borrowed while it is registered. */
+void lmdb_map_watch(const struct lmdb_map *map);
+void lmdb_map_unwatch(const struct lmdb_map *map);
+
+/* Attributes any crash of this thread to the map; NULL ends the attribution. Returns the previous
+ * value. The address alone is not enough: a write transaction, for example, works on copies of the
+ * pages, which are outside the map. */
+const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map);
+
+/* Attributes the failed assertions of `env` to the map, which is borrowed until `env` is closed. */
+void lmdb_map_catch_assertions(struct lmdb_map *map, MDB_env *env);
+
+/* Creates the marker file `damaged` in `dir`, unless it exists. Returns 0 or an errno. An empty
+ * file is a valid mark, so the call needs no free block. */
+int lmdb_mark_create(const char *dir, const char *text);
+bool lmdb_mark_exists(const char *dir);
+
+#endif
