@@ -1,7 +1,7 @@
 /* data_dir_mark.c - marks a directory whose state differs from that of the other replicas, which
  * the cluster has refused, or which is damaged: FORMAT.md 1. A mark is a file of its own, so no
- * other file has to be rewritten. Marks are deleted only when a new identity is created
- * (data_dir.c). */
+ * other file has to be rewritten. Marks are deleted when a new identity is created (data_dir.c),
+ * and `damaged` also after a rebuild of the log. */
 
 #include <errno.h>
 #include <fcntl.h>
@@ -187,6 +187,13 @@ static bool read_members(const struct data_dir *dir, const char *name,
 bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_members)
 {
     return read_members(dir, NAME_DAMAGED, out_members);
+}
+
+void data_dir_unmark_damaged(const char *path)
+{
+    char mark[PATH_MAX];
+    (void)snprintf(mark, sizeof mark, "%s/" NAME_DAMAGED, path);
+    if (unlink(mark) == 0) (void)flush_directory(path);
 }
 
 void data_dir_former_members(const struct data_dir *dir, struct data_dir_members *out_members)

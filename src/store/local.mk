@@ -19,7 +19,8 @@ libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c
     src/store/log/log_store_internal.h src/store/log/log_store_outbox.c \
     src/store/log/log_store_read.c src/store/log/log_store_record.c \
     src/store/log/log_store_replica.c src/store/log/log_store_tail.c \
-    src/store/log/log_store_verify.c src/store/log/outbox.c
+    src/store/log/log_store_verify.c src/store/log/outbox.c \
+    include/trilith/store/log_rebuild.h src/store/log/log_store_rebuild.c
 libstore_a_SOURCES += src/store/memtable/arena.c src/store/memtable/arena.h \
     src/store/memtable/memtable.c src/store/memtable/memtable_internal.h \
     src/store/memtable/history.c

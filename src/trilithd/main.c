@@ -81,7 +81,7 @@ struct program {
     uv_signal_t signals[TL_COUNT_OF(stop_signals)];
     uv_timer_t http_guard; /* ends the wait for open HTTP connections */
     uv_check_t ready_watch;
-    bool is_damage_handled; /* true once this process has handled the marker file `damaged` */
+    enum store_repair repair;
     bool is_stopping;
     bool is_pump_stopping;
     bool is_pump_stopped;
@@ -578,21 +578,26 @@ static enum tl_err try_ports(const struct options *options, struct tl_fault *out
     return err;
 }
 
-/* Opens the node, after setting a damaged store aside if possible. If opening finds new damage, it
- * writes the marker file `damaged`, and this function tries once more. */
+/* Opens the node, after repairing a store that is marked as damaged. If opening finds damage, it
+ * writes that mark, and this function takes the next step of the repair. */
 static enum tl_err open_healthy_pump(struct program *program, struct tl_fault *out_fault)
 {
-    if (program->is_damage_handled) return open_pump(program, out_fault);
     const struct options *options = &program->options;
-    enum tl_err err = set_aside_if_damaged(options, program->security.credentials,
-                                           &program->is_damage_handled, out_fault);
-    if (err == TL_OK) err = open_pump(program, out_fault);
-    if (err != TL_ERR_CORRUPT || program->is_damage_handled) return err;
-    log_event(LOG_LEVEL_ERROR, "store_damaged", "file=\"%s\" reason=\"%s\"", out_fault->file,
-              out_fault->reason);
-    err = set_aside_if_damaged(options, program->security.credentials, &program->is_damage_handled,
-                               out_fault);
-    return err == TL_OK ? open_pump(program, out_fault) : err;
+    const struct credentials *credentials = program->security.credentials;
+    enum store_repair *repair = &program->repair;
+    enum tl_err err = TL_OK;
+    if (*repair == STORE_REPAIR_NONE)
+        err = repair_if_damaged(options, credentials, repair, out_fault);
+    while (err == TL_OK && (err = open_pump(program, out_fault)) == TL_ERR_CORRUPT) {
+        enum store_repair before = *repair;
+        if (before == STORE_REPAIR_ENDED) break;
+        log_event(LOG_LEVEL_ERROR, "store_damaged", "file=\"%s\" reason=\"%s\"", out_fault->file,
+                  out_fault->reason);
+        err = repair_if_damaged(options, credentials, repair, out_fault);
+        if (*repair == before) return TL_ERR_CORRUPT;
+    }
+    if (err == TL_OK && *repair == STORE_REPAIR_REBUILT) data_dir_unmark_damaged(options->data_dir);
+    return err;
 }
 
 /* Opens the node and the HTTP server. After a failure neither is open, and the data directory is as

@@ -1,4 +1,5 @@
-/* set_aside.c - asks the members whether they can do without a damaged store, and moves its files.
+/* set_aside.c - rebuilds a damaged log, or else moves the store's files if the members can do
+ * without the store.
  *
  * The node is not open yet and has nothing else to do, so the question uses blocking sockets. The
  * directory stays locked meanwhile. node/cluster/spare.c makes the member's decision.
@@ -8,18 +9,17 @@
 
 #include <limits.h>
 #include <netdb.h>
-#include <signal.h>
 #include <stdio.h>
 #include <sys/socket.h>
-#include <sys/wait.h>
 #include <unistd.h>
 #include <uv.h>
 
 #include "dial.h"
 #include "trilith/base/log.h"
-#include "trilith/store/crash.h"
+#include "trilith/node/node.h"
 #include "trilith/store/data_dir.h"
-#include "trilith/store/log_store.h"
+#include "trilith/store/log_rebuild.h"
+#include "trilith/store/table.h"
 #include "trilith/wire/frame.h"
 
 #define ASK_TIMEOUT_NS 5000000000ull
@@ -158,48 +158,84 @@ static const struct member *ask_all(const struct options *options, const struct 
 
 /* ---- the decision ---- */
 
-/* Returns the number of tentative writes in the log, or -1 if they cannot be read. */
-static int read_tentative_count(const struct options *options)
+struct tables {
+    const struct options *options;
+    const struct data_dir *dir;
+};
+
+static bool is_table_intact(struct table *table)
+{
+    struct table_reader *reader = NULL;
+    struct table_totals totals;
+    struct tl_fault fault;
+    raft_index index;
+    if (table_reader_create(table, &reader) != TL_OK) return false;
+    bool is_intact = table_reader_begin(reader, &index, &fault) == TL_OK;
+    if (is_intact) {
+        is_intact = table_verify(reader, NULL, NULL, &totals, &fault) == TL_OK;
+        table_reader_end(reader);
+    }
+    table_reader_destroy(reader);
+    return is_intact;
+}
+
+/* Implements log_rebuild.get_flushed. The table of group 0 is checked completely, because its
+ * damage causes the same mark as that of the log. */
+static bool get_flushed(void *context, raft_group group, uint64_t number, struct raft_base *out)
+{
+    const struct tables *tables = context;
+    char path[PATH_MAX];
+    struct tl_fault fault;
+    struct table *table = NULL;
+    const struct data_dir_table name = {.group = group, .number = number};
+    /* A table that is opened for writing is made durable first. */
+    const struct table_options options = {.dir = path,
+                                          .group = group,
+                                          .map_bytes = tables->options->maps.table_bytes,
+                                          .readers_max = 4};
+    if (data_dir_table_path(tables->dir, name, path, sizeof path, &fault) != TL_OK ||
+        table_is_marked_damaged(path) || table_open(&options, &table, &fault) != TL_OK) {
+        return false;
+    }
+    const struct group_state *state = table_state(table);
+    *out = (struct raft_base){.index = state->index,
+                              .term = state->term,
+                              .hash = state->chain_hash,
+                              .time_us = state->time_us};
+    bool is_intact = group != 0 || is_table_intact(table);
+    table_close(table);
+    return is_intact;
+}
+
+/* Returns whether the log was rebuilt. Sets *out_tentative_count to the number of tentative writes
+ * in the log, or to -1 if that is unknown. */
+static bool rebuild_log(const struct options *options, const struct data_dir *dir,
+                        int64_t *out_tentative_count)
 {
     char path[PATH_MAX];
     (void)snprintf(path, sizeof path, "%s/log", options->data_dir);
-    const struct log_store_options log_options = {.dir = path,
-                                                  .map_bytes = options->maps.log_bytes,
-                                                  .is_read_only = true,
-                                                  .is_salvaging = true};
-    struct log_store *log = NULL;
-    struct outbox outbox = {.count = 0};
-    struct tl_fault fault;
-    if (log_store_open(&log_options, &log, &fault) != TL_OK) return -1;
-    int count = log_store_outbox(log, &outbox, &fault) == TL_OK ? (int)outbox.count : -1;
-    outbox_clear(&outbox);
-    log_store_close(log);
-    return count;
-}
-
-/* Writes the number of tentative writes in the log, or "unknown". A child process reads them,
- * because LMDB may crash on the damaged file. */
-static void count_tentative(const struct options *options, char *out_text, size_t text_bytes)
-{
-    int fds[2];
-    int count = -1;
-    (void)snprintf(out_text, text_bytes, "unknown");
-    if (pipe(fds) != 0) return;
-    pid_t pid = fork();
-    if (pid == 0) {
-        store_crash_init(NULL, NULL);
-        (void)signal(SIGSEGV, _exit);
-        (void)signal(SIGBUS, _exit);
-        (void)signal(SIGABRT, _exit);
-        count = read_tentative_count(options);
-        _exit(write(fds[1], &count, sizeof count) < 0);
+    struct node_options defaults;
+    node_options_init(&defaults);
+    struct tables tables = {.options = options, .dir = dir};
+    struct log_rebuild rebuild = {.options = {.dir = path,
+                                              .map_bytes = options->maps.log_bytes,
+                                              .map_headroom_bytes = options->maps.headroom_bytes,
+                                              .prefill_bytes = defaults.log_prefill_bytes},
+                                  .get_flushed = get_flushed,
+                                  .context = &tables};
+    struct tl_fault fault = {.group = UINT32_MAX};
+    enum tl_err err = log_rebuild_run(&rebuild, &fault);
+    *out_tentative_count = rebuild.outbox_count;
+    if (err != TL_OK) {
+        log_event(LOG_LEVEL_WARN, "log_not_rebuilt", "reason=\"%s\"", fault.reason);
+        return false;
     }
-    (void)close(fds[1]);
-    if (read(fds[0], &count, sizeof count) == sizeof count && count >= 0) {
-        (void)snprintf(out_text, text_bytes, "%d", count);
+    for (raft_group group = 0; group < LOG_STORE_GROUPS_MAX; group++) {
+        if ((rebuild.shortened_groups >> group & 1) == 0) continue;
+        log_event(LOG_LEVEL_WARN, "flushed_entries_dropped", "group=%u", group);
     }
-    (void)close(fds[0]);
-    if (pid > 0) (void)waitpid(pid, NULL, 0);
+    log_event(LOG_LEVEL_WARN, "log_rebuilt", NULL);
+    return true;
 }
 
 static enum tl_err keep_store(const char *reason)
@@ -210,7 +246,8 @@ static enum tl_err keep_store(const char *reason)
 
 static enum tl_err set_aside(const struct options *options, const struct data_dir *dir,
                              const struct data_dir_members *marked,
-                             const struct credentials *credentials, struct tl_fault *out_fault)
+                             const struct credentials *credentials, int64_t tentative_count,
+                             struct tl_fault *out_fault)
 {
     if (data_dir_has_set_aside(dir)) return keep_store("the folder set-aside exists already");
     if (options->bootstrap_refusal[0] != '\0') {
@@ -220,8 +257,9 @@ static enum tl_err set_aside(const struct options *options, const struct data_di
     if (member == NULL) {
         return keep_store("no member confirms that every group has a quorum without this store");
     }
-    char count[16];
-    count_tentative(options, count, sizeof count);
+    char count[24] = "unknown";
+    if (tentative_count >= 0)
+        (void)snprintf(count, sizeof count, "%lld", (long long)tentative_count);
     /* Log before moving the files: after a crash, the next start completes the move but can no
      * longer count the writes. */
     log_event(LOG_LEVEL_WARN, "set_aside", "confirmed_by=%s tentative_writes_lost=%s",
@@ -230,20 +268,24 @@ static enum tl_err set_aside(const struct options *options, const struct data_di
     return data_dir_set_aside(dir, out_fault);
 }
 
-enum tl_err set_aside_if_damaged(const struct options *options,
-                                 const struct credentials *credentials, bool *out_is_marked,
-                                 struct tl_fault *out_fault)
+enum tl_err repair_if_damaged(const struct options *options, const struct credentials *credentials,
+                              enum store_repair *repair, struct tl_fault *out_fault)
 {
-    *out_is_marked = false;
     struct data_dir *dir;
     struct tl_fault fault;
+    if (*repair == STORE_REPAIR_ENDED) return TL_OK;
     /* If this fails, the directory is new, or opening the node reports the same problem. */
     if (data_dir_open_to_inspect(options->data_dir, &dir, &fault) != TL_OK) return TL_OK;
     struct data_dir_members marked;
-    *out_is_marked =
-        strcmp(data_dir_address(dir), options->address) == 0 && data_dir_damaged(dir, &marked);
-    enum tl_err err =
-        *out_is_marked ? set_aside(options, dir, &marked, credentials, out_fault) : TL_OK;
+    enum tl_err err = TL_OK;
+    if (strcmp(data_dir_address(dir), options->address) == 0 && data_dir_damaged(dir, &marked)) {
+        int64_t tentative_count = -1;
+        bool is_rebuilt =
+            *repair == STORE_REPAIR_NONE && rebuild_log(options, dir, &tentative_count);
+        *repair = is_rebuilt ? STORE_REPAIR_REBUILT : STORE_REPAIR_ENDED;
+        if (!is_rebuilt)
+            err = set_aside(options, dir, &marked, credentials, tentative_count, out_fault);
+    }
     data_dir_close(dir);
     return err;
 }

@@ -259,9 +259,12 @@ static void io_fail(void *context, int exit_code, const struct tl_fault *fault)
     }
     sim_trace(sim, "n%u must end: %d %s", node->number, exit_code, fault->reason);
     const struct node_group *group = node_find_group(node->node, fault->group);
-    if (group != NULL && fault->index != 0 && fault->index <= group->state.group.index &&
-        node->disk->logs[group->id].damaged != NULL && !node->disk->is_altered &&
-        fault->index == node->disk->logs[group->id].damaged_index) {
+    /* An entry may be applied between a client's query and the delayed exit. */
+    uint64_t damage_ns = node->node->log_queries.damage_ns;
+    bool is_delayed = damage_ns != 0 && node->node->now_ns >= damage_ns;
+    if (group != NULL && !is_delayed && fault->index != 0 &&
+        fault->index <= group->state.group.index && node->disk->logs[group->id].damaged != NULL &&
+        !node->disk->is_altered && fault->index == node->disk->logs[group->id].damaged_index) {
         sim_fail(sim, "[45] node %u ends because of an entry that it has applied", node->number);
     }
     bool has_waited = has_waited_for(sim, node->taken) || has_waited_for(sim, node->queue);

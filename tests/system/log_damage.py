@@ -6,6 +6,7 @@ log_damage.py [--only CASE] [--seed N] [--all-pages]
 
 import argparse
 import concurrent.futures
+import glob
 import os
 import random
 import re
@@ -159,6 +160,43 @@ def survives(node):
     return False
 
 
+def rebuilt(options=()):
+    """A single node repairs a zeroed page of flushed entries, but not one of entries that only the log has."""
+    def erase(node, value):
+        with open(log_path(node), "rb") as file:
+            for found in re.finditer(value, file.read(16 << 20)):
+                overwrite(node, found.start() // PAGE_BYTES, bytes(PAGE_BYTES))
+
+    with Cluster(1, options=list(options)) as cluster:
+        fill(cluster)
+        node = cluster.nodes[0]
+        term = node.request("GET", "/v1/status").json()["groups"][0]["term"]
+        stop(cluster)
+        erase(node, value_of(50))
+        erase(node, value_of(KEYS - 1))
+        assert survives(node) or survives(node)
+        assert "event=log_rebuilt" in node.log_text() and not os.path.exists(os.path.join(node.dir, "damaged"))
+        assert node.request("GET", "/v1/status").json()["groups"][0]["term"] > term
+        check_keys(node)
+
+        stop(cluster)
+        tables = glob.glob(os.path.join(node.dir, "kv.*"))
+        for table in tables:
+            shutil.copytree(table, node.dir + os.path.basename(table))
+        start(cluster)
+        assert node.put("last", b"only-in-the-log").status == 201
+        node.kill()
+        for table in tables:    # A flush may have happened.
+            shutil.rmtree(table)
+            os.rename(node.dir + os.path.basename(table), table)
+        erase(node, b"only-in-the-log")
+        assert not survives(node) and not survives(node) and "event=log_not_rebuilt" in node.log_text()
+
+
+def rebuilt_tail():
+    rebuilt(["--shards", "1"])
+
+
 def pages(nodes_count, args):
     """Overwrites one page at a time. A node of a cluster recovers; a single node may instead exit with code 4."""
     rng = random.Random(args.seed)
@@ -173,7 +211,7 @@ def pages(nodes_count, args):
             shutil.copytree(node.dir, saved)
         for page in numbers if args.all_pages else rng.sample(numbers, SAMPLE_PAGES):
             overwrite(node, page, rng.choice([bytes(PAGE_BYTES), rng.randbytes(PAGE_BYTES)]))
-            if any(survives(node) for _ in range(1 if nodes_count == 1 else 3)):
+            if any(survives(node) for _ in range(2 if nodes_count == 1 else 3)):
                 check_keys(node)
             else:
                 assert nodes_count == 1, f"page {page}"
@@ -192,7 +230,7 @@ def main():
     parser.add_argument("--all-pages", action="store_true")
     args = parser.parse_args()
     print(f"log_damage: seed {args.seed}", flush=True)
-    cases = {case.__name__: case for case in (leader_and_replaced_disk, every_log, single_node, tablets)}
+    cases = {case.__name__: case for case in (leader_and_replaced_disk, every_log, single_node, tablets, rebuilt, rebuilt_tail)}
     cases.update(pages_of_a_single_node=lambda: pages(1, args), pages_in_a_cluster=lambda: pages(3, args))
     with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:
         for result in [pool.submit(cases[name]) for name in ([args.only] if args.only else cases)]:

@@ -71,6 +71,7 @@ def fail_by_check(node):
         pass
     assert node.wait() == 4
     assert os.path.exists(path_of(node, "damaged"))
+    overwrite_head(*glob.glob(path_of(node, "kv.0.*", "data.mdb")))     # Otherwise the log might be rebuilt.
 
 
 def fails_in_place(node, reason):

@@ -125,6 +125,8 @@ TL_MUST_CHECK enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
 /* Reads the marker file `damaged`, and skips its invalid lines. Returns false if the file is absent
  * or unreadable. */
 bool data_dir_damaged(const struct data_dir *dir, struct data_dir_members *out_members);
+/* Deletes the marker file `damaged`. If the deletion is lost, the next start repeats the repair. */
+void data_dir_unmark_damaged(const char *path);
 /* Moves all files except the lock into DIR/set-aside, which must not exist yet. The caller then
  * closes the directory. After a crash or an error, data_dir_open() finishes the move. */
 TL_MUST_CHECK enum tl_err data_dir_set_aside(const struct data_dir *dir,

@@ -145,6 +145,15 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
     node_fail(node, fault);
 }
 
+static void mark_table(const struct node_group *group)
+{
+    struct tl_fault fault;
+    if (table_mark_damaged(group->storage.table_dir, &fault) == TL_OK) return;
+    /* The failure is harmless: after a restart the node detects the table's damage again. */
+    node_log(group->node, LOG_LEVEL_WARN, "table_not_marked", "group=%u reason=\"%s\"", group->id,
+             fault.reason);
+}
+
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
 {
     struct node *node = group->node;
@@ -152,6 +161,8 @@ void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_
      * because the data directory's recorded format version was checked at startup. */
     bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
     if (!is_damage || group->id == 0) {
+        /* This mark keeps the next start from repairing only the log. */
+        if (is_damage && !node->is_failed) mark_table(group);
         node_store_fail(node, err, fault);
         return;
     }
@@ -166,12 +177,7 @@ void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_
     node->requests.has_new = true;
     node_log(node, LOG_LEVEL_ERROR, "table_damaged", "group=%u dir=\"%s\" reason=\"%s\"", group->id,
              group->storage.table_dir, fault->reason);
-    struct tl_fault mark_fault;
-    if (table_mark_damaged(group->storage.table_dir, &mark_fault) != TL_OK) {
-        /* The failure is harmless: after a restart the node detects the table's damage again. */
-        node_log(node, LOG_LEVEL_WARN, "table_not_marked", "group=%u reason=\"%s\"", group->id,
-                 mark_fault.reason);
-    }
+    mark_table(group);
 }
 
 void node_report_read_error(struct node *node, raft_group group, enum tl_err err,

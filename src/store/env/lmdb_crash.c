@@ -77,7 +77,8 @@ const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map)
 
 static bool mark(const struct lmdb_map *map)
 {
-    if (!map->marks_store) return lmdb_mark_create(map->dir, "") == 0;
+    bool is_marked = map->marks_table && lmdb_mark_create(map->dir, "") == 0;
+    if (!map->marks_store) return is_marked;
     return store_dir != NULL &&
            lmdb_mark_create(store_dir, members_texts[atomic_load(&members_version) % 2]) == 0;
 }

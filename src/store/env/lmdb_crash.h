@@ -13,8 +13,8 @@
 /* An environment, and the addresses at which its file is mapped if they are known. */
 struct lmdb_map {
     const char *dir;
-    /* true for the log and the table of group 0, whose marker file is in the data directory */
-    bool marks_store;
+    bool marks_table; /* true for a table, which has a marker file in `dir` */
+    bool marks_store; /* true if the data directory is marked: the log and the table of group 0 */
     uintptr_t begin;
     size_t bytes;
 };

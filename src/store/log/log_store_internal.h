@@ -9,6 +9,7 @@
  *   log_store_outbox.c   the stored outbox
  *   log_store_tail.c     the tail that all groups share
  *   log_store_read.c     readers
+ *   log_store_rebuild.c  a new file from the needed records of a damaged file
  *   log_store_verify.c   the check of a whole log
  *
  * Invariants, for every group:

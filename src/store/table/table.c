@@ -424,6 +424,7 @@ static struct table *table_allocate(const struct table_options *options)
     table->dir = strdup(options->dir);
     TL_ASSERT(table->dir != NULL);
     table->map.dir = table->dir;
+    table->map.marks_table = true;
     table->map.marks_store = options->group == 0;
     table->group = options->group;
     table->is_read_only = options->is_read_only;
