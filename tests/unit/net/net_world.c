@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include "trilith/base/prng.h"
+#include "trilith/store/crash.h"
 #include "trilith/store/table.h"
 #include "trilith/node/status.h"
 
@@ -561,4 +562,10 @@ void world_read(int fd, uint8_t *bytes, size_t count)
             world_run_for(1);
         }
     }
+}
+
+void store_crash_set_members(const struct member *members, uint32_t count)
+{
+    (void)members;
+    (void)count;
 }
