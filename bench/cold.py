@@ -42,7 +42,7 @@ class ColdCluster(Cluster):
     def __init__(self, arguments):
         self.arguments, self.disk_rate = arguments, None
         shards = ["--shards", str(arguments.shards)] if arguments.shards else []
-        super().__init__(3, [*shards, "--scrub-interval", "0s"], start=False)
+        super().__init__(3, [*shards, "--scrub-interval", "0s", "--skip-start-check"], start=False)
 
     def make_nodes(self, count):
         """A data directory belongs to its address, so kept data determines the ports."""

@@ -74,6 +74,16 @@ groups:
           summary: "{{ $labels.instance }} has found a damaged table"
           description: "The node repairs the table from another replica. Check its disk and memory; the event table_damaged in its log has the reason."
 
+      - alert: TrilithDiskDamaged
+        expr: >
+          increase(trilith_pages_rewritten_total[1h]) > 0
+          or increase(trilith_logs_damaged_total[1h]) > 0
+          or (trilith_logs_damaged_total > 0 and trilith_uptime_seconds < 3600)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged pages or log entries"
+          description: "No data is lost, but the disk may be failing. The events pages_rewritten and log_entry_damaged in the node's log have the details."
+
       - alert: TrilithTableNotRepaired
         expr: trilith_damaged_tables > 0
         for: 15m

@@ -1279,7 +1279,8 @@ paths:
                     properties:
                       running: {type: boolean}
                       completed: {type: integer, description: Complete scrubs since the node started}
-                      age_s: {type: integer, description: 'Seconds since the last complete scrub, or since the node started'}
+                      age_s: {type: integer, description: 'Seconds since the last complete scrub, or since the data directory was created'}
+                  pages_rewritten: {type: integer, description: 'Pages that scrubs found damaged on the disk, and rewrote from memory'}
                   tables_damaged: {type: integer, description: Tables found to be damaged since the node started}
                   tables_repaired: {type: integer, description: Tables repaired since the node started}
                   logs_damaged: {type: integer, description: Times that a log had damaged entries that were not needed}
@@ -3389,5 +3390,6 @@ components:
           type: string
           enum: [ok, repairing, damaged]
           description: A damaged table is repairing if a peer with an intact replica is connected
+        table_checked: {type: boolean, description: False until the node has verified the table after its start}
         format_version: {type: integer, description: The number of the newest stored formats that the group may use}
         replay_left: {type: integer}

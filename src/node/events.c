@@ -256,7 +256,8 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
      * leader uses these values, for leadership transfers, and it gets messages from each peer
      * several times a second, so it is enough to update them with each message. */
     raft_set_peer_disk_age(raft, message.from, (uint64_t)peer->log_commit_age_ms * 1000000);
-    raft_set_peer_unfit(raft, message.from, is_unfit || (peer->damaged >> group->id & 1) != 0);
+    raft_set_peer_unfit(raft, message.from,
+                        is_unfit || ((peer->damaged | peer->unchecked) >> group->id & 1) != 0);
     raft_message(raft, &message);
     return TL_OK;
 }

@@ -280,7 +280,6 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     node->histories.bytes_max = options->history_bytes;
     node->histories.block_bytes = (size_t)node_limit(node, HISTORY_BLOCK_BYTES);
     node_enter(node);
-    node_scrub_init(node);
     node->bootstrap.view_count = TL_MIN(options->view_count, RAFT_MEMBERS_MAX);
     for (uint32_t i = 0; i < node->bootstrap.view_count; i++)
         node->bootstrap.view[i].member = options->view[i];
@@ -291,6 +290,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     }
     enum tl_err err = open_stores(node, out_fault);
     if (err == TL_OK) err = recover(node, out_fault);
+    if (err == TL_OK) err = node_scrub_open(node, out_fault);
     if (err == TL_OK && node->groups_count == 0) {
         err = node_bootstrap_init(node, options->bootstrap_refusal, out_fault);
     }

@@ -21,7 +21,7 @@ struct views *node_views(struct node *node, raft_group group)
 bool node_serves(const struct node *node, raft_group group)
 {
     const struct node_group *found = node_find_group(node, group);
-    return found != NULL && node_group_serves(found);
+    return found != NULL && node_group_serves(found) && !node_group_defers_reads(found);
 }
 
 uint64_t node_applied_time_us(const struct node *node, raft_group group)
@@ -152,7 +152,9 @@ void node_get_status(const struct node *node, struct node_status *out_status)
         .tentative_bytes = node->outbox.entries.bytes,
         .formats = node_formats(node),
         .is_scrubbing = node->scrub.pending != 0 || node->scrub.is_requested,
-        .scrub_age_s = (node_monotonic_ns(node) - node->scrub.ended_ns) / 1000000000,
+        .scrub_age_s =
+            (node->scrub.age_at_start_ns + node_monotonic_ns(node) - node->scrub.ended_ns) /
+            1000000000,
         .defrag = node->snapshots.defrag,
         .has_set_aside = data_dir_has_set_aside(node->store.data_dir),
     };
@@ -233,6 +235,7 @@ void node_get_group_status(const struct node *node, raft_group group,
         .file_bytes = table_file_bytes(found->storage.table),
         .history_first = found->state.history != NULL ? history_first(found->state.history) : 0,
         .is_damaged = found->repair.is_damaged,
+        .is_unchecked = found->repair.is_unchecked,
         .has_healthy_peer = found->repair.is_damaged && node_group_has_healthy_peer(found),
         .frozen_count = views_frozen_count(found->storage.views),
         .space_lack = node_group_refusal(found, true),

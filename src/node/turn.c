@@ -93,7 +93,7 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
         struct node_group *group = node->groups[i];
         if (node_group_input(group) == NULL) return;
         node_group_begin_reads(group);
-        if (group->repair.is_damaged) node_group_hand_over(group);
+        if (group->repair.is_damaged || group->repair.is_unchecked) node_group_hand_over(group);
         node_group_yield(group);
         node_group_copy_mark(group);
         node_group_expire(group);

@@ -5,6 +5,7 @@
 
 #include "trilith/store/data_dir.h"
 
+#define NAME_IDENTITY "identity"
 #define NAME_LOCK "lock"
 #define NAME_DAMAGED "damaged"
 #define NAME_ASIDE "set-aside"

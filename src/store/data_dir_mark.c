@@ -1,7 +1,7 @@
 /* data_dir_mark.c - marks a directory whose state differs from that of the other replicas, which
  * the cluster has refused, or which is damaged: FORMAT.md 1. A mark is a file of its own, so no
  * other file has to be rewritten. Marks are deleted when a new identity is created (data_dir.c),
- * and `damaged` also after a rebuild of the log. */
+ * and after a repair. */
 
 #include <errno.h>
 #include <fcntl.h>
@@ -9,6 +9,7 @@
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "data_dir_aside.h"
@@ -18,6 +19,7 @@
 
 #define NAME_DIVERGED "diverged"
 #define NAME_REFUSED "refused"
+#define NAME_SCRUBBED "scrubbed"
 #define MARK_BYTES_MAX 64u
 #define MEMBER_LINE_BYTES_MAX (2u * ADDRESS_BYTES_MAX + 1u)
 #define FILE_MODE 0600
@@ -84,6 +86,13 @@ enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
     tl_fault_set(out_fault, data_dir_path(dir), group, index, "marking the directory: %s",
                  strerror(error));
     return lmdb_env_error(error);
+}
+
+void data_dir_unmark_diverged(const struct data_dir *dir)
+{
+    char path[PATH_MAX];
+    if (mark_path(dir, NAME_DIVERGED, path) == TL_OK && unlink(path) == 0)
+        (void)flush_directory(data_dir_path(dir));
 }
 
 enum tl_err data_dir_mark_refused(const struct data_dir *dir, struct tl_fault *out_fault)
@@ -206,6 +215,33 @@ bool data_dir_has_set_aside(const struct data_dir *dir)
     char path[PATH_MAX];
     return find_mark(dir, NAME_ASIDE, path, NULL) != TL_ERR_NOT_FOUND ||
            find_mark(dir, NAME_ASIDE_PART, path, NULL) != TL_ERR_NOT_FOUND;
+}
+
+/* ---- scrubbed ---- */
+
+uint64_t data_dir_scrubbed_us(const struct data_dir *dir)
+{
+    static const char *const names[] = {NAME_SCRUBBED, NAME_IDENTITY};
+    for (size_t i = 0; i < TL_COUNT_OF(names); i++) {
+        char path[PATH_MAX];
+        struct stat status;
+        if (mark_path(dir, names[i], path) != TL_OK || stat(path, &status) != 0) continue;
+        if (status.st_mtim.tv_sec < 0) return 0;
+        return (uint64_t)status.st_mtim.tv_sec * 1000000 + (uint64_t)status.st_mtim.tv_nsec / 1000;
+    }
+    return 0;
+}
+
+void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us)
+{
+    char path[PATH_MAX];
+    if (mark_path(dir, NAME_SCRUBBED, path) != TL_OK) return;
+    int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
+    if (fd < 0) return;
+    const struct timespec time = {.tv_sec = (time_t)(time_us / 1000000),
+                                  .tv_nsec = (long)(time_us % 1000000 * 1000)};
+    (void)futimens(fd, (const struct timespec[]){time, time});
+    (void)close(fd);
 }
 
 /* ---- secured ---- */

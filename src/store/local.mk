@@ -13,7 +13,7 @@ libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/stor
     src/store/env/lmdb_tree.h src/store/env/lmdb_page.h src/store/env/lmdb_walk.c \
     src/store/env/lmdb_walk.h
 libstore_a_SOURCES += include/trilith/store/crash.h src/store/env/lmdb_crash.c \
-    src/store/env/lmdb_crash.h
+    src/store/env/lmdb_crash.h src/store/env/file_check.c include/trilith/store/file_check.h
 libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c \
     src/store/log/log_store_file.c src/store/log/log_store_install.c \
     src/store/log/log_store_internal.h src/store/log/log_store_outbox.c \
@@ -81,6 +81,7 @@ tests_unit_test_prefetch_LDFLAGS = -Wl,--wrap=madvise
 check_PROGRAMS += tests/unit/test_snapshot
 tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \
     tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/test_snapshot.c \
+    tests/unit/store/test_file_check.c \
     tests/unit/store/test_table_verify.c tests/lib/full_table.h tests/lib/lmdb_fault.h \
     tests/lib/sys_fault.h tests/lib/tmpdir.h
 tests_unit_test_snapshot_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \

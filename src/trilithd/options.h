@@ -66,6 +66,7 @@ struct options {
     bool has_tentative_writes;
     bool awaits_restore;
     uint64_t scrub_interval_ns;
+    bool skips_start_check;
     bool has_string_lists;
     bool is_log_json;
     enum log_level log_level;

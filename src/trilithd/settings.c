@@ -121,6 +121,10 @@ static const struct {
                                 {NULL, NULL},
                                 "Time between two background checks of all stored data; 0s "
                                 "disables them (24h)"},
+    [SETTING_SKIP_START_CHECK] = {"skip-start-check",
+                                  NULL,
+                                  {NULL, NULL},
+                                  "Do not read and verify the tables after the start"},
     [SETTING_REQUEST_TIMEOUT] = {"request-timeout",
                                  "TIME",
                                  {NULL, NULL},

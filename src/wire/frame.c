@@ -411,8 +411,9 @@ struct buf *report_encode(const struct report *report)
 {
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     uint32_t group_bytes = report_group_bytes(report);
-    struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-                                    REPORT_TAIL_BYTES + REPORT_RATES_BYTES);
+    struct buf *frame =
+        frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
+                    REPORT_TAIL_BYTES + REPORT_RATES_BYTES + sizeof report->unchecked);
     write_u64(frame, report->placement_epoch);
     write_u32(frame, report->groups_count);
     write_u32(frame, group_bytes);
@@ -431,6 +432,7 @@ struct buf *report_encode(const struct report *report)
         write_u32(frame, report->rates[i].reads_per_s);
         write_u32(frame, report->rates[i].writes_per_s);
     }
+    if (report->unchecked != 0) write_u64(frame, report->unchecked);
     frame_seal(frame, FRAME_REPORT);
     return frame;
 }
@@ -483,12 +485,16 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     report.group_0_revision = read_u64(&reader);
     report.free_bytes = read_u64(&reader);
     report.map_free_bytes = read_u64(&reader);
-    if (reader_left(&reader) > 0) {
+    if (reader_left(&reader) > sizeof report.unchecked) {
         for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
             report.rates[i].reads_per_s = read_u32(&reader);
             report.rates[i].writes_per_s = read_u32(&reader);
         }
         if (!report_has_rates(&report)) return TL_ERR_INVALID;
+    }
+    if (reader_left(&reader) > 0) {
+        report.unchecked = read_u64(&reader);
+        if (report.unchecked == 0) return TL_ERR_INVALID;
     }
     if (!reader_is_done(&reader)) return TL_ERR_INVALID;
     *out_report = report;

@@ -4,6 +4,7 @@ check_LIBRARIES += libsim.a
 libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c \
     tests/sim/event_heap.c tests/sim/event_heap.h tests/sim/full.c tests/sim/host.c \
     tests/sim/liveness.c tests/sim/mem_data_dir.c tests/sim/mem_disk.c tests/sim/mem_disk.h \
+    tests/sim/mem_file_check.c \
     tests/sim/mem_log_store.c tests/sim/mem_snapshot.c tests/sim/mem_table.c tests/sim/model.c \
     tests/sim/model.h tests/sim/members.c tests/sim/moments.c tests/sim/nemesis.c \
     tests/sim/network.c tests/sim/oracle.c tests/sim/oracle_ack.c tests/sim/oracle_conf.c \

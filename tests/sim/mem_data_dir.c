@@ -104,6 +104,21 @@ enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
     return TL_OK;
 }
 
+void data_dir_unmark_diverged(const struct data_dir *dir)
+{
+    dir->disk->is_diverged = false;
+}
+
+uint64_t data_dir_scrubbed_us(const struct data_dir *dir)
+{
+    return dir->disk->scrubbed_us;
+}
+
+void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us)
+{
+    dir->disk->scrubbed_us = time_us;
+}
+
 enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
                               raft_index *out_index, struct tl_fault *out_fault)
 {

@@ -83,6 +83,7 @@ struct mem_disk {
     struct store_id store_id;
     char address[ADDRESS_BYTES_MAX];
     bool is_refused;
+    uint64_t scrubbed_us;
     bool is_diverged;
     raft_group diverged_group;
     raft_index diverged_index;

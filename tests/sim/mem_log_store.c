@@ -564,6 +564,13 @@ struct hash128 log_reader_previous_hash(const struct log_reader *reader)
     return reader->previous_hash;
 }
 
+enum tl_err log_reader_pin(struct log_reader *reader, struct tl_fault *out_fault)
+{
+    (void)reader; /* a simulated log has no pages that could be reused */
+    (void)out_fault;
+    return TL_OK;
+}
+
 enum tl_err log_reader_verify(struct log_reader *reader, raft_group group,
                               bool (*on_progress)(void *context, raft_index index, raft_index last),
                               void *context, struct tl_fault *out_fault)

@@ -30,6 +30,7 @@
 #define log_reader_destroy lmdb_log_reader_destroy
 #define log_reader_read lmdb_log_reader_read
 #define log_reader_previous_hash lmdb_log_reader_previous_hash
+#define log_reader_pin lmdb_log_reader_pin
 #define log_reader_verify lmdb_log_reader_verify
 
 /* A simulated crash does not lose the page cache, so a flush would only take time. */

@@ -48,6 +48,7 @@ CAUSES = {
     "TrilithReplicasDiffer": {r"_digest_differing_members\{": ONE},
     "TrilithStoreSetAside": {r"^trilith_set_aside\{": ONE},
     "TrilithTableDamaged": {r"^trilith_tables_damaged_total\{": RISES},
+    "TrilithDiskDamaged": {r"^trilith_pages_rewritten_total\{": RISES},
     "TrilithTableNotRepaired": {r"^trilith_damaged_tables\{": ONE},
     "TrilithScrubTooOld": {r"^trilith_scrub_age_seconds\{": f"300000x{STEPS}"},
     "TrilithLeaderChangesOften": {r"_leader_changes_total\{": RISES},

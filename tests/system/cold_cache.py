@@ -292,7 +292,7 @@ def need_eviction():
 def run_kind(kind, parts):
     """Returns the failures. A failed part does not prevent the figures of the next ones."""
     failures = []
-    with Cluster(3, [*KINDS[kind], "--scrub-interval", "0s"]) as cluster:
+    with Cluster(3, [*KINDS[kind], "--scrub-interval", "0s", "--skip-start-check"]) as cluster:
         table = Table(cluster, kind)
         table.fill()
         for table.part in parts:

@@ -43,7 +43,7 @@ TESTS += $(sanitized_system_tests) $(release_system_tests)
 # Each test has a target system-NAME, so that `make -j` runs several at once. The longest tests start first.
 SYSTEM_TESTS = resharding readiness dashboard members
 SYSTEM_TESTS += admin_commands alerts archive backup balancer_cli clocks cold_cache compat_causal compat_key_value_store \
-    compat_kvs crash demo deployment dns_names documents etcd_clients etcd_differential etcd_hostile experiments export \
+    compat_kvs crash demo deployment disk_damage dns_names documents etcd_clients etcd_differential etcd_hostile experiments export \
     failover fsync growth h2o handover hostile http2 image lab large_restart library locks loop_latency moves node_config \
     old_names overview power_cut quickstart repair routing security security_clients security_hostile security_procedures \
     service sessions shards shards_status slow_flush small_machines snapshot space tentative upgrade watches
@@ -51,7 +51,7 @@ SYSTEM_TESTS += admin_commands alerts archive backup balancer_cli clocks cold_ca
 # These tests are not about disks. If MEMORY_DIR names a directory on a tmpfs, they keep their data there. Their many
 # nodes would keep a disk busy, and a disk that stalls for all nodes at once causes elections and timeouts.
 MEMORY_TESTS = admin_commands alerts backup balancer_cli compat_causal compat_key_value_store compat_kvs dashboard \
-    deployment dns_names documents etcd_clients etcd_differential etcd_hostile experiments export failover growth hostile http2 \
+    deployment disk_damage dns_names documents etcd_clients etcd_differential etcd_hostile experiments export failover growth hostile http2 \
     library locks members node_config old_names overview readiness repair resharding routing security security_clients \
     security_hostile security_procedures sessions shards shards_status tentative upgrade watches
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
@@ -72,11 +72,12 @@ system-power-cut-planted: $(system_test_needs)
 
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
-LONG_TESTS = backup clocks crash failover handover hostile large_restart links log_verify loop_latency members \
+LONG_TESTS = backup clocks crash disk_damage failover handover hostile large_restart links log_verify loop_latency members \
     power_cut repair resharding slow_flush snapshot soak tentative upgrade
 long-backup: OPTIONS = --rows 1000000 --only shapes
 long-clocks: OPTIONS = --seeds 50
 long-crash: OPTIONS = --rounds 100
+long-disk_damage: OPTIONS = --only rounds --rounds 200
 long-failover: OPTIONS = --tries 20
 long-handover: OPTIONS = --tries 20 --rounds 5 --long
 long-hostile: OPTIONS = --seconds 10

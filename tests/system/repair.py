@@ -294,7 +294,7 @@ def restart_until_healthy(cluster, node, what):
 
 def flip_structure(args, chance):
     """A flip may be harmless: a changed branch key may still separate its pages. A changed page number in a branch
-    node can lead to another valid page, which no checksum reveals. Responses may then be wrong until the scrub."""
+    node can lead to an outdated copy of a page, which no checksum reveals. Responses may then be wrong until the scrub."""
     parts = ("branch key", "leaf node header", "branch node header")
     flips = [(parts[n % len(parts)], None) for n in range(max(args.flips // 3, len(parts)))]
     flips.append(("leaf node header", (4, 2)))      # F_DUPDATA makes LMDB follow a null pointer.

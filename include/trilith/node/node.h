@@ -204,6 +204,7 @@ struct node_options {
     size_t history_bytes;         /* --history; default 64 MiB */
     bool awaits_restore;          /* --await-restore */
     uint64_t scrub_interval_ns;   /* --scrub-interval; default 24 h; 0 to scrub only on request */
+    bool skips_start_check;       /* --skip-start-check */
     /* The highest format version of a new cluster; default FORMATS_NEWEST, less in tests. */
     uint8_t bootstrap_formats;
     /* The free space that the leader and a quorum need to accept writes that may add data; default

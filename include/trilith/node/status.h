@@ -47,6 +47,7 @@ struct node_group_status {
     uint64_t history_first; /* the first revision that this node can deliver to a watch, or 0 */
     bool is_damaged;        /* true if the table on this node is damaged */
     bool has_healthy_peer;  /* true if is_damaged and a connected member can replace the table */
+    bool is_unchecked;      /* true until the table has been verified after a start */
     struct raft_status raft;
     struct raft_runs runs;
     struct group_state state; /* the applied state, including its digests */
@@ -93,7 +94,7 @@ struct node_status {
     uint64_t member_group_0_revisions[RAFT_MEMBERS_MAX];
     size_t history_bytes; /* the memory used by the watch histories of all groups */
     bool is_scrubbing;
-    uint64_t scrub_age_s; /* seconds since the last scrub ended, or since the process started */
+    uint64_t scrub_age_s; /* seconds since the last scrub ended, or since the store was created */
     struct node_defrag_status defrag;
     uint64_t placement_epoch;
     bool is_placement_applied; /* true if every member that is up has applied the placement */
@@ -287,6 +288,7 @@ struct node_metrics {
     uint64_t backup_snapshots_count; /* snapshots taken for clients' backups */
     uint64_t backup_bytes_count;     /* bytes of backup snapshots that clients have read */
     uint64_t scrubs_count;           /* complete passes over all tables and logs */
+    uint64_t pages_rewritten_count;  /* pages that a scrub found damaged only on the disk */
     uint64_t tables_damaged_count;
     uint64_t tables_repaired_count;
     uint64_t logs_damaged_count; /* times that a log had damaged entries that were not needed */

@@ -84,11 +84,19 @@ TL_MUST_CHECK enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t 
 TL_MUST_CHECK enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out_path,
                                        size_t path_bytes, struct tl_fault *out_fault);
 
+/* Returns the time at which the last scrub ended, or else at which the identity was written, in
+ * microseconds since 1970; 0 if neither is known. */
+uint64_t data_dir_scrubbed_us(const struct data_dir *dir);
+/* Records the end of a scrub, without a flush. After a failure the next scrub only begins early. */
+void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us);
+
 /* Creates the marker file `diverged`, which records that this replica's state differs from that of
  * most other replicas. No node serves clients from the directory until it gets a new identity. The
  * marker is durable on return. */
 TL_MUST_CHECK enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
                                                  raft_index index, struct tl_fault *out_fault);
+/* Deletes the marker file `diverged`. If that fails, the marker applies again after a restart. */
+void data_dir_unmark_diverged(const struct data_dir *dir);
 /* Reads the marker file `diverged`. Returns TL_ERR_NOT_FOUND if it does not exist. An unreadable
  * marker counts as present, with *out_index 0. After any other error it is unknown whether the
  * marker exists. */

@@ -242,4 +242,8 @@ TL_MUST_CHECK enum tl_err log_reader_verify(struct log_reader *reader, raft_grou
                                                                 raft_index last),
                                             void *context, struct tl_fault *out_fault);
 
+/* Begins a read transaction that lasts until the reader is destroyed, for a check of the log's file
+ * (file_check.h). The file grows with every commit meanwhile. The reader cannot read afterwards. */
+TL_MUST_CHECK enum tl_err log_reader_pin(struct log_reader *reader, struct tl_fault *out_fault);
+
 #endif

@@ -44,4 +44,9 @@ TL_MUST_CHECK enum tl_err table_sums_add(struct table_sums *sums, struct bytes e
  * match. */
 const char *table_sums_reason(const struct table_sums *sums, const struct group_state *state);
 
+/* Describes an item for a message: a row by its key, percent-encoded and shortened if it is long,
+ * and any other item by its kind. Returns out_text. */
+#define ITEM_TEXT_BYTES 96u
+const char *table_item_text(struct bytes env_key, char out_text[ITEM_TEXT_BYTES]);
+
 #endif

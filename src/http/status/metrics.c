@@ -722,8 +722,11 @@ static void add_maintenance(struct text *text, const struct http_server *server,
                 metrics->logs_damaged_count);
     add_counter(text, "scrubs_total", "Complete checks of all tables and logs of this node.",
                 metrics->scrubs_count);
+    add_counter(text, "pages_rewritten_total",
+                "Pages that a scrub found damaged on the disk, and rewrote from memory.",
+                metrics->pages_rewritten_count);
     add_gauge(text, "scrub_age_seconds",
-              "Time since the last complete scrub, or since the start of the process.",
+              "Time since the last complete scrub, or since the data directory was created.",
               node->scrub_age_s);
     add_counter(text, "backup_snapshots_total", "Snapshots that this node has created for backups.",
                 metrics->backup_snapshots_count);

@@ -60,6 +60,7 @@ static void put_maintenance(json_t *root, const struct http_server *server,
     json_put_bool(scrub, "running", node->is_scrubbing);
     json_put_u64(scrub, "completed", metrics->scrubs_count);
     json_put_u64(scrub, "age_s", node->scrub_age_s);
+    json_put_u64(root, "pages_rewritten", metrics->pages_rewritten_count);
     json_put_u64(root, "tables_damaged", metrics->tables_damaged_count);
     json_put_u64(root, "tables_repaired", metrics->tables_repaired_count);
     json_put_u64(root, "logs_damaged", metrics->logs_damaged_count);
@@ -122,6 +123,7 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_u64(group, "map_used_bytes", status->map_used_bytes);
     json_put_u64(group, "file_bytes", status->file_bytes);
     json_put_string(group, "table", describe_table(status));
+    json_put_bool(group, "table_checked", !status->is_unchecked);
     json_put_u64(group, "format_version", status->state.formats);
     json_put_u64(group, "replay_left", status->replay_left);
 }

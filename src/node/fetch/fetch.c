@@ -236,7 +236,7 @@ void node_fetch_cancel(struct node *node, struct node_fetch *fetch)
 static bool is_fresh(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
-    if (group->repair.is_damaged) return false;
+    if (group->repair.is_damaged || node_group_defers_reads(group)) return false;
     if (raft_role_of(group->raft) == RAFT_LEADER) return true;
     return group->leader.id != RAFT_ID_NONE && group->leader.caught_up_ns != 0 &&
            group->node->now_ns < group->leader.caught_up_ns + FRESH_NS;

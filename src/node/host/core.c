@@ -12,6 +12,10 @@
 
 #include "host.h"
 
+/* The number of election timeouts without a leader after which a replica campaigns although its
+ * table is not verified yet. */
+#define UNCHECKED_TIMEOUTS_COUNT 4u
+
 /* ---- one core's output ---- */
 
 static void add_op(struct node_group *group, struct node_batch *batch)
@@ -151,6 +155,22 @@ static void mute(struct node_group *group)
     }
 }
 
+/* Drops the requests for votes of a replica whose table is not verified yet, so that a verified
+ * replica is elected. The verified replicas may lack entries and so be unable to win; therefore the
+ * requests are sent once the group has had no leader for a while. */
+static void defer_campaign(struct node_group *group)
+{
+    const struct node *node = group->node;
+    uint64_t until_ns =
+        group->leader.since_ns + UNCHECKED_TIMEOUTS_COUNT * node->options.election_timeout_ns;
+    bool is_overdue = group->leader.id == RAFT_ID_NONE && node->now_ns >= until_ns;
+    if (is_overdue || !node_group_has_checked_peer(group)) return;
+    for (uint32_t i = 0; i < group->core.output->messages_count; i++) {
+        struct raft_message *message = &group->core.output->messages[i];
+        if (message->type == RAFT_PREVOTE) raft_message_clear(message);
+    }
+}
+
 static void take_output(struct node_group *group, struct node_batch **batch)
 {
     struct node *node = group->node;
@@ -183,6 +203,8 @@ static void take_output(struct node_group *group, struct node_batch **batch)
     }
     if (node->digests.is_diverged || group->repair.is_damaged || group->replica.is_muted) {
         mute(group);
+    } else if (group->repair.is_unchecked) {
+        defer_campaign(group);
     }
 }
 

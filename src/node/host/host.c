@@ -180,6 +180,38 @@ void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_
     mark_table(group);
 }
 
+uint64_t node_find_unchecked(const struct node *node)
+{
+    uint64_t unchecked = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        const struct node_group *group = node->groups[i];
+        if (group->repair.is_unchecked && !group->replica.is_muted)
+            unchecked |= UINT64_C(1) << group->id;
+    }
+    return unchecked;
+}
+
+bool node_group_has_checked_peer(const struct node_group *group)
+{
+    const struct node *node = group->node;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        if (!peer->is_up[PEER_CLASS_RAFT] ||
+            ((peer->damaged | peer->unchecked) >> group->id & 1) != 0)
+            continue;
+        if (node->now_ns < peer->heard_ns + node->options.election_timeout_ns &&
+            raft_conf_is_voter(raft_newest_conf(group->raft), node_group_replica(group, peer->id)))
+            return true;
+    }
+    return false;
+}
+
+bool node_group_defers_reads(const struct node_group *group)
+{
+    return group->repair.is_unchecked && raft_role_of(group->raft) != RAFT_LEADER &&
+           node_group_has_checked_peer(group);
+}
+
 void node_report_read_error(struct node *node, raft_group group, enum tl_err err,
                             const struct tl_fault *fault)
 {

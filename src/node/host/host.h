@@ -54,6 +54,13 @@ void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_
 /* Returns the lowest index that a replacement of the group's table may have. The log cannot supply
  * the entries up to this index, because they are deleted or damaged. */
 raft_index node_group_table_index_min(const struct node_group *group);
+/* Returns the set of groups whose table has yet to be verified (snapshot/scrub.c). */
+uint64_t node_find_unchecked(const struct node *node);
+/* Returns whether another voter responds, and reports a table that is verified and not damaged. */
+bool node_group_has_checked_peer(const struct node_group *group);
+/* Returns whether this replica passes its clients' reads to a peer, because only the peer's table
+ * is verified. */
+bool node_group_defers_reads(const struct node_group *group);
 /* Returns whether the replica is applying log entries for a second time, because its LMDB table was
  * replaced by a copy with a lower applied index. */
 bool node_group_is_rewound(const struct node_group *group);

@@ -33,6 +33,7 @@
 #include "trilith/node/admin.h"
 #include "trilith/node/status.h"
 #include "trilith/base/prng.h"
+#include "trilith/store/file_check.h"
 #include "trilith/store/snapshot.h"
 
 /* rings of state hashes per group: one for this node, one for each other member */
@@ -278,8 +279,12 @@ struct node_snapshot_job {
     struct table *table;
     struct snapshot *snapshot;
     struct snapshot_stage *stage;
-    struct table_check *check; /* the progress of checking a table for damage */
-    uint64_t slice_bytes;      /* the number of table bytes that one job checks for damage */
+    struct table_check *check;     /* the progress of checking a table for damage */
+    struct file_check *file_check; /* the progress of checking the pages of a file */
+    struct log_reader *log_reader; /* the reader of a job that checks the log's file */
+    bool reads_disk;               /* true if the check compares the page cache with the disk */
+    struct file_check_result disk; /* the result of that comparison */
+    uint64_t slice_bytes;          /* the number of table bytes that one job checks for damage */
     /* borrowed; where a job that copies a table stores the copy's description */
     struct snapshot_info *info;
     /* true for a client's backup, whose snapshot omits the history of changes and whose chunks have
@@ -419,12 +424,15 @@ struct node_backup {
     struct node_chunk_read *waiter;
 };
 
-enum scrub_stage { SCRUB_IDLE = 0, SCRUB_TABLE, SCRUB_LOG };
+enum scrub_stage { SCRUB_IDLE = 0, SCRUB_LOG_FILE, SCRUB_TABLE, SCRUB_LOG };
 
 /* The background check of all tables and logs (snapshot/scrub.c). */
 struct node_scrub {
     uint64_t pending; /* the set of groups still to be checked for damage; 0 between passes */
+    bool is_log_file_pending; /* true until this pass has checked the log's file */
     enum scrub_stage stage;
+    raft_group group;   /* the group that is being checked, or was checked last */
+    bool was_unchecked; /* the group's repair.is_unchecked when the check of its table began */
     /* the job that checks the current group's table; keeps its read transaction between slices */
     struct node_snapshot_job job;
     /* the group's storage.table_number when the check for damage began; used to detect that the
@@ -437,7 +445,8 @@ struct node_scrub {
     uint64_t next_ns; /* when the paused check for damage continues */
     uint64_t due_ns;  /* when the next check of all tables and logs begins */
     uint64_t began_ns;
-    uint64_t ended_ns;
+    uint64_t ended_ns;        /* when the last pass ended, or the process started */
+    uint64_t age_at_start_ns; /* the age of the last pass at the start; 0 after another pass */
 };
 
 enum replica_job_state {
@@ -490,7 +499,8 @@ struct node_peer {
     uint64_t tentative_count;
     /* bit set of the data groups whose leader the peer can reach, as last reported */
     uint64_t reached;
-    uint64_t damaged; /* the set of groups whose table is damaged on the peer, as last reported */
+    uint64_t damaged;   /* the set of groups whose table is damaged on the peer, as last reported */
+    uint64_t unchecked; /* the set of groups whose table the peer has yet to verify */
     uint64_t digests_ns; /* when hashes of the applied state were last sent to the peer */
     /* The request rates of the peer's clients for each data group, as last reported; unused in this
      * node's own entry. */
@@ -622,7 +632,8 @@ struct group_flush {
 /* The state of a damaged table (host/host.c, snapshot/repair.c). */
 struct group_repair {
     bool is_damaged;
-    raft_id source; /* the member that is asked for a snapshot to replace the damaged table */
+    bool is_unchecked; /* true while the table waits for its verification (snapshot/scrub.c) */
+    raft_id source;    /* the member that is asked for a snapshot to replace the damaged table */
     /* when the member asked for a snapshot was chosen, or last confirmed a request */
     uint64_t confirmed_ns;
     uint64_t ask_ns; /* when to next request a snapshot to replace the damaged table */

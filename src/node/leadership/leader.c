@@ -7,7 +7,8 @@
  *
  * 2. The replica is damaged, or the node's state differs from the other replicas'. It also tries
  *    repeatedly, and sends no heartbeats during the pauses, so that the followers elect a new
- *    leader themselves if the attempt has failed.
+ *    leader themselves if the attempt has failed. A replica whose table is not verified yet
+ *    transfers its leadership to one whose table is, but remains a working leader meanwhile.
  *
  * 3. The leader is being removed from the group. It transfers leadership before the Raft
  *    configuration changes.
@@ -75,12 +76,21 @@ static bool has_healthy_disk(struct node *node, raft_id store)
     return peer != NULL && peer->log_commit_age_ms < NODE_LOG_COMMIT_HEALTHY_MS;
 }
 
-static bool is_better(struct node *node, const struct raft_peer_status *peer,
+static bool is_checked_at(const struct node_group *group, raft_id store)
+{
+    const struct node_peer *peer = node_find_peer(group->node, store);
+    return peer != NULL && (peer->unchecked >> group->id & 1) == 0;
+}
+
+static bool is_better(const struct node_group *group, const struct raft_peer_status *peer,
                       const struct raft_peer_status *best)
 {
+    struct node *node = group->node;
     TL_ASSERT(peer->id != best->id);
     raft_id store = node_store_of(node, peer->id);
     raft_id best_store = node_store_of(node, best->id);
+    bool is_checked = is_checked_at(group, store);
+    if (is_checked != is_checked_at(group, best_store)) return is_checked;
     bool is_healthy = has_healthy_disk(node, store);
     if (is_healthy != has_healthy_disk(node, best_store)) return is_healthy;
     bool has_space = node_space_lack(node, store) == TL_OK;
@@ -114,7 +124,7 @@ raft_id node_group_successor(struct node_group *group, const struct raft_status 
         raft_id store = node_store_of(node, peer->id);
         if (node_differs(node, store) || node_group_is_damaged_at(group, store)) continue;
         if (node_check_successor(status, peer->id) != TRANSFER_DONE) continue;
-        if (best == NULL || is_better(node, peer, best)) best = peer;
+        if (best == NULL || is_better(group, peer, best)) best = peer;
     }
     return best != NULL ? best->id : RAFT_ID_NONE;
 }
@@ -135,26 +145,30 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
 
 /* Returns the time from the start of one leadership transfer attempt to the start of the next. An
  * attempt blocks proposals for up to an election timeout, so the interval adds a pause. The pause
- * is several election timeouts long if the replica is damaged or its state differs from the other
- * replicas'. Such a replica sends no heartbeats during the pause (mute() in host/core.c), so the
+ * is several election timeouts long unless a healthy node is stopping. A replica that is damaged, or
+ * whose state differs from the other replicas', sends no heartbeats during the pause (mute() in host/core.c), so the
  * followers elect a new leader themselves even if every attempt fails. */
 static uint64_t handover_interval_ns(const struct node_group *group)
 {
     const struct node *node = group->node;
-    uint64_t timeouts_count = node->digests.is_diverged || group->repair.is_damaged ? 4 : 1;
+    bool is_suspect = node->digests.is_diverged || group->repair.is_damaged;
+    uint64_t timeouts_count = is_suspect || !node->leadership.is_leaving ? 4 : 1;
     return timeouts_count * node->options.election_timeout_ns + node->options.heartbeat_interval_ns;
 }
 
 void node_group_hand_over(struct node_group *group)
 {
     struct node *node = group->node;
-    TL_ASSERT(node->leadership.is_leaving || node->digests.is_diverged || group->repair.is_damaged);
+    bool must_leave =
+        node->leadership.is_leaving || node->digests.is_diverged || group->repair.is_damaged;
+    TL_ASSERT(must_leave || group->repair.is_unchecked);
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.retry_ns) return;
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return;
     raft_id successor = node_group_successor(group, &status);
     if (successor == RAFT_ID_NONE) return;
+    if (!must_leave && !is_checked_at(group, node_store_of(node, successor))) return;
     TL_ASSERT(successor != group->replica.id);
     group->transfer.retry_ns = node->now_ns + handover_interval_ns(group);
     enum tl_err err = raft_transfer(group->raft, successor);
@@ -314,6 +328,7 @@ static bool hand_to_preferred(struct node_group *group)
     if (node_send_is_using(group)) return false;
     raft_id replica = raft_id_of_replica(preferred->store, preferred->joined);
     if (node_group_is_damaged_at(group, preferred->store)) return false;
+    if (!is_checked_at(group, preferred->store)) return false;
     if (!is_preferable(node, &status, replica)) return false;
     return raft_transfer(group->raft, replica) == TL_OK;
 }

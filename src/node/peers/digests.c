@@ -12,7 +12,10 @@
  * groups. It still stores and acknowledges entries and votes: its logs are protected by their
  * hashes, and the others may need it for their quorum. A marker file in the data directory prevents
  * it from serving after a restart. Its LMDB tables are left as they are, so that the operator can
- * look for the cause. If no digest has a quorum, as with two voters or three different digests, the
+ * look for the cause. But the table is verified first. If it is damaged, that explains the
+ * difference, and the repair ends this state.
+ *
+ * If no digest has a quorum, as with two voters or three different digests, the
  * correct state is not known: all replicas report the difference, and continue to serve.
  *
  * Invariants, checked by digests_check():
@@ -101,6 +104,7 @@ static void diverge(struct node_group *group, raft_index index)
     struct node *node = group->node;
     if (group->digests.diverged_at != 0) return;
     group->digests.diverged_at = index;
+    group->repair.is_unchecked = !group->repair.is_damaged;
     node->digests.is_diverged = true;
     node_log(node, LOG_LEVEL_ERROR, "diverged",
              "group=%u index=%llu reason=\"the state differs from that of most replicas; this node "
@@ -146,6 +150,30 @@ enum tl_err node_recover_diverged(struct node *node, struct tl_fault *out_fault)
     return TL_OK;
 }
 
+void node_group_end_divergence(struct node_group *group)
+{
+    struct node *node = group->node;
+    for (uint32_t i = 1; i < NODE_DIGEST_RINGS; i++) group->digests.rings[i].differs_at = 0;
+    if (group->digests.diverged_at == 0) return;
+    group->digests.diverged_at = 0;
+    node->digests.is_diverged = node->digests.is_marked = false;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        if (node->groups[i]->digests.diverged_at != 0) node->digests.is_diverged = true;
+    }
+    if (node->digests.is_diverged) return; /* node_digests_step() writes the marker file again */
+    data_dir_unmark_diverged(node->store.data_dir);
+    node_log(node, LOG_LEVEL_INFO, "divergence_repaired", "group=%u", group->id);
+}
+
+void node_digests_forget(struct node *node, raft_id peer, uint64_t groups)
+{
+    for (uint32_t i = 0; i < node->groups_count && groups != 0; i++) {
+        if ((groups >> node->groups[i]->id & 1) == 0) continue;
+        struct node_digest_ring *ring = ring_of(node->groups[i], peer);
+        *ring = (struct node_digest_ring){.id = peer, .sent = ring->sent};
+    }
+}
+
 static void record_difference(struct node_group *group, struct node_digest_ring *ring,
                               const struct digest_point *own, const struct digest_point *theirs)
 {
@@ -187,6 +215,7 @@ static void compare(struct node_group *group, struct node_digest_ring *ring, raf
     const struct digest_point *own = find_point(&group->digests.rings[0], group, index);
     const struct digest_point *theirs = find_point(ring, group, index);
     if (own == NULL || theirs == NULL || group->node->is_failed) return;
+    if (group->repair.is_damaged) return; /* the repair replaces this replica's state anyway */
     if (!hash_equal(own->digest, theirs->digest)) {
         record_difference(group, ring, own, theirs);
     } else if (index > ring->differs_at) {
@@ -255,6 +284,7 @@ static void make_report(struct node_group *group, raft_id peer, struct digest_re
     report->group = group->id;
     report->points_count = 0;
     digests_check(group);
+    if (group->repair.is_damaged) return;
     raft_index interval = group->node->options.digest_interval;
     raft_index kept = interval * DIGEST_POINTS_MAX;
     raft_index sent = ring_of(group, peer)->sent;
@@ -272,6 +302,7 @@ static bool has_unsent_digests(struct node *node, raft_id peer)
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         if (!placement_gives(node->placement, peer, group->id)) continue;
+        if (group->repair.is_damaged) continue;
         if (ring_of(group, peer)->sent < group->digests.index) return true;
     }
     return false;

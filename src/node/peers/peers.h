@@ -28,6 +28,11 @@ bool node_group_token_is_ahead(const struct node_group *group, uint64_t causal_t
 /* Discards the hashes of this replica's applied state. Called when the replica is opened or a
  * snapshot replaces its state. */
 void node_group_reset_digests(struct node_group *group);
+/* Forgets the differences that were found before the group's damaged table was repaired. The node
+ * serves again unless another of its replicas has diverged. */
+void node_group_end_divergence(struct node_group *group);
+/* Discards a peer's digests of a set of groups, whose tables are damaged on the peer. */
+void node_digests_forget(struct node *node, raft_id peer, uint64_t groups);
 /* Reads at startup whether an earlier run found that this node's state differs from the other
  * replicas'. If so, the node again serves no requests. */
 TL_MUST_CHECK enum tl_err node_recover_diverged(struct node *node, struct tl_fault *out_fault);

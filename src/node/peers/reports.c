@@ -396,6 +396,8 @@ void node_reports_step(struct node *node)
         if (peer->id == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
         node->metrics.frames_sent_count++;
         node->reports.deadline_ns = node->now_ns + REPORT_LATE_NS;
+        bool is_new = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SESSIONS) != 0;
+        report.unchecked = is_new ? node_find_unchecked(node) : 0;
         /* A lost report is not sent again, because the next one replaces it. */
         (void)node->io.send_urgent(node->io.context, peer->id, report_encode(&report));
     }
@@ -412,7 +414,9 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     peer->tentative_count = report.tentative_count;
     peer->group_0_revision = report.group_0_revision;
     peer->reached = report.reached;
+    node_digests_forget(node, peer->id, report.damaged);
     peer->damaged = report.damaged;
+    peer->unchecked = report.unchecked;
     peer->space.reusing = report.reusing;
     peer->space.free_bytes = report.free_bytes;
     peer->space.map_free_bytes = report.map_free_bytes;

@@ -383,6 +383,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
     group->replica.past.destroyed = info->destroyed;
     group->log.base_index = info->base.index;
     group->log.start_last_index = info->last_index;
+    group->leader.since_ns = node->now_ns;
     group->log.start_term = info->hard_state.term;
     group->apply.replay_target = info->hard_state.commit;
     identify(group, info->joined, info->table_number);

@@ -169,6 +169,7 @@ static void end_repair(struct node_group *group)
     group->log.is_held = false;
     if (!group->repair.is_damaged) return;
     group->repair.is_damaged = false;
+    node_group_end_divergence(group);
     node->metrics.tables_repaired_count++;
     node_reports_wake(node);
     node_log(node, LOG_LEVEL_INFO, "table_repaired", "group=%u index=%llu", group->id,

@@ -14,9 +14,11 @@ static void job_check(const struct node_snapshot_job *job)
     switch (job->kind) {
     case SNAPSHOT_JOB_CUT:
     case SNAPSHOT_JOB_COPY:
-    case SNAPSHOT_JOB_CHECK:
         TL_ASSERT(job->reader != NULL);
         TL_ASSERT(job->snapshot == NULL);
+        break;
+    case SNAPSHOT_JOB_CHECK:
+        TL_ASSERT((job->reader == NULL) != (job->log_reader == NULL));
         break;
     case SNAPSHOT_JOB_READ:
         TL_ASSERT(job->chunk == NULL);
@@ -63,6 +65,8 @@ void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
 void node_snapshot_job_clear(struct node_snapshot_job *job)
 {
     table_check_end(TL_TAKE(&job->check));
+    file_check_end(TL_TAKE(&job->file_check));
+    log_reader_destroy(TL_TAKE(&job->log_reader));
     table_reader_destroy(TL_TAKE(&job->reader));
     snapshot_destroy(TL_TAKE(&job->snapshot));
     snapshot_stage_abort(TL_TAKE(&job->stage));
@@ -244,16 +248,54 @@ static enum tl_err copy(struct node_snapshot_job *job, struct tl_fault *out_faul
     return err == TL_OK ? finish(job, out_fault) : err;
 }
 
+/* Checks the structure of the log's file in one step, because the file grows with every commit
+ * while the transaction is open. */
+static enum tl_err walk_log(struct node_snapshot_job *job, bool *out_is_done,
+                            struct tl_fault *out_fault)
+{
+    enum tl_err err = log_reader_pin(job->log_reader, out_fault);
+    while (err == TL_OK && !*out_is_done) {
+        err = file_check_walk(job->file_check, UINT32_MAX, UINT64_MAX, out_is_done, out_fault);
+    }
+    return err;
+}
+
+/* Checks the next portion of a table. The check of the structure stays one portion ahead of LMDB's
+ * cursor, so that LMDB does not crash on a malformed page, and each page is read only once. */
+static enum tl_err walk_table(struct node_snapshot_job *job, bool *out_is_done,
+                              struct tl_fault *out_fault)
+{
+    enum tl_err err = TL_OK;
+    raft_index index;
+    if (job->check == NULL) err = table_reader_begin(job->reader, &index, out_fault);
+    if (err == TL_OK) {
+        err = file_check_walk(job->file_check, TABLE_VERIFY_STEP, job->slice_bytes, out_is_done,
+                              out_fault);
+    }
+    if (err != TL_OK) return err;
+    bool are_items_done = false;
+    err = job->check == NULL
+              ? table_check_begin(job->reader, &job->check, out_fault)
+              : table_check_step(job->check, job->slice_bytes, &are_items_done, out_fault);
+    *out_is_done = *out_is_done && are_items_done;
+    return err;
+}
+
+/* Takes the next step in the check of a table or of the log's file. The job is cleared when the
+ * check has ended. */
 static enum tl_err check_slice(struct node_snapshot_job *job, struct tl_fault *out_fault)
 {
     enum tl_err err = TL_OK;
-    if (job->check == NULL) {
-        raft_index index;
-        err = table_reader_begin(job->reader, &index, out_fault);
-        if (err == TL_OK) err = table_check_begin(job->reader, &job->check, out_fault);
-    }
+    if (job->file_check == NULL)
+        err = file_check_begin(job->dir, job->group, &job->file_check, out_fault);
+    if (err == TL_OK && job->reads_disk && !file_check_compare(job->file_check, job->slice_bytes))
+        return TL_OK;
     bool is_done = false;
-    if (err == TL_OK) err = table_check_step(job->check, job->slice_bytes, &is_done, out_fault);
+    if (err == TL_OK) {
+        err = job->reader != NULL ? walk_table(job, &is_done, out_fault)
+                                  : walk_log(job, &is_done, out_fault);
+    }
+    if (err == TL_OK && is_done) err = file_check_rewrite(job->file_check, &job->disk, out_fault);
     if (err != TL_OK || is_done) node_snapshot_job_clear(job);
     return err;
 }

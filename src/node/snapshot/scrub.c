@@ -2,12 +2,19 @@
  * early.
  *
  * Without this check (the scrub), damage in rows that no client reads stays hidden until another
- * replica needs a snapshot, which is the worst moment. Each group is checked in two steps:
+ * replica needs a snapshot, which is the worst moment. A scrub has these steps:
  *
- * 1. The snapshot thread verifies the table in one read transaction, a portion at a time, with
- *    pauses in between.
- * 2. The log is verified by recomputing each entry's hash, which also covers the hash of the
- *    previous entry (requests/log_query.c).
+ * 1. The snapshot thread compares the log's file with the disk, and rewrites the pages that are
+ *    damaged there (store/file_check.h). It works a portion at a time, with pauses in between.
+ * 2. For each group, it does the same with the table's file, and verifies the table in one read
+ *    transaction before it rewrites a page.
+ * 3. The group's log is verified by recomputing each entry's hash, which also covers the hash of
+ *    the previous entry (requests/log_query.c).
+ *
+ * A table is also verified when it is "unchecked": after a start, and when its state differs from
+ * the other replicas'. A disk that has lost a write leaves an older page with valid checksums,
+ * which only the table's digests reveal. Small tables are verified before the node starts to serve,
+ * and the others ahead of any scrub, without pauses.
  *
  * LMDB cannot reuse pages while the read transaction is open. If that makes the file grow too much,
  * the check is abandoned, and repeated later without the pauses.
@@ -25,18 +32,37 @@
 /* The number of bytes by which any table's file may grow while it is checked: enough for two
  * flushes of full memtables. */
 #define SCRUB_GROWTH_BYTES (128u * 1024u * 1024u)
-/* The first scrub (background check of all data for damage) begins at a random time within
- * 1/SCRUB_FIRST_SHARE of the scrub interval after startup. A node that is restarted every day is
- * thus still checked, and the nodes do not all check at once. */
-#define SCRUB_FIRST_SHARE 8u
+/* The first scrub after a start begins early by a random time of up to 1/SCRUB_JITTER_SHARE of the
+ * scrub interval, so that the nodes do not all scrub at once. */
+#define SCRUB_JITTER_SHARE 8u
+/* The longest delay of a scrub that is overdue when the node starts. */
+#define SCRUB_OVERDUE_NS 600000000000ull
+/* The total size of the tables that are verified before the node starts to serve. */
+#define SCRUB_AT_OPEN_BYTES (64u * 1024u * 1024u)
 
-void node_scrub_init(struct node *node)
+#define NO_GROUP UINT32_MAX /* the group of a job that checks the log's file */
+
+/* ---- the schedule ---- */
+
+static uint64_t age_ns(const struct node *node)
 {
-    uint64_t span_ns = node->options.scrub_interval_ns / SCRUB_FIRST_SHARE;
-    node->scrub.ended_ns = node->now_ns;
-    node->scrub.due_ns = NODE_NEVER;
-    if (span_ns > 0)
-        node->scrub.due_ns = node->now_ns + span_ns - node->incarnation % (span_ns / 2 + 1);
+    return node->scrub.age_at_start_ns + node->now_ns - node->scrub.ended_ns;
+}
+
+static void schedule_first(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    uint64_t clock_us = node->io.clock_us(node->io.context);
+    uint64_t scrubbed_us = data_dir_scrubbed_us(node->store.data_dir);
+    if (scrubbed_us != 0 && scrubbed_us < clock_us)
+        scrub->age_at_start_ns = (clock_us - scrubbed_us) * 1000;
+    scrub->ended_ns = node->now_ns;
+    scrub->due_ns = NODE_NEVER;
+    uint64_t interval_ns = node->options.scrub_interval_ns;
+    if (interval_ns == 0) return;
+    uint64_t jitter_ns = node->incarnation % (interval_ns / SCRUB_JITTER_SHARE + 1);
+    uint64_t left_ns = interval_ns - TL_MIN(age_ns(node) + jitter_ns, interval_ns);
+    scrub->due_ns = node->now_ns + TL_MAX(left_ns, jitter_ns % SCRUB_OVERDUE_NS);
 }
 
 enum tl_err node_scrub(struct node *node, uint64_t *out_number)
@@ -53,60 +79,142 @@ enum tl_err node_scrub(struct node *node, uint64_t *out_number)
     return TL_OK;
 }
 
-/* ---- one group ---- */
+static void begin_pass(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        scrub->pending |= UINT64_C(1) << node->groups[i]->id;
+    }
+    scrub->is_log_file_pending = true;
+    scrub->is_requested = false;
+    scrub->began_ns = node->now_ns;
+    uint64_t interval_ns = node->options.scrub_interval_ns;
+    scrub->due_ns = interval_ns > 0 ? node->now_ns + interval_ns : NODE_NEVER;
+    /* Restarts may have interrupted the earlier scrubs, so a late scrub makes no pauses. */
+    if (age_ns(node) / 2 > interval_ns) scrub->is_urgent = true;
+}
+
+static void end_pass(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    node->metrics.scrubs_count++;
+    scrub->ended_ns = node->now_ns;
+    scrub->age_at_start_ns = 0;
+    scrub->is_urgent = scrub->is_requested;
+    data_dir_set_scrubbed(node->store.data_dir, node->io.clock_us(node->io.context));
+    node_log(node, LOG_LEVEL_INFO, "scrubbed", "ms=%llu",
+             (unsigned long long)((node->now_ns - scrub->began_ns) / 1000000));
+}
+
+/* ---- one file ---- */
 
 static void end_group(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
     scrub->stage = SCRUB_IDLE;
-    scrub->pending &= ~(UINT64_C(1) << scrub->job.group);
-    if (scrub->pending != 0) return;
-    node->metrics.scrubs_count++;
-    scrub->ended_ns = node->now_ns;
-    scrub->is_urgent = scrub->is_requested;
-    node_log(node, LOG_LEVEL_INFO, "scrubbed", "ms=%llu",
-             (unsigned long long)((node->now_ns - scrub->began_ns) / 1000000));
+    scrub->pending &= ~(UINT64_C(1) << scrub->group);
+    if (scrub->pending == 0) end_pass(node);
 }
 
 static void retry_later(struct node *node, const char *reason)
 {
     struct node_scrub *scrub = &node->scrub;
-    node_log(node, LOG_LEVEL_WARN, "scrub_delayed", "group=%u reason=\"%s\"", scrub->job.group,
+    node_log(node, LOG_LEVEL_WARN, "scrub_delayed", "dir=\"%s\" reason=\"%s\"", scrub->job.dir,
              reason);
     scrub->stage = SCRUB_IDLE;
-    scrub->is_urgent = true;
+    if (scrub->job.reads_disk) scrub->is_urgent = true;
     scrub->next_ns = node->now_ns + SCRUB_RETRY_NS;
 }
 
-static void begin_log(struct node_group *group)
+/* Continues after a table's check has ended or has become unnecessary. */
+static void end_table(struct node_group *group)
 {
-    group->node->scrub.stage = SCRUB_LOG;
-    if (!node_group_is_checking_log(group)) node_group_check_log(group);
+    struct node_scrub *scrub = &group->node->scrub;
+    if (scrub->was_unchecked) {
+        group->repair.is_unchecked = false;
+        node_reports_wake(group->node);
+    }
+    scrub->stage = scrub->job.reads_disk ? SCRUB_LOG : SCRUB_IDLE;
+    if (scrub->stage == SCRUB_LOG && !node_group_is_checking_log(group))
+        node_group_check_log(group);
 }
 
-/* Starts checking the next group for damage that the current pass over all groups has not finished.
- * Groups are chosen in round-robin order, so that a group whose check is retried does not hold up
- * the others. */
-static void begin_group(struct node *node)
+/* Prepares the job for the check of a group's table. Returns false if the table has no free
+ * reader. */
+static bool prepare_table(struct node_group *group)
 {
-    struct node_scrub *scrub = &node->scrub;
+    struct node_scrub *scrub = &group->node->scrub;
     struct node_snapshot_job *job = &scrub->job;
-    do {
-        job->group = (job->group + 1) % NODE_GROUPS_MAX;
-    } while ((scrub->pending >> job->group & 1) == 0);
-    struct node_group *group = node_find_group(node, job->group);
-    if (group == NULL || group->replica.is_muted) {
-        end_group(node);
-    } else if (group->repair.is_damaged) {
-        begin_log(group);
-    } else if (table_reader_create(group->storage.table, &job->reader) != TL_OK) {
+    scrub->table_number = group->storage.table_number;
+    scrub->table_file_bytes = table_file_bytes(group->storage.table);
+    job->group = group->id;
+    text_format(job->dir, sizeof job->dir, "%s", group->storage.table_dir);
+    return table_reader_create(group->storage.table, &job->reader) == TL_OK;
+}
+
+static void begin_table(struct node_group *group, bool reads_disk)
+{
+    struct node *node = group->node;
+    node->scrub.group = group->id;
+    node->scrub.was_unchecked = group->repair.is_unchecked;
+    node->scrub.job.reads_disk = reads_disk;
+    if (group->repair.is_damaged || group->replica.is_muted) {
+        end_table(group);
+    } else if (!prepare_table(group)) {
         retry_later(node, "the table has too many readers");
     } else {
-        scrub->stage = SCRUB_TABLE;
-        scrub->table_number = group->storage.table_number;
-        scrub->table_file_bytes = table_file_bytes(group->storage.table);
-        job->slice_bytes = node_limit(node, SCRUB_SLICE_BYTES);
-        node_snapshot_give(node, job, SNAPSHOT_JOB_CHECK);
+        node->scrub.stage = SCRUB_TABLE;
+        node_snapshot_give(node, &node->scrub.job, SNAPSHOT_JOB_CHECK);
+    }
+}
+
+static void begin_log_file(struct node *node)
+{
+    struct node_snapshot_job *job = &node->scrub.job;
+    job->group = NO_GROUP;
+    job->reads_disk = true;
+    text_format(job->dir, sizeof job->dir, "%s/log", data_dir_path(node->store.data_dir));
+    if (log_reader_create(node->store.log, &job->log_reader) != TL_OK) {
+        retry_later(node, "the log has too many readers");
+        return;
+    }
+    node->scrub.stage = SCRUB_LOG_FILE;
+    node_snapshot_give(node, job, SNAPSHOT_JOB_CHECK);
+}
+
+/* Returns the next group of a set after the group that was checked last. This round-robin order
+ * keeps a group whose check is retried from holding up the others. */
+static raft_group next_of(const struct node *node, uint64_t groups)
+{
+    TL_ASSERT(groups != 0);
+    raft_group id = node->scrub.group;
+    do {
+        id = (id + 1) % NODE_GROUPS_MAX;
+    } while ((groups >> id & 1) == 0);
+    return id;
+}
+
+static void begin_next(struct node *node)
+{
+    struct node_scrub *scrub = &node->scrub;
+    uint64_t unchecked = node_find_unchecked(node);
+    if (unchecked != 0 && !scrub->is_requested && scrub->pending == 0) {
+        begin_table(node_find_group(node, next_of(node, unchecked)), false);
+        return;
+    }
+    if (scrub->pending == 0) begin_pass(node);
+    if (scrub->is_log_file_pending) {
+        begin_log_file(node);
+        return;
+    }
+    /* An unchecked group may have been checked by this scrub already, and is then repeated. */
+    scrub->pending |= unchecked;
+    scrub->group = next_of(node, unchecked != 0 ? unchecked : scrub->pending);
+    struct node_group *group = node_find_group(node, scrub->group);
+    if (group == NULL || group->replica.is_muted) {
+        end_group(node);
+    } else {
+        begin_table(group, true);
     }
 }
 
@@ -122,13 +230,15 @@ static bool has_grown(const struct node_group *group)
 static void step_table(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
-    struct node_group *group = node_find_group(node, scrub->job.group);
+    struct node_group *group = node_find_group(node, scrub->group);
+    /* Only the read transaction makes the file grow, and the comparison has none. */
+    if (scrub->job.check == NULL) scrub->table_file_bytes = table_file_bytes(group->storage.table);
     /* If the table was replaced during its check for damage, the new table needs no check, because
      * it was verified when it was built. */
     bool is_replaced = group->storage.table_number != scrub->table_number;
     if (group->replica.is_muted || group->repair.is_damaged || is_replaced) {
         node_snapshot_job_clear(&scrub->job);
-        begin_log(group);
+        end_table(group);
     } else if (has_grown(group)) {
         node_snapshot_job_clear(&scrub->job);
         retry_later(node, "the table has grown too much while it was read");
@@ -137,40 +247,99 @@ static void step_table(struct node *node)
     }
 }
 
+static void report_disk(struct node *node, const struct node_snapshot_job *job)
+{
+    if (job->disk.lacks_direct_io && job->group == NO_GROUP) {
+        node_log(node, LOG_LEVEL_WARN, "scrub_reads_cache",
+                 "reason=\"the file system has no O_DIRECT, so cached pages are not read from the "
+                 "disk\"");
+    }
+    if (job->disk.rewritten_count == 0) return;
+    node->metrics.pages_rewritten_count += job->disk.rewritten_count;
+    node_log(node, LOG_LEVEL_ERROR, "pages_rewritten",
+             "dir=\"%s\" pages=%llu reason=\"the pages were damaged on the disk, and intact in "
+             "memory\"",
+             job->dir, (unsigned long long)job->disk.rewritten_count);
+}
+
+/* Returns whether an error says nothing about the file: descriptors or address space are short. */
+static bool is_shortage(enum tl_err err)
+{
+    return err == TL_ERR_FULL || err == TL_ERR_NO_MEMORY;
+}
+
 void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
     struct node_scrub *scrub = &node->scrub;
-    struct node_group *group = node_find_group(node, scrub->job.group);
-    TL_ASSERT(scrub->stage == SCRUB_TABLE);
-    TL_ASSERT(group != NULL); /* a replica is not destroyed while its table is being checked */
-    scrub->next_ns = node->now_ns + (scrub->is_urgent ? 0 : SCRUB_PAUSE_NS);
-    if (scrub->job.reader != NULL) return; /* the table's check is not finished yet */
-    if (err != TL_OK && group->storage.table_number == scrub->table_number) {
-        node_group_fail(group, err, fault);
+    const struct node_snapshot_job *job = &scrub->job;
+    bool is_urgent = scrub->is_urgent || node_find_unchecked(node) != 0;
+    scrub->next_ns = node->now_ns + (is_urgent ? 0 : SCRUB_PAUSE_NS);
+    if (job->file_check != NULL) return; /* the check is not finished yet */
+    if (err == TL_OK) report_disk(node, job);
+    if (is_shortage(err)) {
+        retry_later(node, node_snapshot_reason(err, fault));
+    } else if (err == TL_OK && job->disk.is_inconclusive) {
+        scrub->stage = SCRUB_IDLE; /* the same file is checked again */
+    } else if (scrub->stage == SCRUB_LOG_FILE) {
+        if (err != TL_OK) node_store_fail(node, err, fault);
+        scrub->is_log_file_pending = false;
+        scrub->stage = SCRUB_IDLE;
+    } else {
+        struct node_group *group = node_find_group(node, scrub->group);
+        TL_ASSERT(group != NULL); /* a replica is not destroyed while its table is being checked */
+        if (err != TL_OK && group->storage.table_number == scrub->table_number)
+            node_group_fail(group, err, fault);
+        end_table(group);
     }
-    begin_log(group);
+}
+
+/* ---- the start of the node ---- */
+
+/* Verifies a table on the calling thread. Returns an error only if the node cannot start. */
+static enum tl_err check_at_open(struct node_group *group, struct tl_fault *out_fault)
+{
+    struct node_snapshot_job *job = &group->node->scrub.job;
+    if (!prepare_table(group)) return TL_OK;
+    job->kind = SNAPSHOT_JOB_CHECK;
+    enum tl_err err = TL_OK;
+    while (job->reader != NULL) err = node_snapshot_job_run(job, out_fault);
+    group->repair.is_unchecked = is_shortage(err);
+    if (err == TL_OK || is_shortage(err)) return TL_OK;
+    if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
+    node_group_fail(group, err, out_fault);
+    return TL_OK;
+}
+
+enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault)
+{
+    schedule_first(node);
+    node->scrub.job.slice_bytes = node_limit(node, SCRUB_SLICE_BYTES);
+    if (node->options.skips_start_check) return TL_OK;
+    uint64_t left_bytes = node_limit(node, SCRUB_AT_OPEN_BYTES);
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        struct node_group *group = node->groups[i];
+        if (group->repair.is_damaged) continue;
+        group->repair.is_unchecked = true;
+        uint64_t bytes = group->id == 0 ? 0 : table_data_bytes(group->storage.table);
+        if (bytes > left_bytes) continue;
+        left_bytes -= bytes;
+        enum tl_err err = check_at_open(group, out_fault);
+        if (err != TL_OK) return err;
+    }
+    return TL_OK;
 }
 
 /* ---- periodic work in the event loop ---- */
-
-static void begin_pass(struct node *node)
-{
-    struct node_scrub *scrub = &node->scrub;
-    for (uint32_t i = 0; i < node->groups_count; i++) {
-        scrub->pending |= UINT64_C(1) << node->groups[i]->id;
-    }
-    scrub->is_requested = false;
-    scrub->began_ns = node->now_ns;
-    uint64_t interval_ns = node->options.scrub_interval_ns;
-    scrub->due_ns = interval_ns > 0 ? node->now_ns + interval_ns : NODE_NEVER;
-}
 
 uint64_t node_scrub_deadline(const struct node *node)
 {
     const struct node_scrub *scrub = &node->scrub;
     if (node->is_draining || node->groups_count == 0 || scrub->job.is_in_flight) return NODE_NEVER;
-    if (scrub->pending == 0) return scrub->is_requested ? node->now_ns : scrub->due_ns;
-    const struct node_group *group = node_find_group(node, scrub->job.group);
+    if (scrub->stage == SCRUB_IDLE && scrub->pending == 0) {
+        if (scrub->is_requested) return node->now_ns;
+        if (node_find_unchecked(node) == 0) return scrub->due_ns;
+    }
+    const struct node_group *group = node_find_group(node, scrub->group);
     bool waits = scrub->stage == SCRUB_LOG && group != NULL && node_group_is_checking_log(group);
     return waits ? NODE_NEVER : TL_MAX(scrub->next_ns, node->now_ns);
 }
@@ -179,10 +348,12 @@ void node_scrub_step(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
     if (node->now_ns < node_scrub_deadline(node)) return;
-    if (scrub->pending == 0) begin_pass(node);
     switch (scrub->stage) {
     case SCRUB_IDLE:
-        begin_group(node);
+        begin_next(node);
+        break;
+    case SCRUB_LOG_FILE:
+        node_snapshot_give(node, &scrub->job, SNAPSHOT_JOB_CHECK);
         break;
     case SCRUB_TABLE:
         step_table(node);
@@ -196,5 +367,5 @@ void node_scrub_step(struct node *node)
 bool node_scrub_is_using(const struct node_group *group)
 {
     const struct node_scrub *scrub = &group->node->scrub;
-    return scrub->stage == SCRUB_TABLE && scrub->job.group == group->id;
+    return scrub->stage == SCRUB_TABLE && scrub->group == group->id;
 }

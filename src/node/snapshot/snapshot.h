@@ -114,7 +114,9 @@ uint64_t node_repairs_deadline(const struct node *node);
 TL_MUST_CHECK enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload);
 
 /* ---- scrub.c ---- */
-void node_scrub_init(struct node *node);
+/* Schedules the first scrub, and verifies the small tables of a node that has recovered its groups.
+ * Returns an error if the table of group 0 is damaged, or if a table cannot be read. */
+TL_MUST_CHECK enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault);
 void node_scrub_step(struct node *node);
 uint64_t node_scrub_deadline(const struct node *node);
 void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *fault);

@@ -46,6 +46,18 @@ void lmdb_pages_add(struct lmdb_pages pages, uint64_t number)
     pages.bits[number / 8] |= (uint8_t)(1u << number % 8);
 }
 
+bool lmdb_pages_find_common(struct lmdb_pages one, struct lmdb_pages other, uint64_t pages_count,
+                            uint64_t *out_number)
+{
+    for (uint64_t i = 0; i <= pages_count / 8; i++) {
+        unsigned common = one.bits[i] & other.bits[i];
+        if (common == 0) continue;
+        *out_number = i * 8 + (unsigned)__builtin_ctz(common);
+        return true;
+    }
+    return false;
+}
+
 /* ---- versions ---- */
 
 /* Returns the tree that a tree record describes, in the same file as `other`. */
@@ -65,6 +77,7 @@ struct lmdb_version lmdb_version_of(const uint8_t *map, size_t map_bytes, const 
     file.pages_count =
         TL_MIN(native_u64(meta + META_LAST_PAGE_AT) + 1, map_bytes / file.page_bytes);
     return (struct lmdb_version){.txn_id = native_u64(meta + META_TXN_ID_AT),
+                                 .last_page = native_u64(meta + META_LAST_PAGE_AT),
                                  .main = tree_of_record(&file, meta + META_MAIN_AT),
                                  .free = tree_of_record(&file, meta + META_FREE_AT)};
 }

@@ -15,6 +15,7 @@
 /* One committed version of an LMDB file. */
 struct lmdb_version {
     uint64_t txn_id;
+    uint64_t last_page; /* the last allocated page; free pages may be after the end of the file */
     struct lmdb_tree main; /* the unnamed database */
     struct lmdb_tree free; /* the list of free pages; its keys are integers */
 };
@@ -61,6 +62,9 @@ struct lmdb_pages lmdb_pages_create(uint64_t pages_count);
 void lmdb_pages_destroy(struct lmdb_pages *pages);
 bool lmdb_pages_has(struct lmdb_pages pages, uint64_t number);
 void lmdb_pages_add(struct lmdb_pages pages, uint64_t number);
+/* Finds a page that is in both sets, which were created with pages_count. */
+TL_MUST_CHECK bool lmdb_pages_find_common(struct lmdb_pages one, struct lmdb_pages other,
+                                          uint64_t pages_count, uint64_t *out_number);
 
 /* A walk over one tree, in the order of its keys. It begins as a zeroed struct with `tree` and
  * `seen` set, must not be copied afterwards, and needs no cleanup. */

@@ -231,3 +231,10 @@ enum tl_err log_reader_verify(struct log_reader *reader, raft_group group,
     mdb_txn_reset(reader->txn);
     return err;
 }
+
+enum tl_err log_reader_pin(struct log_reader *reader, struct tl_fault *out_fault)
+{
+    int rc = mdb_txn_renew(reader->txn);
+    if (rc == MDB_SUCCESS) return TL_OK;
+    return log_store_fail(reader->store, rc, "mdb_txn_renew", UINT32_MAX, 0, out_fault);
+}

@@ -20,6 +20,7 @@
 
 #include "spool.h"
 #include "table_internal.h"
+#include "trilith/base/log.h"
 #include "trilith/store/table_sums.h"
 
 /* The location of a chunk in the table and in the spool. */
@@ -136,7 +137,10 @@ static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes 
     const char *reason = NULL;
     enum tl_err err = table_sums_add(&cut->sums, env_key, value, &reason);
     if (err != TL_OK) {
-        return fail(cut->snapshot, err, reason, cut->fault);
+        char item[ITEM_TEXT_BYTES];
+        char text[sizeof(struct tl_fault){0}.reason];
+        (void)text_format(text, sizeof text, "%s: %s", reason, table_item_text(env_key, item));
+        return fail(cut->snapshot, err, text, cut->fault);
     }
     struct extent *extent = &cut->extent;
     size_t item_bytes = snapshot_item_bytes(env_key, value);

@@ -32,6 +32,7 @@
 #include "history_table.h"
 #include "../env/lmdb_crash.h"
 #include "../env/lmdb_env.h"
+#include "trilith/store/table_sums.h"
 
 #define GROUP_0_RESERVED_BYTES (1024 * 1024)
 #define RESERVED_BYTES (128 * 1024)
@@ -128,7 +129,11 @@ static enum tl_err check_key(const struct table *table, const MDB_val *key, cons
                              struct tl_fault *fault)
 {
     if (env_key_is_valid(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
-    return table_corrupt(table, 0, "a key fails its checksum, or is of no known kind", fault);
+    char item[ITEM_TEXT_BYTES];
+    tl_fault_set(fault, table->dir, table->group, 0,
+                 "a key fails its checksum, or is of no known kind: %s",
+                 table_item_text(bytes_of_val(key), item));
+    return TL_ERR_CORRUPT;
 }
 
 /* Checks an item next to an absent key. A damaged key length shifts the row, so that its key
@@ -143,14 +148,22 @@ static enum tl_err check_neighbour(const struct table *table, const MDB_val *key
     return table_corrupt(table, 0, "the row next to an absent key has a damaged header", fault);
 }
 
+/* The keys before and after an absent key. mv_data is NULL at the ends of the table. */
+struct neighbours {
+    MDB_val before;
+    MDB_val after;
+};
+
 /* Moves the cursor to `env_key` and returns its value. One damaged key can lead a binary search to
  * the wrong place, but the search then ends next to that key, or between keys that do not enclose
  * `env_key`. So TL_ERR_NOT_FOUND is returned only after both neighbours were checked. */
 static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct bytes env_key,
-                        struct bytes *out_value, struct tl_fault *fault)
+                        struct bytes *out_value, struct neighbours *out_neighbours,
+                        struct tl_fault *fault)
 {
     MDB_val key = val_of(env_key);
     MDB_val value;
+    *out_neighbours = (struct neighbours){0};
     int rc = cursor_get(table, cursor, &key, &value, MDB_SET_RANGE);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
     bool is_enclosed = true;
@@ -161,6 +174,7 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
         enum tl_err err = check_neighbour(table, &key, &value, fault);
         if (err != TL_OK) return err;
         is_enclosed = order < 0;
+        out_neighbours->after = key;
     }
     rc = cursor_get(table, cursor, &key, &value, rc == MDB_SUCCESS ? MDB_PREV : MDB_LAST);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
@@ -168,9 +182,42 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
         enum tl_err err = check_neighbour(table, &key, &value, fault);
         if (err != TL_OK) return err;
         is_enclosed = is_enclosed && bytes_compare(bytes_of_val(&key), env_key) < 0;
+        out_neighbours->before = key;
     }
     if (is_enclosed) return TL_ERR_NOT_FOUND;
     return table_corrupt(table, 0, "a lookup has ended between the wrong keys", fault);
+}
+
+/* Returns whether a lookup of `key` from the root, and one step from there, arrive at `next`. */
+static bool leads_to(struct table_reader *reader, MDB_val key, MDB_cursor_op step, MDB_val next)
+{
+    if (key.mv_data == NULL) return true;
+    MDB_val value;
+    int rc = mdb_cursor_renew(reader->txn, reader->cursor); /* makes the lookup begin at the root */
+    if (rc == MDB_SUCCESS) rc = cursor_get(reader->table, reader->cursor, &key, &value, MDB_SET);
+    if (rc != MDB_SUCCESS) return false;
+    rc = cursor_get(reader->table, reader->cursor, &key, &value, step);
+    return rc == MDB_SUCCESS ? key.mv_data == next.mv_data
+                             : rc == MDB_NOTFOUND && next.mv_data == NULL;
+}
+
+/* Looks up a key like seek(). A damaged page number in a branch page can lead to the leaf of other
+ * keys, so that the key seems to be absent between two leaves. That leaf has other neighbours when
+ * it is reached through its own keys. */
+static enum tl_err reader_seek(struct table_reader *reader, struct bytes env_key,
+                               struct bytes *out_value, struct tl_fault *fault)
+{
+    const struct table *table = reader->table;
+    struct neighbours found;
+    enum tl_err err = seek(table, reader->cursor, env_key, out_value, &found, fault);
+    if (err != TL_ERR_NOT_FOUND) return err;
+    uintptr_t distance = (uintptr_t)found.before.mv_data ^ (uintptr_t)found.after.mv_data;
+    if (distance < table->page_bytes) return err; /* both are in the same leaf */
+    if (leads_to(reader, found.before, MDB_NEXT, found.after) &&
+        leads_to(reader, found.after, MDB_PREV, found.before)) {
+        return err;
+    }
+    return table_corrupt(table, 0, "a lookup has ended in the wrong leaf", fault);
 }
 
 /* ---- Opening ------------------------------------------------------------------------------- */
@@ -585,7 +632,8 @@ static bool flush_row(void *context, struct bytes env_key, const struct memtable
     if (flush->keys_ahead == 0) flush->keys_ahead = flush_prefetch(flush, env_key);
     flush->keys_ahead--;
     struct bytes old;
-    enum tl_err err = seek(flush->table, flush->cursor, env_key, &old, flush->fault);
+    struct neighbours neighbours;
+    enum tl_err err = seek(flush->table, flush->cursor, env_key, &old, &neighbours, flush->fault);
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) {
         flush->err = err;
         return false;
@@ -873,9 +921,10 @@ static enum tl_err check_row(const struct table_reader *reader, struct bytes env
     enum tl_err err = row_decode(value, true, &header);
     if (err == TL_OK && is_whole && !row_value_is_valid(value, &header)) err = TL_ERR_CORRUPT;
     if (err != TL_OK) {
+        char item[ITEM_TEXT_BYTES];
         tl_fault_set(out_fault, reader->table->dir, reader->table->group, reader->index,
-                     "the row of a key of %zu bytes (checksum %016llx): %s", env_key.count - 1,
-                     (unsigned long long)hash_checksum(env_key), tl_err_text(err));
+                     "a row fails its check (%s): %s", tl_err_text(err),
+                     table_item_text(env_key, item));
     }
     return err;
 }
@@ -887,7 +936,7 @@ static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
     struct bytes value;
-    enum tl_err err = seek(reader->table, reader->cursor, env_key, &value, out_fault);
+    enum tl_err err = reader_seek(reader, env_key, &value, out_fault);
     if (err == TL_OK && is_whole) lmdb_request_value(value);
     if (err == TL_OK) err = check_row(reader, env_key, value, is_whole, out_fault);
     if (err == TL_OK) *out_value = value;
@@ -962,7 +1011,7 @@ enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *
     TL_ASSERT(!is_reverse || start.count > 0);
     if (start.count > 0) { /* a damaged key next to `start` could make the cursor skip rows */
         struct bytes value;
-        enum tl_err err = seek(reader->table, reader->cursor, start, &value, out_fault);
+        enum tl_err err = reader_seek(reader, start, &value, out_fault);
         if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
     }
     *cursor = (struct table_cursor){.reader = reader, .is_reverse = is_reverse};

@@ -7,6 +7,7 @@
 
 #include "trilith/store/table_sums.h"
 
+#include "trilith/base/log.h"
 #include "trilith/wire/event.h"
 
 #define RECORD_KEY_BYTES (1u + HASH_BYTES)
@@ -200,4 +201,22 @@ const char *table_sums_reason(const struct table_sums *sums, const struct group_
         return "the deadlines and the keys of leases do not match the rows";
     }
     return NULL;
+}
+
+const char *table_item_text(struct bytes env_key, char out_text[ITEM_TEXT_BYTES])
+{
+    bool is_row = env_key.count > 1 && env_key.data[0] == ENV_KEY_ROW;
+    size_t at = text_format(out_text, ITEM_TEXT_BYTES, is_row ? "key " : "an item of kind ");
+    struct bytes shown =
+        is_row ? bytes_skip(env_key, 1) : bytes_make(env_key.data, TL_MIN(env_key.count, 1u));
+    for (size_t i = 0; i < shown.count; i++) {
+        if (at + sizeof "%FF..." > ITEM_TEXT_BYTES) {
+            (void)text_format(out_text + at, ITEM_TEXT_BYTES - at, "...");
+            break;
+        }
+        uint8_t byte = shown.data[i];
+        bool is_plain = byte > ' ' && byte < 0x7f && strchr("%\"\\", byte) == NULL;
+        at += text_format(out_text + at, ITEM_TEXT_BYTES - at, is_plain ? "%c" : "%%%02X", byte);
+    }
+    return out_text;
 }

@@ -14,18 +14,15 @@ struct table_check {
     uint64_t items_count;
 };
 
-/* Reports a damaged item. Names the key by its checksum, because keys are private data and faults
- * are logged. */
 static enum tl_err fail_item(const struct table_check *check, enum tl_err err, const char *reason,
                              struct tl_fault *out_fault)
 {
     TL_ASSERT(err != TL_OK);
     TL_ASSERT(reason != NULL);
     const struct table *table = table_reader_table(check->reader);
-    struct bytes env_key = check->cursor.env_key;
-    tl_fault_set(out_fault, table_dir(table), table_group(table), check->state.index,
-                 "%s: key of kind '%c', %zu bytes, checksum %016llx", reason, env_key.data[0],
-                 env_key.count - 1, (unsigned long long)hash_checksum(env_key));
+    char item[ITEM_TEXT_BYTES];
+    tl_fault_set(out_fault, table_dir(table), table_group(table), check->state.index, "%s: %s",
+                 reason, table_item_text(check->cursor.env_key, item));
     return err;
 }
 

@@ -207,18 +207,19 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
     long long found = count_since_start(job, "tables_damaged");
     long long repaired = count_since_start(job, "tables_repaired");
     long long logs = count_since_start(job, "logs_damaged");
+    long long pages = count_since_start(job, "pages_rewritten");
     uint64_t repairing = cli_groups_with_table(job->status, "repairing");
     uint64_t waiting = cli_groups_with_table(job->status, "damaged");
     bool has_damaged_table = found > 0 || (repairing | waiting) != 0;
-    bool is_healthy = !has_failed(job) && !has_damaged_table && logs == 0;
+    bool is_healthy = !has_failed(job) && !has_damaged_table && logs == 0 && pages == 0;
     if (cli->format == CLI_FORMAT_JSON) {
         (void)json_array_append_new(
             results,
-            json_pack("{s:s, s:b, s:I, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok",
+            json_pack("{s:s, s:b, s:I, s:I, s:I, s:I, s:o, s:o, s:s?}", "address", address, "ok",
                       is_healthy, "found", (json_int_t)found, "repaired", (json_int_t)repaired,
-                      "logs_damaged", (json_int_t)logs, "repairing", cli_group_array(repairing),
-                      "without_healthy_peer", cli_group_array(waiting), "error",
-                      has_failed(job) ? job->error : NULL));
+                      "logs_damaged", (json_int_t)logs, "pages_rewritten", (json_int_t)pages,
+                      "repairing", cli_group_array(repairing), "without_healthy_peer",
+                      cli_group_array(waiting), "error", has_failed(job) ? job->error : NULL));
     } else if (has_failed(job)) {
         (void)printf("%s: not checked: %s.\n", address, job->error);
     } else if (is_healthy) {
@@ -232,6 +233,10 @@ static bool report_scrub(const struct cli *cli, const struct job *job, json_t *r
     if (cli->format != CLI_FORMAT_JSON && logs > 0) {
         (void)printf("%s: damaged log entries found; they are not needed, and are deleted.\n",
                      address);
+    }
+    if (cli->format != CLI_FORMAT_JSON && pages > 0) {
+        (void)printf("%s: %lld damaged page%s found on the disk, and rewritten from memory.\n",
+                     address, pages, pages == 1 ? "" : "s");
     }
     return is_healthy;
 }

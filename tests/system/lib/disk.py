@@ -21,6 +21,7 @@ from lib.needs import need_programs, need_root, skip, succeeds
 
 SHUTDOWN = 0x8004587D                     # EXT4_IOC_SHUTDOWN
 NO_LOG_FLUSH = 2
+FIBMAP = 1                                # returns the device block of a file's block
 CLONE_NEWNS = 0x00020000
 PR_SET_PDEATHSIG = 1
 IMAGE_BYTES = 512 << 20                   # sparse; a node refuses writes below 128 MiB free
@@ -57,10 +58,14 @@ def enter():
 class Disk:
     def __init__(self, image, mount):
         self.image, self.mount_point, self.is_mounted = image, mount, False
-        with open(image, "wb") as f:
-            f.truncate(IMAGE_BYTES)
-        run("mkfs.ext4", "-q", "-F", "-J", "size=8", "-E", "nodiscard,lazy_itable_init=1", image)
         os.makedirs(mount, exist_ok=True)
+        self.format()
+
+    def format(self):
+        """Creates and mounts an empty file system."""
+        with open(self.image, "wb") as f:
+            f.truncate(IMAGE_BYTES)
+        run("mkfs.ext4", "-q", "-F", "-J", "size=8", "-E", "nodiscard,lazy_itable_init=1", self.image)
         self.mount()
 
     def mount(self):
@@ -90,6 +95,19 @@ class Disk:
         """The power is back."""
         self.unmount()
         self.mount()
+
+    def overwrite(self, path, offset, change):
+        """Changes a block of a file on the device, without the knowledge of the page cache. `change` gets the block's bytes
+        and the position of `offset` in them, and returns new bytes. Returns False if the file has no block there."""
+        block_bytes = os.statvfs(self.mount_point).f_bsize
+        with open(path, "rb") as file:
+            block, = struct.unpack("=I", fcntl.ioctl(file, FIBMAP, struct.pack("=I", offset // block_bytes)))
+        if block == 0:
+            return False
+        with open(self.image, "r+b", buffering=0) as image:
+            old = os.pread(image.fileno(), block_bytes, block * block_bytes)
+            os.pwrite(image.fileno(), change(old, offset % block_bytes), block * block_bytes)
+        return True
 
     def destroy(self):
         self.unmount()

@@ -454,3 +454,21 @@ Test(node_digest, what_a_snapshot_has_replaced_is_not_judged_any_more)
     cr_assert_not(is_diverged(site));
     cluster_destroy(cluster);
 }
+
+Test(node_digest, the_repair_of_a_damaged_table_ends_a_divergence)
+{
+    struct cluster *cluster = diverged_cluster(0);
+    struct site *site = &cluster->sites[0];
+    cr_assert(is_diverged(site));
+    site->skews_rows = false;
+    const struct tl_fault fault = {.reason = "the digest of the rows differs"};
+    node_report_read_error(site->node, NODE_DATA_GROUP, TL_ERR_CORRUPT, &fault);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
+        cr_assert_eq(status_of(&cluster->sites[i]).digests, NODE_DIGESTS_AGREE);
+    }
+    site_kill(site);
+    site_start(site);
+    cr_assert_not(is_diverged(site));
+    cluster_destroy(cluster);
+}

@@ -273,12 +273,100 @@ Test(node_scrub, passes_run_by_themselves_and_on_request)
     struct cluster *cluster = cluster_create(1);
     cluster->sites[0].options.scrub_interval_ns = 80 * CLUSTER_S;
     struct site *site = &cluster->sites[cluster_form(cluster)];
-    cluster_pass(cluster, 15 * CLUSTER_S);
+    cluster_pass(cluster, 85 * CLUSTER_S);
     cr_assert_eq(node_get_metrics(site->node)->scrubs_count, 1);
     uint64_t number;
     cr_assert_eq(node_scrub(site->node, &number), TL_OK);
     cluster_pass(cluster, CLUSTER_S);
     cr_assert_eq(number, 2);
     cr_assert_eq(node_get_metrics(site->node)->scrubs_count, 2);
+    cluster_destroy(cluster);
+}
+
+Test(node_scrub, a_node_that_restarts_more_often_than_it_scrubs_keeps_the_schedule)
+{
+    struct cluster *cluster = cluster_create(1);
+    cluster->sites[0].options.scrub_interval_ns = 80 * CLUSTER_S;
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    uint64_t number;
+    cr_assert_eq(node_scrub(site->node, &number), TL_OK);
+    uint64_t scrubs_count = 0;
+    for (uint32_t i = 0; i < 7; i++) {
+        cluster_pass(cluster, 20 * CLUSTER_S);
+        scrubs_count += node_get_metrics(site->node)->scrubs_count;
+        site_kill(site);
+        site_start(site);
+    }
+    cr_assert_eq(scrubs_count, 2);
+    cluster_destroy(cluster);
+}
+
+/* ---- the check after a start ---- */
+
+/* Returns a cluster whose tables are too large to be verified before a node serves. */
+static struct cluster *create_with_large_tables(void)
+{
+    static char large[100000];
+    memset(large, 'x', sizeof large - 1);
+    struct cluster *cluster = cluster_create(3);
+    put(&cluster->sites[cluster_form(cluster)], "k", large);
+    cluster_pass(cluster, 40 * CLUSTER_S);
+    for (uint32_t i = 0; i < 3; i++) cluster->sites[i].options.limits_divisor = 1024;
+    return cluster;
+}
+
+/* Restarts a site, whose check lasts until holds_snapshots is reset. */
+static void restart_unchecked(struct site *site)
+{
+    site_kill(site);
+    site_start(site);
+    site->holds_snapshots = true;
+    cr_assert(status_of(site).is_unchecked);
+}
+
+Test(node_start_check, the_only_checked_replica_is_elected_and_serves_the_reads)
+{
+    for (uint32_t checked = 0; checked < 3; checked++) {
+        struct cluster *cluster = create_with_large_tables();
+        for (uint32_t i = 0; i < 3; i++) restart_unchecked(&cluster->sites[i]);
+        cluster->sites[checked].holds_snapshots = false;
+        cr_assert_eq(cluster_await_leader(cluster), checked);
+        cluster_pass(cluster, CLUSTER_S);
+        for (uint32_t i = 0; i < 3; i++) cr_assert_eq(is_serving(&cluster->sites[i]), i == checked);
+        for (uint32_t i = 0; i < 3; i++) cluster->sites[i].holds_snapshots = false;
+        cluster_pass(cluster, CLUSTER_S);
+        for (uint32_t i = 0; i < 3; i++) cr_assert(is_serving(&cluster->sites[i]));
+        cluster_destroy(cluster);
+    }
+}
+
+Test(node_start_check, an_unchecked_replica_leads_until_another_is_checked)
+{
+    struct cluster *cluster = create_with_large_tables();
+    for (uint32_t i = 0; i < 3; i++) restart_unchecked(&cluster->sites[i]);
+    uint32_t leader = cluster_await_leader(cluster);
+    put(&cluster->sites[leader], "k", "v");
+    uint32_t checked = (leader + 1) % 3;
+    cluster->sites[checked].holds_snapshots = false;
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    cr_assert_eq(cluster_leader(cluster), checked);
+    for (uint32_t i = 0; i < 3; i++) cluster->sites[i].holds_snapshots = false;
+    cluster_destroy(cluster);
+}
+
+Test(node_start_check, an_unchecked_replica_is_elected_if_the_checked_replica_lacks_entries)
+{
+    struct cluster *cluster = create_with_large_tables();
+    uint32_t leader = cluster_await_leader(cluster);
+    struct site *lagging = &cluster->sites[(leader + 1) % 3];
+    struct site *unchecked = &cluster->sites[(leader + 2) % 3];
+    cluster_isolate(cluster, lagging->place);
+    put(&cluster->sites[leader], "last", "v");
+    site_kill(&cluster->sites[leader]);
+    restart_unchecked(unchecked);
+    cluster_heal(cluster);
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    cr_assert_str_eq(site_get(lagging, "last"), "v");
+    unchecked->holds_snapshots = false;
     cluster_destroy(cluster);
 }
