@@ -49,7 +49,7 @@ tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries
     tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/log_store_fixture.c \
     tests/unit/store/test_data_dir.c tests/unit/store/test_log_store.c \
     tests/unit/store/test_log_store_damage.c tests/unit/store/test_log_store_fault.c \
-    tests/unit/store/test_log_store_tail.c \
+    tests/unit/store/test_log_store_rebuild.c tests/unit/store/test_log_store_tail.c \
     tests/unit/store/test_log_store_install.c tests/unit/store/test_outbox.c \
     tests/lib/lmdb_fault.h tests/lib/log_entries.h tests/lib/sys_fault.h tests/lib/tmpdir.h \
     tests/unit/store/log_store_fixture.h
