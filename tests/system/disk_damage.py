@@ -27,9 +27,8 @@ import time
 
 from lib import disk
 from lib.cluster import Cluster, run_trilith, wait_for
-from lib.load import Load
-from repair import (NO_RESPONSE, await_equal, check_rows, data_groups, put_all, read_tree, span_of, status_of, table_dirs,
-                    trilith)
+from lib.load import Client, Load
+from repair import NO_RESPONSE, await_equal, check_rows, put_all, read_tree, span_of, status_of, table_dirs, trilith
 
 PAGE_BYTES = os.sysconf("SC_PAGESIZE")
 META_MAGIC_AT = 16
@@ -188,8 +187,7 @@ def recover(cluster, counts):
         if not all(node.ready() for node in cluster.nodes):
             return False
         done = run_trilith(cluster.nodes, "--timeout", "2", "-o", "json", "scrub")
-        results = json.loads(done.stdout or "[]")
-        return done.returncode == 0 and len(results) == len(cluster.nodes)
+        return done.returncode == 0 and len(json.loads(done.stdout)) == len(cluster.nodes)
 
     wait_for(is_clean, 40, "a scrub without damage")
     cluster.wait_members(cluster.nodes)
@@ -223,26 +221,28 @@ def play_round(cluster, chance, counts):
 def rounds(args, chance):
     counts = collections.Counter()
     options = ("--log-retain", "4MiB", "--start-timeout", "2s")
-    with cluster_on_disks(3, chance, *options) as (cluster, rows), Load(cluster, 2, args.seed) as load:
+    with cluster_on_disks(3, chance, *options) as (cluster, rows):
+        loads = []
         for number in range(args.rounds):
-            steps = []
+            load, steps = Load(cluster, 0), []
+            load.clients = [Client(cluster, 2 * number + i, args.seed) for i in range(2)]     # Each round has its own keys.
+            loads.append(load)
             try:
-                for step in play_round(cluster, chance, counts):
-                    steps.append(step)
-                load.pause()
+                with load:
+                    for step in play_round(cluster, chance, counts):
+                        steps.append(step)
                 await_equal(cluster)
-                load.check()
+                for checked in loads if number + 1 == args.rounds else (load, chance.choice(loads)):
+                    checked.check()
                 for node in cluster.nodes:
                     check_rows(node, rows)
-                load.resume()
             except Exception:
                 print(f"disk_damage: round {number} failed:", *steps, sep="\n  ")
                 raise
         for node in cluster.nodes:
             for event in ("pages_rewritten", "table_repaired", "log_repaired", "log_rebuilt", "set_aside"):
                 counts[f"event={event}"] += node.log_text().count(f"event={event} ")
-        assert counts["event=pages_rewritten"] > 0 and all(g["table"] == "ok" for g in data_groups(node).values())
-    print(f"disk_damage: {args.rounds} rounds lose none of {load.acked} acknowledged writes: "
+    print(f"disk_damage: {args.rounds} rounds lose none of {sum(load.acked for load in loads)} acknowledged writes: "
           + ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))
 
 

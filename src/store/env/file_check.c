@@ -52,7 +52,7 @@ static enum tl_err open_file(struct file_check *check, struct tl_fault *out_faul
     enum tl_err err = lmdb_file_open(check->dir, check->group, &check->compared, out_fault);
     if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_ERR_IO : err;
     check->page_bytes = check->compared.version.main.page_bytes;
-    check->differing = lmdb_pages_create(check->compared.bytes / check->page_bytes);
+    check->differing = lmdb_pages_create(check->compared.version.main.pages_count);
     char path[sizeof check->dir + sizeof "/data.mdb"];
     (void)snprintf(path, sizeof path, "%s/data.mdb", check->dir);
     check->cached_fd = open(path, O_RDWR | O_CLOEXEC);
@@ -166,7 +166,7 @@ static size_t compare_chunk(struct file_check *check, size_t offset, size_t byte
 
 bool file_check_compare(struct file_check *check, uint64_t bytes_max)
 {
-    size_t end = check->compared.bytes - check->compared.bytes % check->page_bytes;
+    size_t end = check->compared.version.main.pages_count * check->page_bytes;
     for (uint64_t done_bytes = 0; check->compared_bytes < end && check->direct_fd >= 0;) {
         if (done_bytes >= bytes_max) return false;
         size_t bytes = TL_MIN(end - check->compared_bytes, CHUNK_BYTES);
