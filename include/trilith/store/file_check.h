@@ -42,8 +42,8 @@ void file_check_end(struct file_check *check); /* accepts NULL */
 bool file_check_compare(struct file_check *check, uint64_t bytes_max);
 
 /* Checks the structure of up to items_max more items, or about bytes_max bytes of them. Unless the
- * comparison has found a difference, named databases with more than FILE_CHECK_NAMED_ITEMS_MAX items
- * are skipped: they are Raft logs, which the caller verifies in short transactions. */
+ * comparison has found a difference, named databases with more than FILE_CHECK_NAMED_ITEMS_MAX
+ * items are skipped: they are Raft logs, which the caller verifies in short transactions. */
 #define FILE_CHECK_NAMED_ITEMS_MAX 4096u
 TL_MUST_CHECK enum tl_err file_check_walk(struct file_check *check, uint32_t items_max,
                                           uint64_t bytes_max, bool *out_is_done,

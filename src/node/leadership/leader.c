@@ -145,9 +145,9 @@ static bool has_other_voter(const struct node_group *group, const struct raft_st
 
 /* Returns the time from the start of one leadership transfer attempt to the start of the next. An
  * attempt blocks proposals for up to an election timeout, so the interval adds a pause. The pause
- * is several election timeouts long unless a healthy node is stopping. A replica that is damaged, or
- * whose state differs from the other replicas', sends no heartbeats during the pause (mute() in host/core.c), so the
- * followers elect a new leader themselves even if every attempt fails. */
+ * is several election timeouts long unless a healthy node is stopping. A replica that is damaged,
+ * or whose state differs from the other replicas', sends no heartbeats during the pause (mute() in
+ * host/core.c), so the followers elect a new leader themselves even if every attempt fails. */
 static uint64_t handover_interval_ns(const struct node_group *group)
 {
     const struct node *node = group->node;
