@@ -3391,5 +3391,7 @@ components:
           enum: [ok, repairing, damaged]
           description: A damaged table is repairing if a peer with an intact replica is connected
         table_checked: {type: boolean, description: False until the node has verified the table after its start}
+        repair_missing_bytes: {type: integer, format: int64, description: The free space that the repair of the table lacks}
+        refuses_entries: {type: boolean, description: Whether the log of a damaged replica has reached its bound}
         format_version: {type: integer, description: The number of the newest stored formats that the group may use}
         replay_left: {type: integer}

@@ -51,10 +51,16 @@ void tl_fault_set(struct tl_fault *fault, const char *file, uint32_t group, uint
     (void)snprintf(fault->file, sizeof fault->file, "%s", file);
     fault->group = group;
     fault->index = index;
+    fault->is_confined = false;
     va_list args;
     va_start(args, format);
     (void)vsnprintf(fault->reason, sizeof fault->reason, format, args);
     va_end(args);
     make_quotable(fault->file);
     make_quotable(fault->reason);
+}
+
+void tl_fault_confine(struct tl_fault *fault)
+{
+    if (fault != NULL) fault->is_confined = true;
 }

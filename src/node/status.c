@@ -237,6 +237,8 @@ void node_get_group_status(const struct node *node, raft_group group,
         .is_damaged = found->repair.is_damaged,
         .is_unchecked = found->repair.is_unchecked,
         .has_healthy_peer = found->repair.is_damaged && node_group_has_healthy_peer(found),
+        .is_log_full = found->repair.is_log_full,
+        .repair_missing_bytes = found->repair.missing_bytes,
         .frozen_count = views_frozen_count(found->storage.views),
         .space_lack = node_group_refusal(found, true),
     };

@@ -83,6 +83,11 @@ static void check_own_chain(struct raft *raft, const struct raft_message *append
 
 enum verdict { SAME, APPEND, CONFLICT, BROKEN, LOG_FULL };
 
+void raft_set_log_full(struct raft *raft, bool is_full)
+{
+    raft->is_log_full = is_full;
+}
+
 /* Decides what to do with a received entry whose predecessor matches this log. */
 static enum verdict classify_entry(const struct raft *raft, const struct buf *entry)
 {
@@ -104,6 +109,9 @@ static enum verdict classify_entry(const struct raft *raft, const struct buf *en
     }
     if (!entry_hash_is_valid(buf_bytes(entry), raft_log_hash(log, index - 1))) {
         return BROKEN;
+    }
+    if (raft->is_log_full) {
+        return LOG_FULL;
     }
     if (index <= log->last) {
         return CONFLICT;

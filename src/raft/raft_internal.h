@@ -332,6 +332,7 @@ struct raft {
         /* The earliest time to send `target` the next TIMEOUT_NOW, which makes it campaign. */
         uint64_t next_ns;
     } transfer;
+    bool is_log_full;       /* true if the host has no space for a leader's entries */
     uint64_t disk_began_ns; /* when the oldest unfinished local log write began; 0 if none */
     /* When a slow disk last made this node transfer leadership; 0 if never. */
     uint64_t disk_acted_ns;

@@ -194,7 +194,7 @@ static bool get_flushed(void *context, raft_group group, uint64_t number, struct
                                           .map_bytes = tables->options->maps.table_bytes,
                                           .readers_max = 4};
     if (data_dir_table_path(tables->dir, name, path, sizeof path, &fault) != TL_OK ||
-        table_is_marked_damaged(path) || table_open(&options, &table, &fault) != TL_OK) {
+        table_get_mark(path) != TABLE_MARK_NONE || table_open(&options, &table, &fault) != TL_OK) {
         return false;
     }
     const struct group_state *state = table_state(table);

@@ -133,18 +133,18 @@ struct table *table_open_stand_in(const struct table_options *options,
     return table;
 }
 
-enum tl_err table_mark_damaged(const char *dir, struct tl_fault *out_fault)
+enum tl_err table_mark_damaged(const char *dir, enum table_mark mark, struct tl_fault *out_fault)
 {
     struct mem_disk *disk = mem_disk_at(dir);
     enum tl_err err = mem_disk_may_write(disk, out_fault);
-    if (err == TL_OK) mem_disk_table(disk, dir)->is_marked_damaged = true;
+    if (err == TL_OK) mem_disk_table(disk, dir)->mark = mark;
     return err;
 }
 
-bool table_is_marked_damaged(const char *dir)
+enum table_mark table_get_mark(const char *dir)
 {
     const struct mem_table *durable = mem_disk_find_table(mem_disk_at(dir), dir);
-    return durable != NULL && durable->is_marked_damaged;
+    return durable != NULL ? durable->mark : TABLE_MARK_NONE;
 }
 
 void table_close(struct table *table)
@@ -353,7 +353,9 @@ static enum tl_err check_item(const struct table *table, const struct mem_table_
     struct bytes row = buf_bytes(item->value);
     enum tl_err err = row_decode(row, true, &header);
     if (err == TL_OK && is_whole && !row_value_is_valid(row, &header)) err = TL_ERR_CORRUPT;
-    if (err != TL_OK) (void)damaged(table, "a row fails its check", out_fault);
+    if (err == TL_OK) return TL_OK;
+    (void)damaged(table, "a row fails its check", out_fault);
+    tl_fault_confine(out_fault);
     return err;
 }
 

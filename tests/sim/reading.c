@@ -121,7 +121,8 @@ bool reading_read(struct sim *sim, struct sim_node *node, struct judgement *judg
     }
     enum tl_err err = read_keys(sim, node, judgement);
     if (err != TL_OK && mem_disk_has_damage(node->disk)) {
-        const struct tl_fault fault = {.group = group, .reason = "a client's read has failed"};
+        const struct tl_fault fault = {
+            .group = group, .reason = "a client's read has failed", .is_confined = true};
         node_report_read_error(node->node, group, err, &fault);
         return false;
     }

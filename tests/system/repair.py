@@ -8,8 +8,11 @@ structure  flips bits in LMDB's branch keys and node headers; a process that end
 two        damages different tablets on different nodes at the same time
 stalled    checks status and can-stop while a repair waits for free space
 leader     kills the leader while only the damaged replica has the last entry
-alone      damages the table of a cluster with one node
+alone      damages the table of a cluster with one node, which continues to serve its intact rows
+replay     damages a row that an unflushed write needs, and restarts the only node
+all        damages a different row on each of three nodes, which together serve all rows
 defrag     rewrites the tables under load
+monotonic  checks that the reads of one node never go backwards while it switches its table
 """
 
 import argparse
@@ -23,6 +26,7 @@ import os
 import random
 import signal
 import struct
+import threading
 
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.load import Caller, Load
@@ -340,14 +344,14 @@ def stalled_repair(args, chance):
         flip(damaged, 1, "key", chance, rows)
         scrub_node(damaged)
         text = run_trilith(cluster.nodes, "status", text=True).stdout
-        assert f"The table of group 1 on {damaged.address} is damaged; it is being repaired" in text, text
+        assert f"The table of group 1 on {damaged.address} is damaged; its repair needs 33 MiB more" in text, text
         assert "Can lose" not in text, text
         text = trilith(4, cluster.nodes, "members", "can-stop", healthy.address)
         assert f"{damaged.address} does not count: its table is damaged" in text, text
         trilith(0, [damaged], "fault", "fullDisk", "off")
         await_equal(cluster)
         assert "damaged" not in trilith(0, cluster.nodes, "status")
-    print("repair: status and can-stop report a replica that is being repaired")
+    print("repair: status and can-stop report a replica whose repair lacks space")
 
 
 def leader_killed(args, chance):
@@ -371,11 +375,22 @@ def leader_killed(args, chance):
     print("repair: a follower repairs the only replica that has the last entry, without a leader")
 
 
+def check_damaged(response):
+    assert response.status == 503 and response.json()["error"]["code"] == "damaged", response
+
+
+def refuses_as_damaged(node, key):
+    with contextlib.suppress(*NO_RESPONSE):
+        return b'"damaged"' in node.get(key).body
+
+
 def alone(args, chance):
     with filled_cluster(1, chance, 50) as (cluster, rows):
         node = cluster.nodes[0]
         node.patience = 0
-        key, _ = flip(node, 1, "key", chance, rows)
+        intact = sorted(rows)[:10]
+        key, _ = flip(node, 1, "value", chance, sorted(rows)[20:])
+        assert node.put("unflushed", "value").status == 201
         assert "1 damaged table found" in trilith(1, [node], "scrub")
         directory, = table_dirs(node, 1)
 
@@ -388,14 +403,65 @@ def alone(args, chance):
                 assert node.kill(signal.SIGTERM) == 0
                 node.start()
             wait_for(is_damaged, 10, "a damaged table", node)
+            wait_for(lambda: node.get(intact[0]).status == 200, 10, "a read of an intact row", node)
             wait_for(lambda: os.path.exists(os.path.join(directory, "damaged")), 10, "the mark", node)
-            assert node.get(f"{key}?consistency=local").status == 503
+            check_damaged(node.get(f"{key}?consistency=local"))
+            check_damaged(node.get(key))
+            check_damaged(node.put("new", "value"))
+            check_damaged(node.request("GET", "/v1/kv?prefix=cold/"))
+            assert all(node.get(k).body == rows[k].encode() for k in intact)
+            assert node.get("unflushed").body == b"value" and node.get("absent").status == 404
+            assert [i["key"] for i in node.request("GET", f"/v1/kv?end={intact[5]}").json()["items"]] == intact[:5]
             health = node.request("GET", "/readyz?verbose").json()
             assert health["damaged"] == [1] and not health["ready"], health
             assert "is damaged; the replica waits" in trilith(5, [node], "status")
             assert "1 waiting without a healthy peer" in trilith(1, [node], "scrub")
             assert table_dirs(node, 1) == [directory] and os.path.exists(os.path.join(directory, "data.mdb"))
-    print("repair: a single node reports its damaged table and keeps its files, also after a restart")
+        node.kill()
+        os.truncate(os.path.join(directory, "damaged"), 0)      # A crash inside LMDB leaves this mark.
+        node.start()
+        wait_for(is_damaged, 10, "a damaged table", node)
+        wait_for(lambda: refuses_as_damaged(node, intact[0]), 10, "the refusal of an unusable table", node)
+    print("repair: a single node reports its damaged table and serves its intact rows, also after a restart")
+
+
+def unappliable(args, chance):
+    with filled_cluster(1, chance, 50) as (cluster, rows):
+        node, (first, *_, last) = cluster.nodes[0], sorted(rows)
+        node.patience = 0
+        assert node.put(first, "new").status == 200 and node.put(last, "new").status == 200
+        flip(node, 1, "header", chance, [first])
+        for _ in range(2):                          # The second start finds the mark.
+            node.kill()
+            node.start()
+            wait_for(lambda: refuses_as_damaged(node, first), 10, "the refusal of the damaged key", node)
+            response = node.get(last)
+            if response.body != b"new":             # It is served only if the writes were flushed before the flip.
+                check_damaged(response)
+    print("repair: a node that cannot apply an acknowledged write serves no older value")
+
+
+def all_damaged(args, chance):
+    with filled_cluster(3, chance, 50) as (cluster, rows):
+        keys = sorted(rows)
+        assert cluster.nodes[0].put("unflushed", "value").status == 201
+        for number, (node, part) in enumerate(zip(cluster.nodes, ("value", "header", "key"))):
+            flip(node, 1, part, chance, [keys[10 * number + 10]], (-1, 0))
+            flip(node, 1, "value", chance, [keys[-1]])
+        for _ in range(2):                          # The second start finds the marks.
+            for node in cluster.nodes:
+                node.kill()
+            for node in cluster.nodes:
+                node.start()
+            wait_for(lambda: run_trilith(cluster.nodes, "--timeout", "2", "scrub", text=True).stdout.count("waiting without") == 3,
+                     30, "three damaged tables")
+            for node in cluster.nodes:
+                wait_for(lambda: node.get("unflushed").body == b"value", 20, "a read of the last write", node)
+                assert all(node.get(key).body == rows[key].encode() for key in keys[:-1]), node.address
+                node.patience = 0
+                check_damaged(node.get(keys[-1]))
+                check_damaged(node.put("new", "value"))
+    print("repair: three damaged replicas serve every row that is intact on one of them")
 
 
 def defrag(args, chance):
@@ -425,8 +491,35 @@ def defrag(args, chance):
         assert lines.count("MiB after") == 2 and "failed: the node does not respond" in lines, lines
 
 
+def monotonic_reads(args, chance):
+    with filled_cluster(3, chance, 200) as (cluster, _), Load(cluster, 4, args.seed):
+        node, is_over = cluster.followers()[0], threading.Event()
+
+        def read(path):
+            newest = count = 0
+            while not is_over.is_set():
+                response = node.request("GET", path)
+                assert response.status in (200, 404), response
+                revision = int(response.headers["Trilith-Revision"])
+                assert revision >= newest, f"{path}: revision {revision} after {newest}"
+                newest, count = revision, count + 1
+            return count
+
+        paths = ("/v1/kv/absent?consistency=local", "/v1/kv?limit=1&consistency=causal")
+        with concurrent.futures.ThreadPoolExecutor(len(paths)) as pool:
+            readers = [pool.submit(read, path) for path in paths]
+            try:
+                for _ in range(3 * args.flips):
+                    number = node.request("POST", "/v1/defrag", '{"group":1}').json()["number"]
+                    wait_for(lambda: (d := status_of(node)["defrag"])["number"] == number and not d["running"], 30, "the defrag")
+            finally:
+                is_over.set()
+            print(f"repair: {sum(r.result() for r in readers)} reads during {3 * args.flips} defrags never went backwards")
+
+
 PARTS = {"rows": flip_rows, "structure": flip_structure, "two": two_flips, "stalled": stalled_repair,
-         "leader": leader_killed, "alone": alone, "defrag": defrag}
+         "leader": leader_killed, "alone": alone, "replay": unappliable, "all": all_damaged, "defrag": defrag,
+         "monotonic": monotonic_reads}
 
 
 def main():

@@ -9,12 +9,16 @@ disk   (root or sudo, loop devices) file systems of one node each are filled: th
        all are nearly full, 507 disk_full, reads and deletions; then space is freed, and a disk becomes completely full.
        When the tables fill the disks and nearly all keys are deleted, writes are accepted again. A defrag is
        refused while the live data does not fit, and returns the space afterwards
+repair (the first step of `disk`) a table is damaged on a disk that is too full for its repair, while clients keep writing:
+       status names the missing space, the log stops growing, and the repair needs the table's size only once
 options  values that cannot work are refused with exit code 2
 """
 
 import argparse
 import contextlib
 import os
+import random
+import re
 import resource
 import subprocess
 import time
@@ -22,6 +26,7 @@ import time
 from lib import disk
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from limits import at_most
+from repair import await_equal, data_groups, flip, scrub_node
 
 MIB = 1024 * 1024
 VALUE = os.urandom(MIB // 2)
@@ -295,6 +300,38 @@ def reuse():
               f"free space from {before[0] // MIB} to {images[0].free() // MIB} MiB")
 
 
+def repair():
+    with cluster_on_images(600 * MIB, "--log-retain", "4MiB") as (cluster, images):
+        leader, damaged = cluster.leader(), cluster.followers()[0]
+        image = images[cluster.nodes.index(damaged)]
+        keys = [f"big{number}" for number in range(80)]
+        for key in keys:
+            assert leader.put(key, VALUE).status == 201
+        cluster.wait_equal()
+        assert run_trilith(cluster.nodes, "defrag").returncode == 0             # It flushes at once.
+        wait_for(lambda: len([d for d in os.listdir(damaged.dir) if d.startswith("kv.1.")]) == 1, 10, "one table")
+        table_bytes = data_groups(damaged)[1]["map_used_bytes"]
+        image.leave(table_bytes + 12 * MIB)                                     # The reserve is 32 MiB.
+        flip(damaged, 1, "value", random.Random(1), keys)
+        scrub_node(damaged)
+        for number in range(420):                   # This exceeds the free space and the 128 MiB of a new log file.
+            assert leader.put("hot", VALUE + b"%d" % number).status in (200, 201)
+        assert damaged.running and image.free() > table_bytes, f"the log has left {image.free()} bytes"
+        group = data_groups(damaged)[1]
+        missing = group["repair_missing_bytes"]
+        assert group["refuses_entries"] and 4 * MIB < missing < 32 * MIB, group
+        text = run_trilith(cluster.nodes, "status", text=True).stdout
+        assert "MiB more free space" in text and f"{damaged.address} accepts no entries of group 1" in text, text
+        assert re.search(rb"^trilith_repair_missing_bytes [1-9]", damaged.request("GET", "/metrics").body, re.M)
+        assert damaged.get("hot").body == VALUE + b"419"
+        os.truncate(image.ballast, os.path.getsize(image.ballast) - missing - 4 * MIB)
+        assert image.free() < 2 * table_bytes
+        await_equal(cluster)
+        assert not data_groups(damaged)[1]["refuses_entries"]
+        assert damaged.get("hot?consistency=local").body == VALUE + b"419"
+        print(f"space: the repair of a table of {table_bytes // MIB} MiB waits for {missing // MIB} MiB with a bounded log")
+
+
 def options():
     def refused(arguments, word, limit=None):
         def set_limit():
@@ -317,15 +354,17 @@ def options():
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--only", choices=["options", "map", "disk"])
+    parser.add_argument("--only", choices=["options", "map", "disk", "repair"])
     args = parser.parse_args()
     if args.only in (None, "options"):
         options()
     if args.only in (None, "map"):
         map_limit()
-    if args.only in (None, "disk"):
-        disk.need_loop_devices(["--only", "disk"])
+    if args.only in (None, "disk", "repair"):
+        disk.need_loop_devices(["--only", args.only or "disk"])
         disk.enter()
+        repair()
+    if args.only in (None, "disk"):
         reuse()
         disks()
 

@@ -8,6 +8,8 @@
 #ifndef TL_ERROR_H
 #define TL_ERROR_H
 
+#include <stdbool.h>
+
 #include "trilith/base/assert.h"
 
 /* X(name, number, text). Numbers travel between nodes in replies, so they are never reused. */
@@ -63,6 +65,9 @@ struct tl_fault {
     uint32_t group;   /* Raft group; UINT32_MAX if the error concerns no group */
     uint64_t index;   /* log index; 0 if the error concerns no entry */
     char reason[160]; /* description of the error, one sentence */
+    /* True if one item of a table has failed its own check, so that the other items can still be
+     * trusted. False for damage of unknown extent, such as a wrong page or digest. */
+    bool is_confined;
 };
 
 /* Sets all fields of *fault, the reason from a printf format. Double quotes and control characters
@@ -70,5 +75,7 @@ struct tl_fault {
 __attribute__((format(printf, 5, 6))) void tl_fault_set(struct tl_fault *fault, const char *file,
                                                         uint32_t group, uint64_t index,
                                                         const char *format, ...);
+/* Sets fault->is_confined, which tl_fault_set() clears. `fault` may be NULL. */
+void tl_fault_confine(struct tl_fault *fault);
 
 #endif

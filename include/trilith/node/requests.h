@@ -109,6 +109,7 @@ struct node_read {
     /* True for reads of /key-value-store and /kvs. With --tentative-writes, the local replica
      * serves such a read when there is no quorum. */
     bool may_be_tentative;
+    bool accepts_damage; /* true for fetches, which a damaged replica serves as a last resort */
     uint64_t seen_us;
     void (*on_ready)(struct node_read *read, enum tl_err err);
     void *context;
@@ -124,16 +125,16 @@ struct node_read {
     struct node_read *previous;
 };
 /* Starts a read. Returns the same errors as node_write(), or TL_ERR_DAMAGED. If no wait is needed,
- * for a local read or a causal read whose token is already applied, *out_is_ready is true and
- * on_ready is not called. on_ready gets the errors of a write, except TL_ERR_UNKNOWN and
- * TL_ERR_REPLACED. TL_ERR_AHEAD means that a read round that began after the request has shown that
- * no entry has the token's time. TL_ERR_DAMAGED means that this replica is damaged; use
- * node_fetch(). */
+ * *out_is_ready is true and on_ready is not called. That is the case for a local read and for a
+ * causal read whose token is applied, except just after the table was replaced. on_ready gets the
+ * errors of a write, except TL_ERR_UNKNOWN and TL_ERR_REPLACED. TL_ERR_AHEAD means that a read
+ * round that began after the request has shown that no entry has the token's time. TL_ERR_DAMAGED
+ * means that this replica is damaged; use node_fetch(). */
 TL_MUST_CHECK enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready);
 void node_read_cancel(struct node *node, struct node_read *read);
 /* Returns whether a read that was ready in an earlier turn may still be served, because the node
  * has the same replica of the group and that replica has applied at least as much as then. While a
- * read pauses, its replica may be destroyed and replaced by an empty one. */
+ * read pauses, its replica may be destroyed and replaced by an empty one, or get an older table. */
 bool node_read_is_valid(const struct node *node, const struct node_read *read);
 /* Reports that reading a view of the group has failed with this error. If the table is damaged, the
  * replica stops serving, and node_fetch() reads from another replica. Otherwise the node fails. */
@@ -231,12 +232,15 @@ struct node_fetch {
     /* Private to the node. */
     uint64_t submitted_ns;
     uint32_t state;
-    bool is_inbound; /* true if a peer sent the fetch; it is not forwarded again */
-    int32_t outcome; /* the enum tl_err for on_done; set when the request ends */
-    raft_id asked;   /* the node that the fetch was last sent to, or RAFT_ID_NONE */
+    bool is_inbound;    /* true if a peer sent the fetch; it is not forwarded again */
+    int32_t outcome;    /* the enum tl_err for on_done; set when the request ends */
+    raft_id asked;      /* the node that the fetch was last sent to, or RAFT_ID_NONE */
+    bool is_substitute; /* true if `asked` reads in place of a damaged or rewound local replica */
     uint64_t retry_ns;
     uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
+    /* the members whose damaged replicas could not serve the fetch, as bits of their positions */
+    uint32_t damaged_at;
     struct node_read read; /* the local read, while this node executes the fetch */
     struct node_prefetch prefetch;
     uint64_t rows_count; /* the rows counted so far */
@@ -247,8 +251,9 @@ struct node_fetch {
 };
 /* Starts a fetch. If a node refuses the fetch or the connection is lost, the fetch is sent to the
  * next node with a replica, until the deadline. Without a quorum of the replicas it ends with
- * TL_ERR_NO_QUORUM, like a read. Returns the same errors as node_read(). on_done is never called
- * before this function returns. */
+ * TL_ERR_NO_QUORUM, like a read. If all reachable replicas are damaged, each is tried once, and the
+ * fetch ends with TL_ERR_DAMAGED if none can serve it. Returns the same errors as node_read().
+ * on_done is never called before this function returns. */
 TL_MUST_CHECK enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
 void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
 

@@ -48,6 +48,8 @@ struct node_group_status {
     bool is_damaged;        /* true if the table on this node is damaged */
     bool has_healthy_peer;  /* true if is_damaged and a connected member can replace the table */
     bool is_unchecked;      /* true until the table has been verified after a start */
+    bool is_log_full;       /* true if is_damaged and the replica accepts no entries */
+    uint64_t repair_missing_bytes; /* the free space that the repair lacks, or 0 */
     struct raft_status raft;
     struct raft_runs runs;
     struct group_state state; /* the applied state, including its digests */

@@ -272,6 +272,10 @@ TL_MUST_CHECK enum tl_err raft_transfer(struct raft *raft, raft_id target);
  * that has not succeeded after a second. */
 void raft_set_disk_began(struct raft *raft, uint64_t began_ns);
 
+/* While is_full is true, a follower stores no further entries, and acknowledges only those that it
+ * has. It still votes, replies to heartbeats and installs snapshots. */
+void raft_set_log_full(struct raft *raft, bool is_full);
+
 /* Sets the age of the peer's oldest unfinished log commit (0 if none), as reported in the frame of
  * its last message. Called with each message of the peer. */
 void raft_set_peer_disk_age(struct raft *raft, raft_id peer, uint64_t age_ns);

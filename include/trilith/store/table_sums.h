@@ -44,6 +44,9 @@ TL_MUST_CHECK enum tl_err table_sums_add(struct table_sums *sums, struct bytes e
  * match. */
 const char *table_sums_reason(const struct table_sums *sums, const struct group_state *state);
 
+/* Returns whether the key may follow those that were added. table_sums_add() checks that too. */
+bool table_sums_is_in_order(const struct table_sums *sums, struct bytes env_key);
+
 /* Describes an item for a message: a row by its key, percent-encoded and shortened if it is long,
  * and any other item by its kind. Returns out_text. */
 #define ITEM_TEXT_BYTES 96u

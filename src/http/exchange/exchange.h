@@ -439,6 +439,7 @@ struct exchange {
     raft_index applied;     /* the applied index of the last view */
     bool is_tentative;      /* true if the value written or read exists only on this node */
     bool is_without_quorum; /* true if the read was served without a quorum */
+    bool is_read_restarted; /* true if the read has become invalid once, and was started again */
     uint64_t retry_after_s; /* the value of Retry-After; 0 for the default */
 
     /* The operation that the exchange waits for, and the state of its handler. */

@@ -108,6 +108,12 @@ static void view_now(struct exchange *exchange)
         return;
     }
     bool is_valid = node_read_is_valid(server->node, &exchange->read);
+    if (!is_valid && !exchange->is_read_restarted && !exchange_is_elsewhere(exchange)) {
+        /* The table was replaced while the read paused, so wait until it has caught up. */
+        exchange->is_read_restarted = true;
+        exchange_view(exchange, exchange->on_view);
+        return;
+    }
     struct view_reader *reader = is_valid ? http_server_reader(server, exchange->group) : NULL;
     if (reader == NULL) {
         exchange->on_view(exchange, TL_ERR_STARTING, NULL);

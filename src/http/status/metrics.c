@@ -712,6 +712,15 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     node_get_readiness(server->node, &readiness);
     add_gauge(text, "damaged_tables", "Tables of this node that are damaged and not yet repaired.",
               (uint64_t)__builtin_popcountll(readiness.damaged));
+    uint64_t missing_bytes = 0;
+    for (raft_group group = 0; group < NODE_GROUPS_MAX; group++) {
+        if ((readiness.damaged >> group & 1) == 0) continue;
+        struct node_group_status status;
+        node_get_group_status(server->node, group, &status);
+        missing_bytes = TL_MAX(missing_bytes, status.repair_missing_bytes);
+    }
+    add_gauge(text, "repair_missing_bytes", "Free space that the repair of a table lacks.",
+              missing_bytes);
     add_counter(text, "tables_damaged_total", "Tables of this node that were found to be damaged.",
                 metrics->tables_damaged_count);
     add_counter(text, "tables_repaired_total",

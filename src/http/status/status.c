@@ -124,6 +124,8 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_u64(group, "file_bytes", status->file_bytes);
     json_put_string(group, "table", describe_table(status));
     json_put_bool(group, "table_checked", !status->is_unchecked);
+    json_put_u64(group, "repair_missing_bytes", status->repair_missing_bytes);
+    json_put_bool(group, "refuses_entries", status->is_log_full);
     json_put_u64(group, "format_version", status->state.formats);
     json_put_u64(group, "replay_left", status->replay_left);
 }

@@ -15,6 +15,9 @@
  * Reads are safe to repeat, so if one replica fails, the next is tried after a short delay. A fetch
  * from a peer is not retried here: this node replies with an error, and the peer tries other nodes.
  *
+ * If all replicas are damaged, each may still have the rows intact (snapshot/repair.c). The fetch
+ * fails with TL_ERR_DAMAGED when every reachable replica has failed to serve it.
+ *
  * Each fetch counts once against the node's limit on waiting requests (requests/wait.c). The bytes
  * of its keys are not counted: they belong to the local caller, or to a peer's message, and there
  * are at most NODE_REQUESTS_MAX such messages of at most FETCH_BYTES_MAX each.
@@ -207,6 +210,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->retry_ns = 0;
     fetch->compacted_count = 0;
     fetch->is_compacted_here = false;
+    fetch->damaged_at = 0;
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
     schedule_check(node, fetch->deadline_ns);
@@ -231,12 +235,26 @@ void node_fetch_cancel(struct node *node, struct node_fetch *fetch)
 
 /* ---- choice of the node ---- */
 
-/* Returns true if this replica is likely to serve a read soon. A replica that is damaged, still
+/* Returns the member's bit in fetch->damaged_at. */
+static uint32_t bit_of(struct node *node, raft_id store)
+{
+    const struct node_peer *peer = node_find_peer(node, store);
+    return peer != NULL ? 1u << (peer - node->peers) : 0;
+}
+
+/* Returns whether the local replica is damaged in a way that keeps it from serving the fetch. */
+static bool is_damaged_here(const struct node_group *group, const struct node_fetch *fetch)
+{
+    bool has_failed = (fetch->damaged_at & bit_of(group->node, group->node->self)) != 0;
+    return group->repair.is_damaged && (has_failed || !group->repair.is_readable);
+}
+
+/* Returns true if this replica is likely to serve a read soon. A replica that is unreadable, still
  * catching up or cut off from its leader is not. */
 static bool is_fresh(const struct node_group *group)
 {
     TL_ASSERT(group->raft != NULL);
-    if (group->repair.is_damaged || node_group_defers_reads(group)) return false;
+    if (!node_group_is_readable(group) || node_group_defers_reads(group)) return false;
     if (raft_role_of(group->raft) == RAFT_LEADER) return true;
     return group->leader.id != RAFT_ID_NONE && group->leader.caught_up_ns != 0 &&
            group->node->now_ns < group->leader.caught_up_ns + FRESH_NS;
@@ -292,9 +310,27 @@ static bool may_ask(struct node *node, const struct node_fetch *fetch, raft_id s
     const struct node_peer *peer = node_find_peer(node, store);
     if (peer == NULL || store == node->self || !is_responsive(node, store)) return false;
     if (fetch->fetch.group < NODE_GROUPS_MAX && (peer->damaged >> fetch->fetch.group & 1) != 0) {
-        return false;
+        /* A damaged replica is not the first choice, and has no events. */
+        if (fetch->retry_ns == 0 || fetch->fetch.kind == FETCH_EVENTS) return false;
+        if ((fetch->damaged_at & bit_of(node, store)) != 0) return false;
     }
     return peer->is_up[PEER_CLASS_FORWARD];
+}
+
+/* Returns true if damage has kept all reachable replicas from serving the fetch. */
+static bool is_damaged_everywhere(struct node *node, const struct node_fetch *fetch)
+{
+    const struct node_group *group = node_find_group(node, fetch->fetch.group);
+    if (group != NULL ? !is_damaged_here(group, fetch) : fetch->damaged_at == 0) return false;
+    raft_id stores[RAFT_MEMBERS_MAX];
+    uint32_t count = list_stores(node, fetch->fetch.group, true, stores);
+    for (uint32_t i = 0; i < count; i++) {
+        const struct node_peer *peer = node_find_peer(node, stores[i]);
+        if (peer == NULL || stores[i] == node->self || !peer->is_up[PEER_CLASS_RAFT]) continue;
+        bool is_damaged = (peer->damaged >> fetch->fetch.group & 1) != 0;
+        if (!is_damaged || (fetch->damaged_at & bit_of(node, stores[i])) == 0) return false;
+    }
+    return true;
 }
 
 /* Returns the group's known leader or RAFT_ID_NONE, whether or not this node has a replica. */
@@ -347,6 +383,9 @@ static void ask(struct node *node, struct node_fetch *fetch)
     }
     uint64_t left_ms = (fetch->deadline_ns - node->now_ns) / 1000000;
     leave_state(node, fetch);
+    const struct node_group *group = node_find_group(node, fetch->fetch.group);
+    fetch->is_substitute =
+        group != NULL && (group->repair.is_damaged || node_group_is_rewound(group));
     fetch->asked = store;
     fetch->fetch.request_id = take_slot(node, fetch);
     fetch->fetch.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
@@ -385,6 +424,7 @@ static void read_here(struct node *node, struct node_fetch *fetch)
         .consistency = NODE_LINEARIZABLE,
         .deadline_ns = TL_MIN(fetch->deadline_ns, node->now_ns + node->options.election_timeout_ns),
         .is_patient = true,
+        .accepts_damage = true,
         .on_ready = on_read_ready,
         .context = node,
     };
@@ -450,12 +490,14 @@ void node_fetches_seek(struct node *node)
         const struct node_group *group = node_find_group(node, fetch->fetch.group);
         if (fetch->fetch.kind == FETCH_EVENTS) {
             seek_events(node, fetch);
-        } else if (group != NULL && is_fresh(group)) {
+        } else if (group != NULL && is_fresh(group) && !is_damaged_here(group, fetch)) {
             read_here(node, fetch);
+        } else if (fetch->is_inbound && group == NULL) {
+            finish_later(node, fetch, TL_ERR_FOREIGN);
         } else if (fetch->is_inbound) {
-            finish_later(node, fetch, group == NULL ? TL_ERR_FOREIGN : TL_ERR_NO_LEADER);
-        } else if (group != NULL && group->repair.is_damaged &&
-                   !node_group_has_healthy_peer(group)) {
+            bool is_damaged = is_damaged_here(group, fetch);
+            finish_later(node, fetch, is_damaged ? TL_ERR_DAMAGED : TL_ERR_NO_LEADER);
+        } else if (is_damaged_everywhere(node, fetch)) {
             finish_later(node, fetch, TL_ERR_DAMAGED);
         } else if (should_abort(node, fetch)) {
             finish_later(node, fetch, TL_ERR_NO_QUORUM);
@@ -538,6 +580,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
     enum tl_err err = node_group_fetch(group, fetch, limit_ns, &result, &is_done);
     if (node->is_failed) return;
     if (err == TL_ERR_DAMAGED && !fetch->is_inbound) {
+        fetch->damaged_at |= bit_of(node, node->self);
         try_again(node, fetch);
         return;
     }
@@ -638,15 +681,17 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
     if (fetch == NULL || fetch->fetch.request_id != reply.request_id) return TL_OK;
     if (fetch->asked != peer) return TL_ERR_INVALID;
     TL_ASSERT(fetch->state == FETCH_ASKED);
-    if (reply.err == TL_OK) {
-        if (!fetch_is_served(&fetch->fetch, &reply.result)) return TL_ERR_INVALID;
-        take_result(node, fetch, TL_OK, &reply.result);
-    } else if (reply.err == TL_ERR_NOT_FOUND && fetch->fetch.kind == FETCH_ROW) {
-        take_result(node, fetch, TL_ERR_NOT_FOUND, &reply.result);
+    if (reply.err == TL_OK && !fetch_is_served(&fetch->fetch, &reply.result)) return TL_ERR_INVALID;
+    if (reply.err == TL_OK || (reply.err == TL_ERR_NOT_FOUND && fetch->fetch.kind == FETCH_ROW)) {
+        struct node_group *group = node_find_group(node, fetch->fetch.group);
+        if (fetch->is_substitute && group != NULL)
+            group->reads.fetched_index = TL_MAX(group->reads.fetched_index, reply.result.applied);
+        take_result(node, fetch, reply.err, &reply.result);
     } else if (reply.err == TL_ERR_COMPACTED) {
         fetch->compacted_count++;
         take_compacted(node, fetch);
     } else {
+        if (reply.err == TL_ERR_DAMAGED) fetch->damaged_at |= bit_of(node, peer);
         try_again(node, fetch);
     }
     return TL_OK;

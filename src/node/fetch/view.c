@@ -73,6 +73,7 @@ static enum tl_err read_record(struct view_reader *reader, const struct node_fet
     struct record record;
     if (record_decode(source, &record) != TL_OK) {
         tl_fault_set(out_fault, "", fetch->fetch.group, 0, "an idempotency record does not decode");
+        tl_fault_confine(out_fault);
         return TL_ERR_CORRUPT;
     }
     out_record->exists = true;
@@ -196,7 +197,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
                           .rows = take_rows(node),
                           .limit_ns = limit_ns,
                           .lease_time_us = node_lease_time_us(node, group->id)};
-    struct tl_fault fault;
+    struct tl_fault fault = {.reason = "a row does not decode", .group = group->id};
     enum tl_err err = TL_OK;
     *out_is_done = true;
     if (is_count_of_all(fetch)) {

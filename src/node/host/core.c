@@ -201,7 +201,8 @@ static void take_output(struct node_group *group, struct node_batch **batch)
                      "a majority of the replicas has other bytes in its log");
         node_fail(node, &fault);
     }
-    if (node->digests.is_diverged || group->repair.is_damaged || group->replica.is_muted) {
+    bool is_unfit = group->repair.is_damaged && !group->repair.is_last_resort;
+    if (node->digests.is_diverged || is_unfit || group->replica.is_muted) {
         mute(group);
     } else if (group->repair.is_unchecked) {
         defer_campaign(group);

@@ -145,10 +145,10 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
     node_fail(node, fault);
 }
 
-static void mark_table(const struct node_group *group)
+static void mark_table(const struct node_group *group, enum table_mark mark)
 {
     struct tl_fault fault;
-    if (table_mark_damaged(group->storage.table_dir, &fault) == TL_OK) return;
+    if (table_mark_damaged(group->storage.table_dir, mark, &fault) == TL_OK) return;
     /* The failure is harmless: after a restart the node detects the table's damage again. */
     node_log(group->node, LOG_LEVEL_WARN, "table_not_marked", "group=%u reason=\"%s\"", group->id,
              fault.reason);
@@ -162,22 +162,25 @@ void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_
     bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
     if (!is_damage || group->id == 0) {
         /* This mark keeps the next start from repairing only the log. */
-        if (is_damage && !node->is_failed) mark_table(group);
+        if (is_damage && !node->is_failed) mark_table(group, TABLE_MARK_UNUSABLE);
         node_store_fail(node, err, fault);
         return;
     }
-    if (group->repair.is_damaged) return;
-    group->repair = (struct group_repair){.is_damaged = true};
+    enum table_mark mark = fault->is_confined ? TABLE_MARK_CONFINED : TABLE_MARK_UNUSABLE;
+    if (mark <= group->repair.mark) return;
+    if (!group->repair.is_damaged) node->metrics.tables_damaged_count++;
+    group->repair.is_damaged = true;
+    group->repair.mark = mark;
+    group->repair.is_readable = fault->is_confined;
     group->log.is_held = true;
     group->apply.replay_target = 0;
     group->apply.is_stalled = false;
     group->transfer.retry_ns = 0;
-    node->metrics.tables_damaged_count++;
     node->reports.sent_ns = 0;
     node->requests.has_new = true;
     node_log(node, LOG_LEVEL_ERROR, "table_damaged", "group=%u dir=\"%s\" reason=\"%s\"", group->id,
              group->storage.table_dir, fault->reason);
-    mark_table(group);
+    mark_table(group, mark);
 }
 
 uint64_t node_find_unchecked(const struct node *node)
@@ -224,9 +227,20 @@ raft_index node_group_table_index_min(const struct node_group *group)
     return TL_MAX(group->log.base_index, group->log.damaged_index);
 }
 
+bool node_group_is_readable(const struct node_group *group)
+{
+    const struct group_repair *repair = &group->repair;
+    return !repair->is_damaged || (repair->is_last_resort && repair->is_readable);
+}
+
 bool node_group_is_rewound(const struct node_group *group)
 {
     return group->state.group.index < raft_applied_index(group->raft);
+}
+
+bool node_group_lags_reads(const struct node_group *group)
+{
+    return node_group_is_rewound(group) || group->state.group.index < group->reads.fetched_index;
 }
 
 bool node_require_formats(struct node *node, uint32_t formats)

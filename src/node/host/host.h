@@ -61,9 +61,15 @@ bool node_group_has_checked_peer(const struct node_group *group);
 /* Returns whether this replica passes its clients' reads to a peer, because only the peer's table
  * is verified. */
 bool node_group_defers_reads(const struct node_group *group);
+/* Returns whether fetches and applied entries may read the table: it is healthy, or it is the last
+ * resort and its damage is confined to single items (snapshot/repair.c). */
+bool node_group_is_readable(const struct node_group *group);
 /* Returns whether the replica is applying log entries for a second time, because its LMDB table was
  * replaced by a copy with a lower applied index. */
 bool node_group_is_rewound(const struct node_group *group);
+/* Returns whether this node may have served a read from a newer state than the replica has now.
+ * That is possible only after the replica's table was replaced. */
+bool node_group_lags_reads(const struct node_group *group);
 /* Raises the data directory's format version to `formats`, before data in that format is stored.
  * Returns false if the node has failed, for example because this program does not support the
  * format. */

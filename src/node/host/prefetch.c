@@ -139,7 +139,7 @@ static void add_request(struct node *node, struct prefetch_slot *slot,
     struct prefetch *prefetch = slot->job.prefetch;
     const struct node_group *group = node_find_group(node, request->group);
     request->first_unit = prefetch_begin_unit(prefetch);
-    if (group != NULL && !group->replica.is_muted && !group->repair.is_damaged &&
+    if (group != NULL && !group->replica.is_muted && node_group_is_readable(group) &&
         prefetch_select(prefetch, group->storage.views)) {
         request->describe(request, prefetch);
     }

@@ -633,10 +633,17 @@ struct group_flush {
 struct group_repair {
     bool is_damaged;
     bool is_unchecked; /* true while the table waits for its verification (snapshot/scrub.c) */
-    raft_id source;    /* the member that is asked for a snapshot to replace the damaged table */
+    enum table_mark mark;
+    /* true if only single items are damaged, and applying an entry has not needed any of them */
+    bool is_readable;
+    bool is_last_resort; /* true if is_damaged and no healthy voter is connected */
+    raft_id source;      /* the member that is asked for a snapshot to replace the damaged table */
     /* when the member asked for a snapshot was chosen, or last confirmed a request */
     uint64_t confirmed_ns;
     uint64_t ask_ns; /* when to next request a snapshot to replace the damaged table */
+    /* the free space that the repair lacks, in bytes */
+    uint64_t missing_bytes;
+    bool is_log_full; /* true if the replica accepts no entries until it is repaired */
 };
 
 /* The state of sending and installing this group's snapshots (snapshot/). */
@@ -652,6 +659,9 @@ struct group_snapshot {
      * from the leader on behalf of a learner */
     struct repair_request repair;
     uint64_t repair_until_ns; /* the time at which `repair` expires */
+    /* the estimated table size of the snapshot that was last offered to this replica, or 0 */
+    uint64_t offered_bytes;
+    uint32_t overruns_count; /* incoming snapshots that ran out of space since the last install */
 };
 
 /* When a leader may next try to transfer its leadership (leadership/leader.c). */
@@ -717,7 +727,10 @@ struct group_expiry {
 /* The group's waiting reads (requests/read.c). */
 struct group_reads {
     struct read_list linearizable; /* linearizable reads, ordered by their Raft ReadIndex round */
-    struct read_list causal;
+    struct read_list causal;       /* causal and local reads */
+    /* the highest applied index of a peer that has served a read in place of this replica, while
+     * this replica was damaged or rewound */
+    raft_index fetched_index;
 };
 
 struct node_group {

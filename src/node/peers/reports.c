@@ -19,6 +19,10 @@
 
 #define RATE_WINDOW_MS 2000u
 
+/* Reads wait for a replica that has to apply at most this many entries again after a switch of its
+ * table. With more entries, other replicas serve the reads meanwhile. */
+#define REWOUND_WAIT_ENTRIES_MAX 32768u
+
 /* A member that sends nothing still counts as up for this long, because it may be paused, or its
  * link may be slow. */
 #define UP_SILENT_NS 5000000000ull
@@ -195,7 +199,9 @@ bool node_group_serves(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (group->raft == NULL || group->replica.is_muted) return false;
-    if (group->repair.is_damaged || node_group_is_rewound(group)) return false;
+    if (group->repair.is_damaged) return false;
+    if (raft_applied_index(group->raft) > group->state.group.index + REWOUND_WAIT_ENTRIES_MAX)
+        return false;
     if (group->id == 0 || !node_is_sharded(node)) return true;
     const struct tablet_replica *listed = placement_replica(node->placement, group->id, node->self);
     bool is_leaving =

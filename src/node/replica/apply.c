@@ -188,6 +188,7 @@ static void apply_failed(struct node_group *group, raft_index index, enum tl_err
     if (group->state.fault_reason != NULL) {
         tl_fault_set(&undecodable, group->storage.table_dir, group->id, index, "%s",
                      group->state.fault_reason);
+        tl_fault_confine(&undecodable);
         fault = &undecodable;
     }
     if (group->state.is_entry_invalid) {
@@ -195,6 +196,7 @@ static void apply_failed(struct node_group *group, raft_index index, enum tl_err
         node_fail(group->node, fault);
     } else {
         node_group_fail(group, err, fault);
+        group->repair.is_readable = false; /* the replica can never apply this entry */
     }
 }
 
@@ -257,9 +259,14 @@ static void apply_batch(struct node_group *group, uint64_t limit_ns)
          i++) {
         /* Damage is checked before each entry, because the previous write's completion callback may
          * have read a row and found the table damaged. */
-        if (group->state.group.index == group->core.applicable || group->repair.is_damaged) return;
+        if (group->state.group.index == group->core.applicable || !node_group_is_readable(group))
+            return;
         node_group_maybe_freeze(group);
         group->apply.is_stalled = node_group_is_memtable_full(group);
+        /* A damaged table is never flushed, so the stall would not end. */
+        if (group->apply.is_stalled && group->repair.is_damaged &&
+            group->node->flush.group != group)
+            group->repair.is_readable = false;
         if (group->apply.is_stalled || !apply_next(group)) return;
         group->apply.turn_bytes += group->state.cost_bytes;
         if (node_monotonic_ns(group->node) >= limit_ns)
@@ -288,7 +295,7 @@ void node_group_apply(struct node_group *group, uint64_t limit_ns)
     node_group_check(group);
     raft_index applied = group->state.group.index;
     group->apply.has_more = false;
-    if (applied == group->core.applicable || !node_group_is_table_usable(group)) return;
+    if (applied == group->core.applicable || !node_group_may_apply(group)) return;
     enum tl_err err = kv_table_begin(group->storage.kv);
     if (err != TL_OK) {
         node_group_fail(group, err, kv_table_fault(group->storage.kv));

@@ -136,11 +136,13 @@ bool node_group_is_memtable_full(const struct node_group *group)
     if (!has_memtable(group)) return false;
     TL_ASSERT(group->flush.memtable_permille > 0);
     const struct memtable *active = views_active(group->storage.views);
-    uint32_t permille =
-        group->flush.memtable_permille / TL_MAX(group->node->flush.busy_groups_count, 1u);
-    if (node_is_low_on_space(group->node)) permille /= LOW_SPACE_MEMTABLE_SHARE;
+    /* The memtables of a damaged table are never flushed, so only the limits on memory apply. */
+    bool is_flushed = !group->repair.is_damaged;
+    uint32_t permille = (is_flushed ? group->flush.memtable_permille : 1000) /
+                        TL_MAX(group->node->flush.busy_groups_count, 1u);
+    if (is_flushed && node_is_low_on_space(group->node)) permille /= LOW_SPACE_MEMTABLE_SHARE;
     if (memtable_is_full(active, permille)) return true;
-    if (memtable_pages(active) > flush_pages_max(group)) return true;
+    if (is_flushed && memtable_pages(active) > flush_pages_max(group)) return true;
     uint64_t bytes_max = node_limit(group->node, MEMTABLE_BYTES_MAX);
     if (memtable_bytes(active) >= bytes_max * permille / 1000) return true;
     uint64_t rows_max = group->node->options.memtable_rows_max;
@@ -152,7 +154,8 @@ bool node_group_is_memtable_full(const struct node_group *group)
 static bool freeze_is_due(const struct node_group *group)
 {
     const struct node *node = group->node;
-    if (!node_group_is_table_usable(group) || !has_memtable(group)) return false;
+    if (!node_group_may_apply(group) || !has_memtable(group)) return false;
+    if (group->repair.is_damaged) return node_group_is_memtable_full(group);
     raft_index wanted = group->flush.wanted_index;
     if (wanted > memtable_first(views_active(group->storage.views)) &&
         wanted <= group->state.group.index) {

@@ -35,7 +35,7 @@ static enum tl_err check_same_entry(const struct node_group *group,
                                     struct tl_fault *out_fault)
 {
     const struct group_state *state = table_state(group->storage.table);
-    /* open_healthy_table() has checked that the table is not older than the log's start. */
+    /* open_table_file() has checked that the table is not older than the log's start. */
     TL_ASSERT(state->index >= info->base.index);
     raft_term term = info->base.term;
     struct hash128 hash = info->base.hash;
@@ -215,16 +215,19 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
     return err;
 }
 
-static enum tl_err open_healthy_table(struct node_group *group, const struct table_options *options,
-                                      struct tl_fault *out_fault)
+static enum tl_err open_table_file(struct node_group *group, const struct table_options *options,
+                                   struct tl_fault *out_fault)
 {
-    /* An LMDB table that was marked as damaged before the restart is not opened, but replaced with
-     * a copy from a peer. Group 0 (the cluster's metadata) cannot be repaired that way; its damage
-     * is marked in the data directory. */
-    if (group->id > 0 && table_is_marked_damaged(options->dir)) {
+    /* An LMDB table that was marked as damaged before the restart is replaced with a copy from a
+     * peer, and is opened only if its damage is confined. Group 0 (the cluster's metadata) cannot
+     * be repaired that way; its damage is marked in the data directory. */
+    enum table_mark mark = group->id > 0 ? table_get_mark(options->dir) : TABLE_MARK_NONE;
+    if (mark != TABLE_MARK_NONE) {
         tl_fault_set(out_fault, options->dir, group->id, 0,
                      "the table was marked as damaged before the restart");
-        return TL_ERR_CORRUPT;
+        if (mark == TABLE_MARK_UNUSABLE) return TL_ERR_CORRUPT;
+        tl_fault_confine(out_fault);
+        node_group_fail(group, TL_ERR_CORRUPT, out_fault);
     }
     enum tl_err err = table_open(options, &group->storage.table, out_fault);
     if (err != TL_OK) return err;
@@ -235,7 +238,7 @@ static enum tl_err open_healthy_table(struct node_group *group, const struct tab
     return TL_ERR_CORRUPT;
 }
 
-/* Opens the group's LMDB table. If a data group's table is damaged, an empty placeholder is used
+/* Opens the group's LMDB table. If a data group's table is unusable, an empty placeholder is used
  * until a peer has sent a replacement. The placeholder's applied index and term are those at which
  * the log begins. */
 static enum tl_err open_table(struct node_group *group, const struct log_group_info *info,
@@ -254,8 +257,9 @@ static enum tl_err open_table(struct node_group *group, const struct log_group_i
         .map_headroom_bytes = node->options.map_headroom_bytes,
         .readers_max = NODE_TABLE_READERS_MAX,
     };
-    err = open_healthy_table(group, &options, out_fault);
+    err = open_table_file(group, &options, out_fault);
     if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
+    out_fault->is_confined = false;
     node_group_fail(group, err, out_fault);
     const struct group_state state = {
         .index = info->base.index,
@@ -307,7 +311,7 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
 static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_fault)
 {
     TL_ASSERT(group->apply.conf == NULL);
-    if (group->repair.is_damaged) {
+    if (group->repair.mark == TABLE_MARK_UNUSABLE) {
         if (group->log.base_index == 0) return TL_OK;
         return log_store_base_conf(group->node->store.log, group->id, group->log.base_index,
                                    &group->apply.conf, out_fault);

@@ -8,11 +8,17 @@
 
 #define NODE_TABLE_READERS_MAX 64u
 
-/* Returns whether entries may be applied and flushed: the table is neither damaged nor being
+/* Returns whether memtables may be flushed: the table is neither damaged nor being
  * replaced. */
 static inline bool node_group_is_table_usable(const struct node_group *group)
 {
     return !group->repair.is_damaged && group->snapshot.installing == NULL;
+}
+
+/* Returns whether entries may be applied. A damaged replica applies them only to its memtables. */
+static inline bool node_group_may_apply(const struct node_group *group)
+{
+    return node_group_is_readable(group) && group->snapshot.installing == NULL;
 }
 
 /* ---- apply.c ---- */

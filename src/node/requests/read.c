@@ -8,6 +8,9 @@
  *                 entry reaches the newest timestamp that the client has seen.
  *   local         The read is served at once, and may be stale.
  *
+ * A repair or defragmentation replaces the table by an older copy. Reads of all three kinds then
+ * wait until the replica has caught up with the reads that this node has already served.
+ *
  * If the quorum is unreachable, some reads may be served without it (tentative.c).
  *
  * A "round" is one request for a read index. It is shared by the reads that arrived in the same
@@ -16,9 +19,8 @@
  * arrived, and the read could then miss a newer leader's writes (compare etcd-io/etcd#20418).
  *
  * Invariants, checked by read_check():
- *   1. a local read never waits.
- *   2. a read has a round number in the states ASKED and CONFIRMED, and none before.
- *   3. the linearizable reads of a group are ordered by round; reads without a round come last.
+ *   1. a read has a round number in the states ASKED and CONFIRMED, and none before.
+ *   2. the linearizable reads of a group are ordered by round; reads without a round come last.
  */
 
 #include "../host/list.h"
@@ -37,11 +39,10 @@ REQUEST_LIST_DEFINE(read_list, node_read);
 static void read_check(const struct node_read *read)
 {
     TL_ASSERT(read->on_ready != NULL);
-    TL_ASSERT(read->consistency != NODE_LOCAL); /* (1) a read with local consistency never waits */
-    /* (2) No read index has been requested for the read yet. */
+    /* (1) No read index has been requested for the read yet. */
     if (read->state == READ_GATHERING) TL_ASSERT(read->round == 0);
     if (read->state == READ_ASKED || read->state == READ_CONFIRMED)
-        TL_ASSERT(read->round > 0); /* (2) a read index has been requested for the read */
+        TL_ASSERT(read->round > 0); /* (1) a read index has been requested for the read */
 }
 
 static struct read_list *list_of(struct node *node, const struct node_read *read)
@@ -50,7 +51,8 @@ static struct read_list *list_of(struct node *node, const struct node_read *read
     if (read->state == READ_ENDING) return &node->requests.reads_ending;
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL); /* the reads of a replica end before it is destroyed */
-    return read->consistency == NODE_CAUSAL ? &group->reads.causal : &group->reads.linearizable;
+    if (read->consistency == NODE_LINEARIZABLE) return &group->reads.linearizable;
+    return &group->reads.causal;
 }
 
 static void forget(struct node *node, struct node_read *read)
@@ -118,11 +120,16 @@ static void bind_to_replica(struct node_read *read, const struct node_group *gro
     read->read_index = group != NULL ? group->state.group.index : 0;
 }
 
+static bool may_serve(const struct node_group *group, const struct node_read *read)
+{
+    return read->accepts_damage ? node_group_is_readable(group) : !group->repair.is_damaged;
+}
+
 bool node_read_is_valid(const struct node *node, const struct node_read *read)
 {
     const struct node_group *group = node_find_group(node, read->group);
-    return group != NULL && group->replica.id == read->replica && !group->repair.is_damaged &&
-           group->state.group.index >= read->read_index;
+    return group != NULL && group->replica.id == read->replica && may_serve(group, read) &&
+           group->state.group.index >= read->read_index && !node_group_lags_reads(group);
 }
 
 static bool is_covered(const struct node_group *group, const struct node_read *read)
@@ -144,13 +151,8 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL || read->consistency == NODE_LOCAL);
-    if (group != NULL && group->repair.is_damaged) return TL_ERR_DAMAGED;
-    if (group != NULL && read->consistency == NODE_LOCAL && node_group_is_rewound(group)) {
-        /* The group's LMDB table was replaced by an older copy and has not caught up yet, so the
-         * read could return older data than an earlier read did. */
-        return TL_ERR_STARTING;
-    }
-    if (is_covered(group, read)) {
+    if (group != NULL && !may_serve(group, read)) return TL_ERR_DAMAGED;
+    if (group == NULL || (is_covered(group, read) && !node_group_lags_reads(group))) {
         count_read(node, read->consistency);
         histogram_add(&node->metrics.read_us, 0);
         bind_to_replica(read, group);
@@ -187,7 +189,7 @@ static void begin_list(struct node_group *group, struct read_list *list, uint64_
         if (read->state != READ_GATHERING) break;
         if (*round == 0) *round = raft_read(group->raft);
         TL_ASSERT(*round > 0);
-        TL_ASSERT(read->round == 0); /* (2) no read index has been requested for the read yet */
+        TL_ASSERT(read->round == 0); /* (1) no read index has been requested for the read yet */
         read->round = *round;
         read->state = READ_ASKED;
     }
@@ -207,7 +209,7 @@ static void ready_list(struct node_group *group, struct read_list *list)
     struct node_read *next = NULL;
     for (struct node_read *read = list->first; read != NULL; read = next) {
         next = read->next;
-        /* (3) Reads are listed in the order of their read index requests. */
+        /* (2) Reads are listed in the order of their read index requests. */
         if (next != NULL && next->round > 0) TL_ASSERT(read->round <= next->round);
         if (read->state == READ_ASKED && read->round <= group->core.reads_ready_round) {
             read->state = READ_CONFIRMED;
@@ -218,7 +220,8 @@ static void ready_list(struct node_group *group, struct read_list *list)
             /* Reject the read if the timestamp that the client claims to have seen is far ahead of
              * the log. This replica has caught up far enough for the read, so replication lag
              * cannot be the cause. */
-            bool is_ahead = node_group_token_is_ahead(group, read->causal_token_us);
+            bool is_ahead = read->consistency != NODE_LOCAL &&
+                            node_group_token_is_ahead(group, read->causal_token_us);
             bind_to_replica(read, group);
             finish_later(node, read, is_ahead ? TL_ERR_AHEAD : TL_OK);
         } else if (read->consistency == NODE_LINEARIZABLE && read->state != READ_CONFIRMED) {
@@ -230,6 +233,7 @@ static void ready_list(struct node_group *group, struct read_list *list)
 
 void node_group_ready_reads(struct node_group *group)
 {
+    if (node_group_lags_reads(group)) return;
     ready_list(group, &group->reads.linearizable);
     ready_list(group, &group->reads.causal);
 }

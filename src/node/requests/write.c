@@ -466,6 +466,16 @@ static bool may_relay(const struct node_write *write, bool is_leader_heard)
     return write->is_relayed && is_leader_heard && write->forwarded_to == RAFT_ID_NONE;
 }
 
+/* Fails the queued writes of a group that has no healthy replica. */
+static void refuse_damaged(struct node_group *group)
+{
+    while (group->writes.queued.first != NULL) {
+        struct node_write *write = group->writes.queued.first;
+        node_write_finish_later(group->node, write,
+                                write->may_be_executed ? TL_ERR_UNKNOWN : TL_ERR_DAMAGED);
+    }
+}
+
 void node_group_push_writes(struct node_group *group)
 {
     group->writes.has_more = false;
@@ -476,6 +486,10 @@ void node_group_push_writes(struct node_group *group)
     if (node->digests.is_diverged) {
         /* This node's state differs from the other replicas', so it must not serve writes. */
         node_group_refuse_writes(group);
+        return;
+    }
+    if (group->repair.is_last_resort && node_group_is_damaged_at(group, group->leader.id)) {
+        refuse_damaged(group);
         return;
     }
     bool is_leader = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
@@ -608,7 +622,8 @@ void node_writes_link_lost(struct node *node, raft_id peer)
 
 static enum tl_err no_leader(const struct node_group *group)
 {
-    if (group->repair.is_damaged && !node_group_has_healthy_peer(group)) return TL_ERR_DAMAGED;
+    if (group->repair.is_last_resort || node_group_is_damaged_at(group, group->leader.id))
+        return TL_ERR_DAMAGED;
     return node_reaches_quorum(group->node) ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM;
 }
 

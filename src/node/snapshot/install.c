@@ -167,8 +167,11 @@ static void end_repair(struct node_group *group)
 {
     struct node *node = group->node;
     group->log.is_held = false;
+    group->snapshot.offered_bytes = 0;
+    group->snapshot.overruns_count = 0;
     if (!group->repair.is_damaged) return;
-    group->repair.is_damaged = false;
+    group->repair = (struct group_repair){.is_damaged = false};
+    raft_set_log_full(group->raft, false);
     node_group_end_divergence(group);
     node->metrics.tables_repaired_count++;
     node_reports_wake(node);

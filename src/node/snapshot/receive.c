@@ -15,6 +15,13 @@
 
 #include "trilith/node/placement_plan.h"
 
+/* The sizes in an LMDB file: a page, a page's header, and an item's header and pointer. */
+#define PAGE_BYTES 4096u
+#define PAGE_HEAD_BYTES 16u
+#define ITEM_HEAD_BYTES 10u
+/* Each transfer that has run out of space raises the next estimate by 1/OVERRUN_SHARE. */
+#define OVERRUN_SHARE 4u
+
 static const char *address_of(const struct node *node, raft_id id)
 {
     const struct member *member = node_member(node, id);
@@ -142,6 +149,37 @@ void node_receive_end(struct node *node, struct node_receiving *receiving, const
     node_snapshot_give(node, job, SNAPSHOT_JOB_ABORT);
 }
 
+/* ---- free space ---- */
+
+uint64_t node_receive_reserve_bytes(const struct node_group *group)
+{
+    bool is_needed = group->id == 0 || node_group_votes(group);
+    return is_needed ? node_last_reserve_bytes(group->node) : group->node->options.free_bytes_min;
+}
+
+/* Returns the size of a table whose items all have this size. A leaf takes whole items. An item
+ * that exceeds half a leaf gets whole pages of its own, so it needs up to twice its size. */
+static uint64_t uniform_table_bytes(uint64_t items_count, uint64_t item_bytes)
+{
+    uint64_t per_leaf = (PAGE_BYTES - PAGE_HEAD_BYTES) / (item_bytes + ITEM_HEAD_BYTES);
+    if (per_leaf >= 2) return (items_count / per_leaf + 1) * PAGE_BYTES;
+    return items_count * ((item_bytes + PAGE_HEAD_BYTES) / PAGE_BYTES + 1) * PAGE_BYTES;
+}
+
+/* Estimates the size of the table that will be built from the snapshot. Only the average size of
+ * its items is known, so the estimate may be too low; stored() then ends the transfer. */
+static uint64_t estimate_table_bytes(const struct node_group *group,
+                                     const struct snapshot_info *info)
+{
+    uint64_t item_bytes = info->bytes / TL_MAX(info->items_count, 1u);
+    uint64_t bytes = uniform_table_bytes(info->items_count, item_bytes);
+    /* A damaged table has about the same items, so its size corrects a misleading average. */
+    uint64_t own_bytes = table_data_bytes(group->storage.table);
+    if (group->repair.is_damaged && own_bytes >= info->bytes) bytes = TL_MIN(bytes, own_bytes);
+    uint64_t raised = bytes + bytes / OVERRUN_SHARE * group->snapshot.overruns_count;
+    return TL_MAX(bytes, TL_MIN(raised, SNAPSHOT_SPACE_FACTOR * info->bytes));
+}
+
 /* ---- completed jobs ---- */
 
 static void stored(struct node *node, struct node_receiving *receiving)
@@ -149,6 +187,14 @@ static void stored(struct node *node, struct node_receiving *receiving)
     TL_ASSERT(receiving->state == RECEIVING_STAGING);
     TL_ASSERT(receiving->stage != NULL);
     receiving->stored = snapshot_stage_next(receiving->stage);
+    struct node_group *group = node_find_group(node, receiving->group);
+    if (node_free_bytes(node) < node_receive_reserve_bytes(group)) {
+        group->snapshot.overruns_count++;
+        group->snapshot.offered_bytes = estimate_table_bytes(group, &receiving->info);
+        node_receive_reply(node, receiving, SNAPSHOT_REPLY_BROKEN, 0);
+        node_receive_end(node, receiving, "not enough free space");
+        return;
+    }
     node_receive_reply(node, receiving, SNAPSHOT_REPLY_NEXT, receiving->stored);
     if (receiving->stored < receiving->info.chunks_count) {
         work(node, receiving);
@@ -195,23 +241,21 @@ void node_receive_done(struct node *node, struct node_receiving *receiving, enum
 
 /* ---- frames from the sender ---- */
 
-/* Returns true if there is enough disk space to receive the snapshot. A learner must leave
- * options.free_bytes_min free. A voter, or a replica of group 0 (the cluster's metadata), has to
- * leave only a smaller emergency reserve, because the cluster depends on it, and deleting its old
- * data frees space afterwards. A sender that is refused tries again later. */
-static bool has_space(const struct node_group *group, raft_id peer,
-                      const struct snapshot_info *info)
+/* Returns true if there is enough disk space to receive the snapshot. A sender that is refused
+ * tries again later. */
+static bool has_space(struct node_group *group, raft_id peer, const struct snapshot_info *info)
 {
     struct node *node = group->node;
-    bool is_needed = group->id == 0 || node_group_votes(group);
-    uint64_t reserve_bytes =
-        is_needed ? node_last_reserve_bytes(node) : node->options.free_bytes_min;
-    if (node_free_bytes(node) >= SNAPSHOT_SPACE_FACTOR * info->bytes + reserve_bytes) return true;
+    group->snapshot.offered_bytes = estimate_table_bytes(group, info);
+    uint64_t needed_bytes = group->snapshot.offered_bytes + node_receive_reserve_bytes(group);
+    uint64_t free_bytes = node_free_bytes(node);
+    if (free_bytes >= needed_bytes) return true;
     if (node->now_ns >= node->snapshots.refused_ns) {
         node->snapshots.refused_ns = node->now_ns + SNAPSHOT_REFUSED_NS;
         node_log(node, LOG_LEVEL_WARN, "snapshot_refused",
-                 "group=%u from=%s bytes=%llu reason=\"not enough free space\"", info->group,
-                 address_of(node, peer), (unsigned long long)info->bytes);
+                 "group=%u from=%s bytes=%llu missing_bytes=%llu reason=\"not enough free space\"",
+                 info->group, address_of(node, peer), (unsigned long long)info->bytes,
+                 (unsigned long long)(needed_bytes - free_bytes));
     }
     return false;
 }

@@ -9,6 +9,15 @@
  * before an intact copy is durable (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
  * Storage", FAST '18).
  *
+ * A replica that has no connection to a healthy voter is the "last resort". It may lead, so that
+ * read indexes work, but proposes no commands. If its damage is confined to single items, it also
+ * applies entries to its memtables, which it never flushes, and serves fetches. Such a read is
+ * linearizable as usual: it waits for its read index, and every item that it or an applied entry
+ * uses has passed its check. That ends when an entry needs a damaged item.
+ *
+ * The log grows meanwhile, so it has a bound (is_log_full()). At the bound the replica accepts no
+ * entries. After the repair it catches up like any follower that lags.
+ *
  * The repair must work without a leader. Suppose that the leader of three replicas fails, and of
  * the other two only the damaged one has the last entry. The healthy replica cannot win an
  * election, because its log is behind, and the damaged replica does not campaign until it is
@@ -66,13 +75,75 @@ static void ask(struct node_group *group)
     node_repair_send(node, source->id, &request);
 }
 
+static uint32_t count_healthy_voters(const struct node_group *group)
+{
+    const struct raft_conf *conf = raft_newest_conf(group->raft);
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < conf->voters_count; i++) {
+        const struct node_peer *peer =
+            node_find_peer(group->node, node_store_of(group->node, conf->voters[i]));
+        count += peer != NULL && node_group_is_healthy_at(group, peer);
+    }
+    return count;
+}
+
+/* ---- free space ---- */
+
+/* Returns the number of bytes that the repair has yet to write. */
+static uint64_t unwritten_bytes(const struct node_group *group)
+{
+    uint64_t bytes = group->snapshot.offered_bytes;
+    if (bytes == 0) return table_data_bytes(group->storage.table);
+    const struct node_receiving *receiving = node_receive_find(group->node, group->id);
+    if (receiving == NULL || receiving->peer == group->node->self) return bytes;
+    uint32_t chunks_count = receiving->info.chunks_count;
+    return bytes / chunks_count * (chunks_count - receiving->stored);
+}
+
+/* Returns whether the log must stop growing. It may fill half of its map, and leaves the space for
+ * the repair and the usual minimum. But if no repair is possible now and the group needs this
+ * replica, that space is of more use for the log. The leader then refuses writes in time
+ * (peers/space.c), and part of the last reserve remains for the entries of elections. */
+static bool is_log_full(const struct node_group *group, uint64_t free_bytes)
+{
+    const struct node *node = group->node;
+    if (log_store_used_bytes(node->store.log) >= node->options.log_map_bytes / 2) return true;
+    bool can_repair = group->repair.missing_bytes == 0 && node_group_has_healthy_peer(group);
+    uint64_t margin_bytes = node_last_reserve_bytes(node) / 2;
+    bool is_needed = count_healthy_voters(group) <= raft_newest_conf(group->raft)->voters_count / 2;
+    if (!can_repair && is_needed) return free_bytes < margin_bytes;
+    /* The margin keeps small changes of the free space from reversing the decision. */
+    uint64_t kept_bytes = unwritten_bytes(group) + node->options.free_bytes_min;
+    return free_bytes < kept_bytes + (group->repair.is_log_full ? margin_bytes : 0);
+}
+
+static void check_space(struct node_group *group)
+{
+    struct node *node = group->node;
+    struct group_repair *repair = &group->repair;
+    uint64_t free_bytes = node_free_bytes(node);
+    uint64_t needed_bytes = unwritten_bytes(group) + node_receive_reserve_bytes(group);
+    repair->missing_bytes = needed_bytes - TL_MIN(needed_bytes, free_bytes);
+    if (is_log_full(group, free_bytes) == repair->is_log_full) return;
+    repair->is_log_full = !repair->is_log_full;
+    raft_set_log_full(group->raft, repair->is_log_full);
+    node_log(node, repair->is_log_full ? LOG_LEVEL_WARN : LOG_LEVEL_INFO,
+             repair->is_log_full ? "refusing_entries" : "stopped_refusing_entries",
+             "group=%u free_bytes=%llu missing_bytes=%llu", group->id,
+             (unsigned long long)free_bytes, (unsigned long long)repair->missing_bytes);
+}
+
+/* ---- periodic work in the event loop ---- */
+
 void node_repairs_step(struct node *node)
 {
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
         if (!group->repair.is_damaged) continue;
-        node_group_refuse_reads(group, TL_ERR_DAMAGED);
+        group->repair.is_last_resort = count_healthy_voters(group) == 0;
+        if (!node_group_is_readable(group)) node_group_refuse_reads(group, TL_ERR_DAMAGED);
         node_group_lose_writes(group);
+        check_space(group);
         if (node->now_ns < group->repair.ask_ns) continue;
         group->repair.ask_ns = node->now_ns + SNAPSHOT_ASK_NS;
         bool is_wanted = !node->is_draining && !group->replica.is_muted;

@@ -162,6 +162,10 @@ struct node_receiving *node_receive_find(struct node *node, raft_group group);
 struct node_receiving *node_receive_take(const struct node_group *group, raft_id peer);
 /* Returns whether a snapshot at this index could replace the group's table. */
 bool node_receive_is_wanted(const struct node_group *group, raft_index index);
+/* Returns the free space that an incoming snapshot must leave. A learner leaves
+ * options.free_bytes_min. A voter, or a replica of group 0, leaves only the last reserve, because
+ * the cluster depends on it, and deleting its old table frees space afterwards. */
+uint64_t node_receive_reserve_bytes(const struct node_group *group);
 uint64_t node_receive_deadline(const struct node *node);
 void node_receive_done(struct node *node, struct node_receiving *receiving, enum tl_err err,
                        const struct tl_fault *fault);

@@ -11,6 +11,7 @@
 #include <limits.h>
 #include <stdatomic.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #define MARK_NAME "/damaged"
@@ -36,7 +37,8 @@ static bool make_path(const char *dir, char out_path[PATH_MAX])
     return true;
 }
 
-int lmdb_mark_create(const char *dir, const char *text)
+/* Creates the marker file of the data directory, unless it exists. Returns 0 or an errno. */
+static int mark_store(const char *dir, const char *text)
 {
     char path[PATH_MAX];
     if (!make_path(dir, path)) return ENAMETOOLONG;
@@ -47,10 +49,25 @@ int lmdb_mark_create(const char *dir, const char *text)
     return 0;
 }
 
-bool lmdb_mark_exists(const char *dir)
+int lmdb_mark_table(const char *dir, enum table_mark mark)
 {
     char path[PATH_MAX];
-    return make_path(dir, path) && access(path, F_OK) == 0;
+    if (!make_path(dir, path)) return ENAMETOOLONG;
+    if (mark == TABLE_MARK_NONE) return unlink(path) == 0 || errno == ENOENT ? 0 : errno;
+    int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
+    if (fd < 0) return errno;
+    bool is_set = ftruncate(fd, mark == TABLE_MARK_CONFINED ? 1 : 0) == 0 && fsync(fd) == 0;
+    int error = is_set ? 0 : errno;
+    (void)close(fd); /* nothing was written */
+    return error;
+}
+
+enum table_mark table_get_mark(const char *dir)
+{
+    char path[PATH_MAX];
+    struct stat status;
+    if (!make_path(dir, path) || stat(path, &status) != 0) return TABLE_MARK_NONE;
+    return status.st_size == 1 ? TABLE_MARK_CONFINED : TABLE_MARK_UNUSABLE;
 }
 
 void lmdb_map_watch(const struct lmdb_map *map)
@@ -77,10 +94,10 @@ const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map)
 
 static bool mark(const struct lmdb_map *map)
 {
-    bool is_marked = map->marks_table && lmdb_mark_create(map->dir, "") == 0;
+    bool is_marked = map->marks_table && lmdb_mark_table(map->dir, TABLE_MARK_UNUSABLE) == 0;
     if (!map->marks_store) return is_marked;
     return store_dir != NULL &&
-           lmdb_mark_create(store_dir, members_texts[atomic_load(&members_version) % 2]) == 0;
+           mark_store(store_dir, members_texts[atomic_load(&members_version) % 2]) == 0;
 }
 
 static void on_assertion(MDB_env *env, const char *text)

@@ -9,6 +9,7 @@
 #include <lmdb.h>
 
 #include "trilith/store/crash.h"
+#include "trilith/store/table.h"
 
 /* An environment, and the addresses at which its file is mapped if they are known. */
 struct lmdb_map {
@@ -32,9 +33,8 @@ const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map);
 /* Attributes the failed assertions of `env` to the map, which is borrowed until `env` is closed. */
 void lmdb_map_catch_assertions(struct lmdb_map *map, MDB_env *env);
 
-/* Creates the marker file `damaged` in `dir`, unless it exists. Returns 0 or an errno. An empty
- * file is a valid mark, so the call needs no free block. */
-int lmdb_mark_create(const char *dir, const char *text);
-bool lmdb_mark_exists(const char *dir);
+/* Sets the marker file `damaged` in a table's directory. Returns 0 or an errno. The file's length is
+ * the kind of the mark, so the file needs no free block. */
+int lmdb_mark_table(const char *dir, enum table_mark mark);
 
 #endif

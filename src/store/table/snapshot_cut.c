@@ -134,13 +134,18 @@ static enum tl_err end_chunk(struct cut *cut)
 
 static enum tl_err add_item(struct cut *cut, struct bytes env_key, struct bytes value)
 {
-    const char *reason = NULL;
-    enum tl_err err = table_sums_add(&cut->sums, env_key, value, &reason);
+    const char *reason = "a key fails its checksum, or is of no known kind";
+    bool is_key_valid = env_key_is_valid(env_key, value);
+    enum tl_err err = TL_ERR_CORRUPT;
+    if (is_key_valid) err = table_sums_add(&cut->sums, env_key, value, &reason);
     if (err != TL_OK) {
         char item[ITEM_TEXT_BYTES];
         char text[sizeof(struct tl_fault){0}.reason];
         (void)text_format(text, sizeof text, "%s: %s", reason, table_item_text(env_key, item));
-        return fail(cut->snapshot, err, text, cut->fault);
+        err = fail(cut->snapshot, err, text, cut->fault);
+        if (!is_key_valid || table_sums_is_in_order(&cut->sums, env_key))
+            tl_fault_confine(cut->fault);
+        return err;
     }
     struct extent *extent = &cut->extent;
     size_t item_bytes = snapshot_item_bytes(env_key, value);

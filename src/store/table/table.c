@@ -125,15 +125,23 @@ static int get(const struct table *table, MDB_txn *txn, MDB_val *key, MDB_val *v
     return rc;
 }
 
+static enum tl_err item_corrupt(const struct table *table, const char *reason,
+                                struct tl_fault *fault)
+{
+    enum tl_err err = table_corrupt(table, 0, reason, fault);
+    tl_fault_confine(fault);
+    return err;
+}
+
 static enum tl_err check_key(const struct table *table, const MDB_val *key, const MDB_val *value,
                              struct tl_fault *fault)
 {
     if (env_key_is_valid(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
     char item[ITEM_TEXT_BYTES];
-    tl_fault_set(fault, table->dir, table->group, 0,
-                 "a key fails its checksum, or is of no known kind: %s",
-                 table_item_text(bytes_of_val(key), item));
-    return TL_ERR_CORRUPT;
+    char reason[sizeof fault->reason];
+    (void)snprintf(reason, sizeof reason, "a key fails its checksum, or is of no known kind: %s",
+                   table_item_text(bytes_of_val(key), item));
+    return item_corrupt(table, reason, fault);
 }
 
 /* Checks an item next to an absent key. A damaged key length shifts the row, so that its key
@@ -145,7 +153,7 @@ static enum tl_err check_neighbour(const struct table *table, const MDB_val *key
     if (err != TL_OK || bytes_of_val(key).data[0] != ENV_KEY_ROW) return err;
     struct row_header header;
     if (row_decode(bytes_of_val(value), true, &header) == TL_OK) return TL_OK;
-    return table_corrupt(table, 0, "the row next to an absent key has a damaged header", fault);
+    return item_corrupt(table, "the row next to an absent key has a damaged header", fault);
 }
 
 /* The keys before and after an absent key. mv_data is NULL at the ends of the table. */
@@ -524,16 +532,11 @@ void table_close(struct table *table)
     free(table);
 }
 
-enum tl_err table_mark_damaged(const char *dir, struct tl_fault *out_fault)
+enum tl_err table_mark_damaged(const char *dir, enum table_mark mark, struct tl_fault *out_fault)
 {
-    int error = lmdb_mark_create(dir, "");
+    int error = lmdb_mark_table(dir, mark);
     if (error != 0) return lmdb_env_fail(error, "marking the table", dir, UINT32_MAX, out_fault);
     return lmdb_env_sync_dir(dir, UINT32_MAX, out_fault);
-}
-
-bool table_is_marked_damaged(const char *dir)
-{
-    return lmdb_mark_exists(dir);
 }
 
 const char *table_dir(const struct table *table)
@@ -925,6 +928,7 @@ static enum tl_err check_row(const struct table_reader *reader, struct bytes env
         tl_fault_set(out_fault, reader->table->dir, reader->table->group, reader->index,
                      "a row fails its check (%s): %s", tl_err_text(err),
                      table_item_text(env_key, item));
+        tl_fault_confine(out_fault);
     }
     return err;
 }

@@ -129,12 +129,17 @@ static enum tl_err check_history_item(struct bytes env_key, struct bytes value,
     return fail(TL_ERR_CORRUPT, "an item of the history fails its check", out_reason);
 }
 
+bool table_sums_is_in_order(const struct table_sums *sums, struct bytes env_key)
+{
+    return env_key.count > 0 && env_key.count <= ENV_KEY_BYTES_MAX &&
+           bytes_compare(bytes_make(sums->key, sums->key_bytes), env_key) < 0;
+}
+
 enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct bytes value,
                            const char **out_reason)
 {
     table_sums_check(sums);
-    if (env_key.count == 0 || env_key.count > ENV_KEY_BYTES_MAX ||
-        bytes_compare(bytes_make(sums->key, sums->key_bytes), env_key) >= 0) {
+    if (!table_sums_is_in_order(sums, env_key)) {
         return fail(TL_ERR_CORRUPT, "keys are not in order", out_reason);
     }
     enum tl_err err;

@@ -23,6 +23,7 @@ static enum tl_err fail_item(const struct table_check *check, enum tl_err err, c
     char item[ITEM_TEXT_BYTES];
     tl_fault_set(out_fault, table_dir(table), table_group(table), check->state.index, "%s: %s",
                  reason, table_item_text(check->cursor.env_key, item));
+    if (table_sums_is_in_order(&check->sums, check->cursor.env_key)) tl_fault_confine(out_fault);
     return err;
 }
 

@@ -172,6 +172,7 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
     *out_is_done = !slice.is_cut;
     if (!slice.is_damaged) return err;
     tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");
+    tl_fault_confine(out_fault);
     return TL_ERR_CORRUPT;
 }
 

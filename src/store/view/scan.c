@@ -213,7 +213,10 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     struct bytes start = page->range.is_reverse ? state.high : state.low;
     enum tl_err err = view_walk(reader, start, page->range.is_reverse, on_item, &state, out_fault);
     if (err != TL_OK) return err;
-    if (state.err != TL_OK) tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");
+    if (state.err != TL_OK) {
+        tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");
+        tl_fault_confine(out_fault);
+    }
     /* the next page needs a key to continue after */
     TL_ASSERT(page->is_last || page->next_bytes > 0);
     TL_ASSERT(page->rows_count <= page->rows_max);

@@ -78,10 +78,22 @@ static void note_damage(struct notes *notes, const char *address, const json_t *
 {
     if (!is_damaged(group)) return;
     bool has_peer = strcmp(cli_json_text(group, "table"), "repairing") == 0;
-    note(notes, "The table of group %llu on %s is damaged; %s.\n", cli_json_number(group, "group"),
-         address,
-         has_peer ? "it is being repaired from a peer"
-                  : "the replica waits, because no peer with an intact copy is connected");
+    unsigned long long id = cli_json_number(group, "group");
+    unsigned long long missing_bytes = cli_json_number(group, "repair_missing_bytes");
+    if (has_peer && missing_bytes > 0) {
+        note(notes,
+             "The table of group %llu on %s is damaged; its repair needs %llu MiB more free "
+             "space.\n",
+             id, address, (missing_bytes - 1) / (1024 * 1024) + 1);
+    } else {
+        note(notes, "The table of group %llu on %s is damaged; %s.\n", id, address,
+             has_peer ? "it is being repaired from a peer"
+                      : "the replica waits, because no peer with an intact copy is connected");
+    }
+    if (json_is_true(json_object_get(group, "refuses_entries"))) {
+        note(notes, "%s accepts no entries of group %llu, because its log has no space left.\n",
+             address, id);
+    }
 }
 
 static void note_space(struct notes *notes, const char *address, const json_t *root)

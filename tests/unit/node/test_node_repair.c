@@ -38,6 +38,32 @@ static bool is_serving(void *context)
     return node_serves(site->node, NODE_DATA_GROUP);
 }
 
+static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
+{
+    (void)result;
+    *(enum tl_err *)TL_TAKE(&fetch->context) = err;
+}
+
+static bool is_fetched(void *context)
+{
+    const struct node_fetch *fetch = context;
+    return fetch->context == NULL;
+}
+
+static enum tl_err fetch_key(struct site *site, const char *key)
+{
+    enum tl_err err = TL_ERR_UNKNOWN;
+    struct node_fetch fetch = {
+        .fetch = {.group = NODE_DATA_GROUP, .kind = FETCH_ROW, .key = bytes_of(key)},
+        .deadline_ns = site->cluster->now_ns + 5 * CLUSTER_S,
+        .on_done = on_fetched,
+        .context = &err,
+    };
+    cr_assert_eq(node_fetch(site->node, &fetch), TL_OK);
+    cr_assert(cluster_run(site->cluster, 6 * CLUSTER_S, is_fetched, &fetch));
+    return err;
+}
+
 /* ---- the mark ---- */
 
 Test(node_formats, a_new_cluster_is_marked_at_bootstrap)
@@ -242,6 +268,100 @@ Test(node_repair, a_single_replica_refuses_writes_and_keeps_running)
     cluster_destroy(cluster);
 }
 
+Test(node_repair, confined_damage_allows_reads_until_worse_damage_is_found)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    put(site, "k", "v");
+    const struct tl_fault fault = {.reason = "a row is damaged", .is_confined = true};
+    for (uint32_t round = 0; round < 2; round++) {
+        enum tl_err expected = round == 0 ? TL_OK : TL_ERR_DAMAGED;
+        if (round == 1) damage(site);
+        node_report_read_error(site->node, NODE_DATA_GROUP, TL_ERR_CORRUPT, &fault);
+        cr_assert_eq(fetch_key(site, "k"), expected);
+        site_kill(site);
+        site_start(site);
+        cluster_pass(cluster, 2 * CLUSTER_S);
+        cr_assert_eq(fetch_key(site, "k"), expected);
+    }
+    cluster_destroy(cluster);
+}
+
+Test(node_repair, an_isolated_damaged_replica_serves_no_stale_row)
+{
+    struct cluster *cluster = cluster_create(3);
+    uint32_t number = cluster_form(cluster);
+    struct site *site = &cluster->sites[number];
+    put(site, "k", "v");
+    cluster_isolate(cluster, number);
+    const struct tl_fault fault = {.reason = "a row is damaged", .is_confined = true};
+    node_report_read_error(site->node, NODE_DATA_GROUP, TL_ERR_CORRUPT, &fault);
+    cr_assert_eq(fetch_key(site, "k"), TL_ERR_NO_QUORUM);
+    cluster_destroy(cluster);
+}
+
+#define MIB (1024ull * 1024)
+
+/* Returns a damaged follower that has the free space for its log, but not for a repair. */
+static struct site *damage_without_space(struct cluster *cluster)
+{
+    static char large[100000];
+    memset(large, 'x', sizeof large - 1);
+    for (uint32_t i = 0; i < 3; i++) cluster->sites[i].options.free_bytes_min = MIB;
+    uint32_t leader = cluster_form(cluster);
+    put(&cluster->sites[leader], "large", large);
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    struct site *site = &cluster->sites[(leader + 1) % 3];
+    site->free_bytes = MIB / 4 + 1000;
+    damage(site);
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_gt(status_of(site).repair_missing_bytes, sizeof large / 2);
+    return site;
+}
+
+Test(node_repair, a_full_replica_refuses_entries_unless_the_quorum_needs_it)
+{
+    struct cluster *cluster = cluster_create(3);
+    struct site *site = damage_without_space(cluster);
+    struct site *leader = &cluster->sites[cluster_leader(cluster)];
+    raft_index last = status_of(site).raft.last;
+    put(leader, "k", "v");
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert(status_of(site).is_log_full);
+    cr_assert_eq(status_of(site).raft.last, last);
+
+    site_kill(leader);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    cr_assert_not(status_of(site).is_log_full);
+    cr_assert_eq(fetch_key(site, "k"), TL_OK); /* a new leader has committed an entry */
+
+    site->free_bytes += status_of(site).repair_missing_bytes;
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_serving, site));
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_str_eq(site_get(site, "k"), "v");
+    cluster_destroy(cluster);
+}
+
+Test(node_repair, a_snapshot_that_reaches_the_reserve_is_dropped_and_then_needs_more_space)
+{
+    struct cluster *cluster = cluster_create(3);
+    struct site *site = damage_without_space(cluster);
+    uint64_t enough_bytes = site->free_bytes + status_of(site).repair_missing_bytes;
+    site->free_bytes = enough_bytes;
+    site->holds_snapshots = true;
+    cluster_pass(cluster, CLUSTER_S);
+    site->free_bytes = MIB / 4 - 1;
+    site->holds_snapshots = false;
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    cr_assert_eq(node_get_metrics(site->node)->snapshots_failed_count, 1);
+    site->free_bytes = enough_bytes;
+    cluster_pass(cluster, 10 * CLUSTER_S);
+    cr_assert_gt(status_of(site).repair_missing_bytes, 0);
+    site->free_bytes += status_of(site).repair_missing_bytes;
+    cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_serving, site));
+    cluster_destroy(cluster);
+}
+
 /* ---- rewrite and scrub ---- */
 
 Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
@@ -265,6 +385,72 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
     cr_assert_str_eq(site_get(site, "k"), "v");
     cr_assert_str_eq(site_get(site, "during"), "w");
+    cluster_destroy(cluster);
+}
+
+/* Starts a defragmentation whose copy lacks k = new, and holds the copy and the log reads. */
+static struct site *prepare_rewind(struct cluster *cluster)
+{
+    cluster->sites[0].options.log_cache_bytes = 1;
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    put(site, "k", "old");
+    site->holds_snapshots = true;
+    cr_assert_eq(node_defrag(site->node, NODE_DATA_GROUP), TL_OK);
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    put(site, "k", "new");
+    put(site, "other", "v");
+    site->holds_reads = true;
+    return site;
+}
+
+Test(node_defrag, reads_wait_until_the_new_table_has_caught_up)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = prepare_rewind(cluster);
+    struct glance paused, causal, local;
+    cr_assert_eq(glance_start(&paused, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
+    site->holds_snapshots = false;
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    cr_assert_str_eq(site_get(site, "k"), "old");
+    cr_assert_not(node_read_is_valid(site->node, &paused.read));
+    cr_assert_eq(glance_start(&causal, site, NODE_CAUSAL, 0, CLUSTER_S), TL_OK);
+    cr_assert_eq(glance_start(&local, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    cr_assert_not(causal.is_ready_at_once || local.is_ready_at_once);
+    cr_assert_eq(causal.calls_count + local.calls_count, 0);
+    cr_assert(is_serving(site));
+    site->holds_reads = false;
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    cr_assert(causal.calls_count == 1 && causal.err == TL_OK);
+    cr_assert(local.calls_count == 1 && local.err == TL_OK);
+    cr_assert_str_eq(site_get(site, "k"), "new");
+    cluster_destroy(cluster);
+}
+
+Test(node_repair, a_local_read_after_the_repair_is_not_older_than_a_fetch_during_it)
+{
+    struct cluster *cluster = cluster_create(3);
+    uint32_t leader = cluster_form(cluster);
+    struct site *site = &cluster->sites[(leader + 1) % 3];
+    site->options.log_cache_bytes = 1;
+    site_kill(site);
+    site_start(site);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
+    site->holds_snapshots = site->holds_reads = true;
+    damage(site);
+    cluster_pass(cluster, 500 * CLUSTER_MS);
+    put(&cluster->sites[leader], "k", "v");
+    put(&cluster->sites[leader], "other", "v");
+    cr_assert_eq(fetch_key(site, "k"), TL_OK);
+    site->holds_snapshots = false;
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, is_serving, site));
+    cr_assert_null(site_get(site, "k"));
+    struct glance local;
+    cr_assert_eq(glance_start(&local, site, NODE_LOCAL, 0, CLUSTER_S), TL_OK);
+    cr_assert_not(local.is_ready_at_once);
+    site->holds_reads = false;
+    cr_assert(cluster_run(cluster, CLUSTER_S, glance_is_over, &local));
+    cr_assert_str_eq(site_get(site, "k"), "v");
     cluster_destroy(cluster);
 }
 
