@@ -1279,7 +1279,7 @@ paths:
                     properties:
                       running: {type: boolean}
                       completed: {type: integer, description: Complete scrubs since the node started}
-                      age_s: {type: integer, description: 'Seconds since the last complete scrub, or since the data directory was created'}
+                      age_s: {type: integer, description: 'Seconds since the last complete scrub, or since a start if there was none'}
                   pages_rewritten: {type: integer, description: 'Pages that scrubs found damaged on the disk, and rewrote from memory'}
                   tables_damaged: {type: integer, description: Tables found to be damaged since the node started}
                   tables_repaired: {type: integer, description: Tables repaired since the node started}

@@ -21,7 +21,13 @@ struct views *node_views(struct node *node, raft_group group)
 bool node_serves(const struct node *node, raft_group group)
 {
     const struct node_group *found = node_find_group(node, group);
-    return found != NULL && node_group_serves(found) && !node_group_defers_reads(found);
+    return found != NULL && node_group_serves(found);
+}
+
+bool node_defers_reads(const struct node *node, raft_group group)
+{
+    const struct node_group *found = node_find_group(node, group);
+    return found != NULL && node_group_defers_reads(found);
 }
 
 uint64_t node_applied_time_us(const struct node *node, raft_group group)

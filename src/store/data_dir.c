@@ -32,6 +32,7 @@
 #include "trilith/store/table.h"
 #include "trilith/wire/formats.h"
 
+#define NAME_IDENTITY "identity"
 #define NAME_IDENTITY_TMP "identity.tmp"
 #define NAME_LOG_DATA "log/data.mdb"
 #define NAME_KV_PREFIX "kv."

@@ -5,7 +5,6 @@
 
 #include "trilith/store/data_dir.h"
 
-#define NAME_IDENTITY "identity"
 #define NAME_LOCK "lock"
 #define NAME_DAMAGED "damaged"
 #define NAME_ASIDE "set-aside"

@@ -221,15 +221,11 @@ bool data_dir_has_set_aside(const struct data_dir *dir)
 
 uint64_t data_dir_scrubbed_us(const struct data_dir *dir)
 {
-    static const char *const names[] = {NAME_SCRUBBED, NAME_IDENTITY};
-    for (size_t i = 0; i < TL_COUNT_OF(names); i++) {
-        char path[PATH_MAX];
-        struct stat status;
-        if (mark_path(dir, names[i], path) != TL_OK || stat(path, &status) != 0) continue;
-        if (status.st_mtim.tv_sec < 0) return 0;
-        return (uint64_t)status.st_mtim.tv_sec * 1000000 + (uint64_t)status.st_mtim.tv_nsec / 1000;
-    }
-    return 0;
+    char path[PATH_MAX];
+    struct stat status;
+    bool is_known = mark_path(dir, NAME_SCRUBBED, path) == TL_OK && stat(path, &status) == 0;
+    if (!is_known || status.st_mtim.tv_sec < 0) return 0;
+    return (uint64_t)status.st_mtim.tv_sec * 1000000 + (uint64_t)status.st_mtim.tv_nsec / 1000;
 }
 
 void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us)

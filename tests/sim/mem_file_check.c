@@ -2,6 +2,7 @@
  * cache, so only the checks of items and log records can find its damage. */
 
 #include "trilith/store/file_check.h"
+#include "trilith/store/log_rebuild.h"
 
 struct file_check {
     char unused;
@@ -39,6 +40,18 @@ enum tl_err file_check_walk(struct file_check *check, uint32_t items_max, uint64
     (void)out_fault;
     *out_is_done = true;
     return TL_OK;
+}
+
+const struct lmdb_version *file_check_differing_version(const struct file_check *check)
+{
+    (void)check;
+    return NULL;
+}
+
+bool log_version_is_intact(const struct lmdb_version *version)
+{
+    TL_ASSERT(version == NULL); /* never called, because no page differs */
+    return true;
 }
 
 enum tl_err file_check_rewrite(struct file_check *check, struct file_check_result *out_result,

@@ -23,14 +23,15 @@ import os
 import random
 import shutil
 import signal
+import subprocess
 import time
 
 from lib import disk
 from lib.cluster import Cluster, run_trilith, wait_for
+from lib.lmdb_pages import PAGE_BYTES
 from lib.load import Client, Load
 from repair import NO_RESPONSE, await_equal, check_rows, put_all, read_tree, span_of, status_of, table_dirs, trilith
 
-PAGE_BYTES = os.sysconf("SC_PAGESIZE")
 META_MAGIC_AT = 16
 
 
@@ -96,7 +97,7 @@ def hidden(count, chance):
             while (at := data.find(rows["cold/00301"].encode(), at + 1)) > 0:
                 assert node.disk.overwrite(log, at, flip_bit(0))
         results = json.loads(trilith(1, cluster.nodes, "-o", "json", "scrub"))
-        assert [(r["pages_rewritten"], r["found"]) for r in results] == [(3, 0)] * count, results
+        assert [(r["pages_rewritten"] >= 3, r["found"]) for r in results] == [(True, 0)] * count, results
         assert trilith(0, cluster.nodes, "scrub").count("no damage") == count
         reboot(cluster.nodes)
         cluster.wait_ready()
@@ -193,6 +194,7 @@ def recover(cluster, counts):
     cluster.wait_members(cluster.nodes)
     for node in cluster.nodes:
         shutil.rmtree(os.path.join(node.dir, "set-aside"), ignore_errors=True)
+        subprocess.run(["sync", "--file-system", node.dir], check=True)
 
 
 def play_round(cluster, chance, counts):

@@ -15,10 +15,10 @@ import signal
 import subprocess
 
 from lib.cluster import Cluster, program, wait_for
+from lib.lmdb_pages import PAGE_BYTES, pages_with
 
 KEYS = 150
 MARKER = b"flipped-by-the-test"
-PAGE_BYTES = 4096
 SAMPLE_PAGES = 4
 
 
@@ -164,8 +164,8 @@ def rebuilt(options=()):
     """A single node repairs a zeroed page of flushed entries, but not one of entries that only the log has."""
     def erase(node, value):
         with open(log_path(node), "rb") as file:
-            for found in re.finditer(value, file.read(16 << 20)):
-                overwrite(node, found.start() // PAGE_BYTES, bytes(PAGE_BYTES))
+            for at in pages_with(file.read(16 << 20), value):
+                overwrite(node, at // PAGE_BYTES, bytes(PAGE_BYTES))
 
     with Cluster(1, options=list(options)) as cluster:
         fill(cluster)

@@ -12,6 +12,7 @@ import shutil
 import signal
 
 from lib.cluster import Cluster, wait_for
+from lib.lmdb_pages import pages_with
 
 KEYS = 40
 MARKER = b"flipped-by-the-test"
@@ -47,10 +48,10 @@ def read(path):
 def erase_records(node):
     """Zeroes every page with a copy of some records, because LMDB may have left older copies of a page."""
     with open(path_of(node, "log", "data.mdb"), "r+b") as file:
-        places = [found.start() for found in re.finditer(MARKER + rb"1\d;", file.read())]
+        places = pages_with(file.read(), MARKER + rb"1\d;")
         assert places, "the values are not in the log"
         for at in places:
-            file.seek(at - at % 4096)
+            file.seek(at)
             file.write(bytes(4096))
 
 

@@ -161,6 +161,9 @@ struct views *node_views(struct node *node, raft_group group);
  * replica is missing, still being filled, damaged, to be removed, or cut off from a leader that
  * other nodes reach; node_read() would then wait, so use node_fetch(). */
 bool node_serves(const struct node *node, raft_group group);
+/* Returns whether reads of the group should be fetched from a peer, although this node serves the
+ * group, because only the peer has verified its table since its start. */
+bool node_defers_reads(const struct node *node, raft_group group);
 /* Returns the time of the last applied entry, which is the causal token of the present state. */
 uint64_t node_applied_time_us(const struct node *node, raft_group group);
 /* Returns the whole seconds, at least 1, after which log time has certainly risen by `span_us` if

@@ -96,7 +96,7 @@ struct node_status {
     uint64_t member_group_0_revisions[RAFT_MEMBERS_MAX];
     size_t history_bytes; /* the memory used by the watch histories of all groups */
     bool is_scrubbing;
-    uint64_t scrub_age_s; /* seconds since the last scrub ended, or since the store was created */
+    uint64_t scrub_age_s; /* seconds since the last scrub ended, or since an early start */
     struct node_defrag_status defrag;
     uint64_t placement_epoch;
     bool is_placement_applied; /* true if every member that is up has applied the placement */

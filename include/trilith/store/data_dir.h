@@ -84,8 +84,7 @@ TL_MUST_CHECK enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t 
 TL_MUST_CHECK enum tl_err data_dir_sub(const struct data_dir *dir, const char *name, char *out_path,
                                        size_t path_bytes, struct tl_fault *out_fault);
 
-/* Returns the time at which the last scrub ended, or else at which the identity was written, in
- * microseconds since 1970; 0 if neither is known. */
+/* Returns the recorded end of the last scrub in microseconds since 1970, or 0 if there is none. */
 uint64_t data_dir_scrubbed_us(const struct data_dir *dir);
 /* Records the end of a scrub, without a flush. After a failure the next scrub only begins early. */
 void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us);

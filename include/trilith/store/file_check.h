@@ -49,6 +49,11 @@ TL_MUST_CHECK enum tl_err file_check_walk(struct file_check *check, uint32_t ite
                                           uint64_t bytes_max, bool *out_is_done,
                                           struct tl_fault *out_fault);
 
+/* Returns the version that the walk has read, or NULL if no page differs from the disk. The walk
+ * must be done. The version is borrowed from the check. */
+struct lmdb_version;
+const struct lmdb_version *file_check_differing_version(const struct file_check *check);
+
 /* Rewrites and flushes the pages that are in use and differ on the disk. The walk must be done.
  * Returns TL_ERR_CORRUPT if the disk still has other bytes afterwards. */
 TL_MUST_CHECK enum tl_err file_check_rewrite(struct file_check *check,

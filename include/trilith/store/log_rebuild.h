@@ -26,4 +26,9 @@ struct log_rebuild {
  * TL_ERR_CORRUPT, and leaves the log as it is, if a needed record is or may be lost. */
 TL_MUST_CHECK enum tl_err log_rebuild_run(struct log_rebuild *rebuild, struct tl_fault *out_fault);
 
+/* Returns whether all records and entries in a version of the log's file pass their checks. The log
+ * may be open, if the caller has a transaction that protects the version (file_check.h). */
+struct lmdb_version;
+bool log_version_is_intact(const struct lmdb_version *version);
+
 #endif

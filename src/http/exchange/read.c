@@ -62,6 +62,15 @@ bool exchange_is_elsewhere(const struct exchange *exchange)
     return http_has_cluster(server) && !node_serves(server->node, exchange->group);
 }
 
+/* Returns true if a row should be fetched: its group is elsewhere, or a peer's table is verified
+ * and the local table is not. */
+static bool should_fetch(const struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    return exchange_is_elsewhere(exchange) ||
+           (http_has_cluster(server) && node_defers_reads(server->node, exchange->group));
+}
+
 /* Returns whether even the largest value fits in the memory for clients. If not, callers read the
  * row's header first to learn the value's size, so that a refusal costs less than a response. */
 static bool has_memory_for_any_row(const struct http_server *server)
@@ -421,7 +430,7 @@ void exchange_read(struct exchange *exchange, exchange_on_row on_row)
     exchange->group = node_group_of_key(exchange->server->node, exchange->key);
     exchange_set_tablet(exchange, exchange->group, false);
     exchange_drop_causal_token(exchange);
-    if (exchange_is_elsewhere(exchange)) {
+    if (should_fetch(exchange)) {
         fetch_row(exchange);
     } else {
         exchange_set_prefetch(exchange, describe_row, false);

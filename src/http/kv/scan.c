@@ -465,7 +465,7 @@ static void serve_tablets(struct exchange *exchange)
 static bool is_read_here(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
-    if (!http_is_sharded(server)) return true;
+    if (!http_is_sharded(server)) return !node_defers_reads(server->node, exchange->group);
     if (exchange->group == GROUP_NONE || exchange->options.consistency != NODE_LOCAL) return false;
     if (node_views(server->node, exchange->group) == NULL) return false;
     struct node_group_status status;

@@ -735,7 +735,7 @@ static void add_maintenance(struct text *text, const struct http_server *server,
                 "Pages that a scrub found damaged on the disk, and rewrote from memory.",
                 metrics->pages_rewritten_count);
     add_gauge(text, "scrub_age_seconds",
-              "Time since the last complete scrub, or since the data directory was created.",
+              "Time since the last complete scrub, or since a start if there was none.",
               node->scrub_age_s);
     add_counter(text, "backup_snapshots_total", "Snapshots that this node has created for backups.",
                 metrics->backup_snapshots_count);

@@ -6,6 +6,7 @@
 #include <stdatomic.h>
 
 #include "trilith/base/crash_point.h"
+#include "trilith/store/log_rebuild.h"
 
 /* Asserts that the job has the inputs that its kind needs. The snapshot thread takes them over, and
  * returns its results in the same fields. */
@@ -257,7 +258,13 @@ static enum tl_err walk_log(struct node_snapshot_job *job, bool *out_is_done,
     while (err == TL_OK && !*out_is_done) {
         err = file_check_walk(job->file_check, UINT32_MAX, UINT64_MAX, out_is_done, out_fault);
     }
-    return err;
+    if (err != TL_OK) return err;
+    /* A cached page may replace the page on the disk only if the cached page is the intact one. */
+    const struct lmdb_version *version = file_check_differing_version(job->file_check);
+    if (version == NULL || log_version_is_intact(version)) return TL_OK;
+    tl_fault_set(out_fault, job->dir, job->group, 0,
+                 "the log differs from its copy in the page cache, which is damaged");
+    return TL_ERR_CORRUPT;
 }
 
 /* Checks the next portion of a table. The check of the structure stays one portion ahead of LMDB's

@@ -54,6 +54,8 @@ static void schedule_first(struct node *node)
     struct node_scrub *scrub = &node->scrub;
     uint64_t clock_us = node->io.clock_us(node->io.context);
     uint64_t scrubbed_us = data_dir_scrubbed_us(node->store.data_dir);
+    if (scrubbed_us == 0 && node->groups_count > 0)
+        data_dir_set_scrubbed(node->store.data_dir, clock_us);
     if (scrubbed_us != 0 && scrubbed_us < clock_us)
         scrub->age_at_start_ns = (clock_us - scrubbed_us) * 1000;
     scrub->ended_ns = node->now_ns;
@@ -198,7 +200,8 @@ static void begin_next(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
     uint64_t unchecked = node_find_unchecked(node);
-    if (unchecked != 0 && !scrub->is_requested && scrub->pending == 0) {
+    bool is_pass_due = scrub->is_requested || node->now_ns >= scrub->due_ns;
+    if (unchecked != 0 && !is_pass_due && scrub->pending == 0) {
         begin_table(node_find_group(node, next_of(node, unchecked)), false);
         return;
     }
@@ -209,6 +212,8 @@ static void begin_next(struct node *node)
     }
     /* An unchecked group may have been checked by this scrub already, and is then repeated. */
     scrub->pending |= unchecked;
+    /* An unchecked group goes first, but not twice in a row, in case its check is abandoned. */
+    unchecked &= ~(UINT64_C(1) << scrub->group);
     scrub->group = next_of(node, unchecked != 0 ? unchecked : scrub->pending);
     struct node_group *group = node_find_group(node, scrub->group);
     if (group == NULL || group->replica.is_muted) {
@@ -304,6 +309,9 @@ static enum tl_err check_at_open(struct node_group *group, struct tl_fault *out_
     enum tl_err err = TL_OK;
     while (job->reader != NULL) err = node_snapshot_job_run(job, out_fault);
     group->repair.is_unchecked = is_shortage(err);
+    /* The mark of group 0 does not keep its table from being opened, so it may be outdated. */
+    if (err == TL_OK && table_get_mark(job->dir) != TABLE_MARK_NONE)
+        return table_mark_damaged(job->dir, TABLE_MARK_NONE, out_fault);
     if (err == TL_OK || is_shortage(err)) return TL_OK;
     if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
     node_group_fail(group, err, out_fault);

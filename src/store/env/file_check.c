@@ -16,6 +16,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "lmdb_crash.h"
 #include "lmdb_page.h"
 #include "lmdb_walk.h"
 
@@ -202,7 +203,10 @@ static uint32_t copy_newer_meta(const struct file_check *check, uint8_t out_meta
         uint64_t ids[] = {read_txn_id(metas[0]), read_txn_id(metas[1])};
         uint32_t newer = ids[1] > ids[0] ? 1 : 0;
         memcpy(out_meta, metas[newer], META_BYTES);
-        if (read_txn_id(metas[1 - newer]) == ids[1 - newer]) return newer;
+        if (memcmp(out_meta, metas[newer], META_BYTES) == 0 &&
+            read_txn_id(metas[1 - newer]) == ids[1 - newer]) {
+            return newer;
+        }
     }
 }
 
@@ -272,8 +276,8 @@ static void end_tree(struct file_check *check, struct lmdb_item *item)
     }
 }
 
-enum tl_err file_check_walk(struct file_check *check, uint32_t items_max, uint64_t bytes_max,
-                            bool *out_is_done, struct tl_fault *out_fault)
+static enum tl_err walk(struct file_check *check, uint32_t items_max, uint64_t bytes_max,
+                        struct tl_fault *out_fault)
 {
     enum tl_err err = check->stage == WALK_NOT_BEGUN ? begin_walk(check, out_fault) : TL_OK;
     if (err != TL_OK) return err;
@@ -292,8 +296,27 @@ enum tl_err file_check_walk(struct file_check *check, uint32_t items_max, uint64
         if (item.defect != NULL) return corrupt(check, item.page, item.defect, out_fault);
         bytes += item.key.count + item.value.count;
     }
-    *out_is_done = check->stage == WALK_DONE;
     return TL_OK;
+}
+
+enum tl_err file_check_walk(struct file_check *check, uint32_t items_max, uint64_t bytes_max,
+                            bool *out_is_done, struct tl_fault *out_fault)
+{
+    /* The read-ahead of a walk can reach a bad sector, and the SIGBUS must then leave a mark. */
+    bool is_log = check->group == UINT32_MAX;
+    const struct lmdb_map map = {
+        .dir = check->dir, .marks_table = !is_log, .marks_store = is_log || check->group == 0};
+    const struct lmdb_map *outer = lmdb_map_set_current(&map);
+    enum tl_err err = walk(check, items_max, bytes_max, out_fault);
+    (void)lmdb_map_set_current(outer);
+    *out_is_done = check->stage == WALK_DONE;
+    return err;
+}
+
+const struct lmdb_version *file_check_differing_version(const struct file_check *check)
+{
+    TL_ASSERT(check->stage == WALK_DONE);
+    return check->differing_count > 0 ? &check->walked.version : NULL;
 }
 
 /* ---- rewriting ---- */

@@ -49,7 +49,7 @@ static int mark_store(const char *dir, const char *text)
     return 0;
 }
 
-int lmdb_mark_table(const char *dir, enum table_mark mark)
+int lmdb_set_table_mark(const char *dir, enum table_mark mark)
 {
     char path[PATH_MAX];
     if (!make_path(dir, path)) return ENAMETOOLONG;
@@ -62,7 +62,7 @@ int lmdb_mark_table(const char *dir, enum table_mark mark)
     return error;
 }
 
-enum table_mark table_get_mark(const char *dir)
+enum table_mark lmdb_get_table_mark(const char *dir)
 {
     char path[PATH_MAX];
     struct stat status;
@@ -94,7 +94,7 @@ const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map)
 
 static bool mark(const struct lmdb_map *map)
 {
-    bool is_marked = map->marks_table && lmdb_mark_table(map->dir, TABLE_MARK_UNUSABLE) == 0;
+    bool is_marked = map->marks_table && lmdb_set_table_mark(map->dir, TABLE_MARK_UNUSABLE) == 0;
     if (!map->marks_store) return is_marked;
     return store_dir != NULL &&
            mark_store(store_dir, members_texts[atomic_load(&members_version) % 2]) == 0;

@@ -264,6 +264,22 @@ static const char *plan_all(struct plan *plan)
     return "the number of entries is not the recorded number, so a needed entry may be lost";
 }
 
+bool log_version_is_intact(const struct lmdb_version *version)
+{
+    struct log_rebuild rebuild = {.outbox_count = 0};
+    struct plan plan = {.rebuild = &rebuild, .file.version = *version};
+    if (plan_records(&plan) != NULL) return false;
+    uint64_t intact_count = 0;
+    uint64_t items_count = plan.trees[DB_TAIL].items_count;
+    for (raft_group id = 0; id < LOG_STORE_GROUPS_MAX; id++) {
+        if (!plan.has_db[DB_LOGS + id]) continue;
+        if (!plan.groups[id].has_base) return false;
+        intact_count += follow(&plan, id).last - plan.groups[id].base.index;
+        items_count += plan.trees[DB_LOGS + id].items_count;
+    }
+    return intact_count == items_count;
+}
+
 /* ---- the switch ---- */
 
 static int copy_all(struct plan *plan, MDB_env *env)

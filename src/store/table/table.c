@@ -534,9 +534,14 @@ void table_close(struct table *table)
 
 enum tl_err table_mark_damaged(const char *dir, enum table_mark mark, struct tl_fault *out_fault)
 {
-    int error = lmdb_mark_table(dir, mark);
+    int error = lmdb_set_table_mark(dir, mark);
     if (error != 0) return lmdb_env_fail(error, "marking the table", dir, UINT32_MAX, out_fault);
     return lmdb_env_sync_dir(dir, UINT32_MAX, out_fault);
+}
+
+enum table_mark table_get_mark(const char *dir)
+{
+    return lmdb_get_table_mark(dir);
 }
 
 const char *table_dir(const struct table *table)

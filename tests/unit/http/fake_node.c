@@ -620,6 +620,13 @@ void node_count_request(struct node *node, raft_group tablet, bool is_write)
     *(is_write ? &status->writes_per_s : &status->reads_per_s) += 1;
 }
 
+bool node_defers_reads(const struct node *node, raft_group group)
+{
+    (void)node;
+    (void)group;
+    return false;
+}
+
 bool node_serves(const struct node *node, raft_group group)
 {
     return node_views((struct node *)node, group) != NULL && !fake.is_damaged;

@@ -518,10 +518,12 @@ Test(node_start_check, the_only_checked_replica_is_elected_and_serves_the_reads)
         cluster->sites[checked].holds_snapshots = false;
         cr_assert_eq(cluster_await_leader(cluster), checked);
         cluster_pass(cluster, CLUSTER_S);
-        for (uint32_t i = 0; i < 3; i++) cr_assert_eq(is_serving(&cluster->sites[i]), i == checked);
+        for (uint32_t i = 0; i < 3; i++)
+            cr_assert_eq(node_defers_reads(cluster->sites[i].node, NODE_DATA_GROUP), i != checked);
         for (uint32_t i = 0; i < 3; i++) cluster->sites[i].holds_snapshots = false;
         cluster_pass(cluster, CLUSTER_S);
-        for (uint32_t i = 0; i < 3; i++) cr_assert(is_serving(&cluster->sites[i]));
+        for (uint32_t i = 0; i < 3; i++)
+            cr_assert_not(node_defers_reads(cluster->sites[i].node, NODE_DATA_GROUP));
         cluster_destroy(cluster);
     }
 }
