@@ -693,24 +693,44 @@ enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_
     return TL_OK;
 }
 
-/* Locks the directory and loads its identity. A directory without an identity is foreign, and no
- * lock file is created in it. */
-static enum tl_err inspect_locked(struct data_dir *dir, struct tl_fault *fault)
+/* Takes the lock without writing. No node uses a directory that has no lock file, so the directory
+ * itself is locked in that case. */
+static enum tl_err lock_to_read(struct data_dir *dir, struct tl_fault *fault)
+{
+    char path[PATH_MAX];
+    enum tl_err err = join(dir->path, NAME_LOCK, path, sizeof path, fault);
+    if (err != TL_OK) return err;
+    dir->lock_fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (dir->lock_fd < 0 && errno == ENOENT) dir->lock_fd = open(dir->path, O_RDONLY | O_CLOEXEC);
+    if (dir->lock_fd < 0) return fail(path, "open", errno, fault);
+    if (flock(dir->lock_fd, LOCK_SH | LOCK_NB) == 0) return TL_OK;
+    return errno == EWOULDBLOCK ? report_in_use(dir->path, dir->lock_fd, fault)
+                                : fail(path, "flock", errno, fault);
+}
+
+/* Locks the directory and loads its identity. No lock file is created in a foreign directory. */
+static enum tl_err inspect_locked(struct data_dir *dir, bool is_read_only,
+                                  struct tl_fault *identity_fault, struct tl_fault *fault)
 {
     struct contents contents;
     char path[PATH_MAX];
     enum tl_err err = read_contents(dir->path, &contents, fault);
-    if (err == TL_OK && !contents.has_identity) {
+    if (err != TL_OK) return err;
+    bool needs_identity = identity_fault == NULL || !contents.has_kv;
+    if (needs_identity && !contents.has_identity) {
         tl_fault_set(fault, dir->path, UINT32_MAX, 0, "not a data directory of trilithd");
-        err = TL_ERR_FOREIGN;
+        return TL_ERR_FOREIGN;
     }
-    if (err == TL_OK) err = lock(dir, fault);
+    err = is_read_only ? lock_to_read(dir, fault) : lock(dir, fault);
     if (err == TL_OK) err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
-    return err == TL_OK ? identity_load(dir, path, fault) : err;
+    if (err != TL_OK) return err;
+    err = identity_load(dir, path, needs_identity ? fault : identity_fault);
+    return needs_identity ? err : TL_OK;
 }
 
-enum tl_err data_dir_open_to_inspect(const char *path, struct data_dir **out_dir,
-                                     struct tl_fault *out_fault)
+static enum tl_err open_existing(const char *path, bool is_read_only,
+                                 struct tl_fault *identity_fault, struct data_dir **out_dir,
+                                 struct tl_fault *out_fault)
 {
     struct stat status;
     if (stat(path, &status) != 0) {
@@ -726,14 +746,26 @@ enum tl_err data_dir_open_to_inspect(const char *path, struct data_dir **out_dir
     if (dir == NULL) {
         return TL_ERR_DENIED;
     }
-    enum tl_err err = inspect_locked(dir, out_fault);
+    enum tl_err err = inspect_locked(dir, is_read_only, identity_fault, out_fault);
     if (err != TL_OK) {
         data_dir_close(dir);
         return err;
     }
-    data_dir_check(dir);
+    if (identity_fault == NULL) data_dir_check(dir);
     *out_dir = dir;
     return TL_OK;
+}
+
+enum tl_err data_dir_open_to_inspect(const char *path, struct data_dir **out_dir,
+                                     struct tl_fault *out_fault)
+{
+    return open_existing(path, false, NULL, out_dir, out_fault);
+}
+
+enum tl_err data_dir_open_to_read(const char *path, struct tl_fault *out_identity_fault,
+                                  struct data_dir **out_dir, struct tl_fault *out_fault)
+{
+    return open_existing(path, true, out_identity_fault, out_dir, out_fault);
 }
 
 void data_dir_close(struct data_dir *dir)

@@ -68,8 +68,10 @@ const struct argp_option command_options[] = {
     {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "omit the values", 0},
     {"count", OPTION_COUNT, NULL, 0, "print only the number of keys", 0},
     {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
+    {"salvage", OPTION_SALVAGE, NULL, 0, "with --dir, save what is intact in a damaged directory",
+     0},
     {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
-     "accept that some groups are in none of the backups", 0},
+     "accept that some groups or ranges of keys are in none of the backups", 0},
     {"nodes", OPTION_NODES, "N", 0, "how many nodes to start (3 for each shard)", 0},
     {"shards", OPTION_SHARDS, "N", 0, "form a cluster with N shards (none)", 0},
     {"secure", OPTION_SECURE, NULL, 0, "create a secret, and require TLS and tokens", 0},
@@ -260,6 +262,7 @@ static void set_flag(struct cli *cli, int key)
     cli->scan.reverse |= key == OPTION_REVERSE;
     cli->scan.keys_only |= key == OPTION_KEYS_ONLY;
     cli->count |= key == OPTION_COUNT;
+    cli->is_salvaging |= key == OPTION_SALVAGE;
     cli->allows_missing |= key == OPTION_ALLOW_MISSING;
     cli->is_unrouted |= key == OPTION_NO_ROUTING;
     cli->shows_tablets |= key == OPTION_TABLETS;
@@ -487,6 +490,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     if (verb->run == cli_delete && !has_key && !cli_has_range(cli)) {
         return "a key, a range or --all is missing";
     }
+    if (cli->is_salvaging && cli->dir == NULL) return "--salvage needs --dir";
     if (verb->run == cli_touch && !has_expiry) return "--ttl or --lease is missing";
     if (verb == verb_find("lease", "grant") && !has_expiry) return "--ttl is missing";
     if (verb == verb_find("token", "rotate") && cli->overlap_s < 0) return "--overlap is missing";

@@ -29,7 +29,9 @@ trilith_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h \
     src/trilith/backup/backup_file.c src/trilith/backup/backup_file.h \
     src/trilith/backup/backup_tokens.c src/trilith/backup/inspect.c \
     src/trilith/backup/replay.c src/trilith/backup/replay.h src/trilith/backup/restore.c \
-    src/trilith/backup/verify.c
+    src/trilith/backup/verify.c src/trilith/backup/backup_merge.c \
+    src/trilith/backup/backup_merge.h src/trilith/backup/backup_report.c \
+    src/trilith/backup/replay_taint.c src/trilith/backup/replay_taint.h
 trilith_SOURCES += src/trilith/export/export.c src/trilith/export/import.c \
     src/trilith/export/import_input.c src/trilith/export/import_input.h \
     src/trilith/export/import_row.c src/trilith/export/import_row.h

@@ -72,7 +72,8 @@ const struct verb verbs[] = {
      .options = BIT(OPTION_TTL)},
 
     {"backup", NULL, "FILE|-", "save all keys of the cluster, or of a stopped node", cli_backup, 1,
-     1, .options = BIT(OPTION_DIR), .timeout_ms = LONG_TIMEOUT_MS, .heading = "Backup and export"},
+     1, .options = BIT(OPTION_DIR) | BIT(OPTION_SALVAGE), .timeout_ms = LONG_TIMEOUT_MS,
+     .heading = "Backup and export"},
     {"verify", NULL, "FILE|-", "check a backup; needs no cluster", cli_verify, 1, 1,
      .is_offline = true},
     {"restore", NULL, "FILE...|-", "load backups into a new cluster", cli_restore, 1, CLI_ARGS_MAX,

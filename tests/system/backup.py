@@ -169,7 +169,17 @@ def flip(data, at):
 def rows_of_file(path, groups=range(1, 25)):
     """Yields (key, value, content type, revision, version). It follows src/trilith/backup/FORMAT.md, and not the C code."""
     with open(path, "rb") as file:
-        digest, end = hashlib.sha256(file.read(64)), os.path.getsize(path) - 32
+        digest, end = hashlib.sha256(head := file.read(64)), os.path.getsize(path) - 32
+
+        def number():
+            digest.update(data := file.read(4))
+            return int.from_bytes(data, "little")
+
+        if head[8] == 2:                    # The losses of a partial backup follow.
+            number()
+            for _ in range(25):
+                for _ in range(2 * number()):
+                    digest.update(file.read(number()))
         while file.tell() < end:
             length = file.read(4)
             chunk = file.read(*struct.unpack("<I", length))

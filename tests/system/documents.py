@@ -34,6 +34,7 @@ from lib.namespaces import enter, run
 DATA = "/var/lib"                     # below it the pages have their directories
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")
 EXACT = re.compile(r"trilith .*\b(export|import|restore)\b|^tail |Idempotency-Key")
+LAST_ENTRY = re.compile(r"Group \d+: last entry at [-\d]+ [:\d]+ UTC, from [\w. ]+|\.\.\.")
 # Commands without a prompt, and their output if the next fence has it.
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```\n(?:(?=```(?:json|text)\n(.*?)^```))?", re.DOTALL | re.MULTILINE)
 SUDO = 'sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }'
@@ -136,6 +137,21 @@ class Setting:
         for key, value in zip(pairs[::2], pairs[1::2]):
             run("trilith", "put", key, value)
 
+    def saved(self, path):
+        """Writes a backup of the first cluster, which also flushes the tables of its first node."""
+        run("trilith", "-e", self.clusters[0].addresses[0], "backup", path)
+
+    def damage(self, number, value):
+        """Kills the first cluster, and changes a value in the table of one node."""
+        cluster = self.clusters[0]
+        cluster.kill(range(len(cluster.addresses)))
+        (path,) = glob.glob(f"{cluster.directory}/{number}/kv.1.*/data.mdb")
+        with open(path, "r+b") as file:
+            data = file.read()
+            assert value.encode() in data, f"the table lacks {value}"
+            file.seek(0)
+            file.write(data.replace(value.encode(), value.upper().encode()))
+
     def leader(self, number):
         command = ["trilith", "leader", "transfer", self.clusters[0].addresses[int(number) - 1]]
         wait_for(lambda: subprocess.run(command, check=False).returncode == 0, 30, "a transfer")
@@ -205,8 +221,14 @@ def check_fence(body, wanted):
     return is_right
 
 
+def without_last_entries(lines):
+    """Replaces the lines with the groups' last entries by one word. Their times and files vary, and a page may omit some."""
+    masked = ("LAST ENTRIES" if LAST_ENTRY.fullmatch(line) else line for line in lines)
+    return [line for line, same in itertools.groupby(masked) for line in ([line] if line == "LAST ENTRIES" else same)]
+
+
 def comparison_for(command):
-    return list if EXACT.search(command) else experiments.shape
+    return without_last_entries if EXACT.search(command) else experiments.shape
 
 
 def check_block(setting, body, wanted):

@@ -65,6 +65,14 @@ void data_dir_discard(struct data_dir *dir);
 TL_MUST_CHECK enum tl_err data_dir_open_to_inspect(const char *path, struct data_dir **out_dir,
                                                    struct tl_fault *out_fault);
 
+/* Opens a directory like data_dir_open_to_inspect(), but writes nothing, and so works on a
+ * read-only file system. If out_identity_fault is not NULL, a directory with tables needs no usable
+ * identity. Its store id is then zero, its address is empty, and the fault has the reason. */
+TL_MUST_CHECK enum tl_err data_dir_open_to_read(const char *path,
+                                                struct tl_fault *out_identity_fault,
+                                                struct data_dir **out_dir,
+                                                struct tl_fault *out_fault);
+
 const struct store_id *data_dir_store_id(const struct data_dir *dir);
 /* Returns the number (statfs(2), f_type) of a file system on which a flush may not make data
  * durable. Returns 0 if the file system is known, or was not checked (`allow_any_fs`). */

@@ -2,6 +2,7 @@
 
 #include "lmdb_tree.h"
 
+#include <errno.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -19,6 +20,20 @@
 #define PREFETCH_BYTES_MAX (8u * 1024u * 1024u)
 
 /* ---- pages and nodes ---- */
+
+bool lmdb_is_readable(const uint8_t *data, size_t count)
+{
+    size_t offset = (uintptr_t)data % (uintptr_t)sysconf(_SC_PAGESIZE);
+    void *begin = (void *)((uintptr_t)data - offset);
+    return madvise(begin, offset + count, MADV_POPULATE_READ) == 0 || errno != EFAULT;
+}
+
+const uint8_t *lmdb_tree_page(const struct lmdb_tree *tree, uint64_t number)
+{
+    bool is_unreadable = tree->may_be_unreadable && number < tree->pages_count &&
+                         !lmdb_is_readable(tree->map + number * tree->page_bytes, tree->page_bytes);
+    return is_unreadable ? NULL : page_at(tree, number);
+}
 
 uint64_t lmdb_tree_newest_root(const uint8_t *map, size_t page_bytes)
 {
@@ -112,7 +127,7 @@ static void add_value(struct run *run, const struct lmdb_tree *tree, struct page
 static uint64_t path_descend(struct lmdb_path *path, const struct lmdb_tree *tree, uint64_t number,
                              struct bytes key)
 {
-    const uint8_t *page = path->depth < LMDB_TREE_DEPTH_MAX ? page_at(tree, number) : NULL;
+    const uint8_t *page = path->depth < LMDB_TREE_DEPTH_MAX ? lmdb_tree_page(tree, number) : NULL;
     if (page == NULL) {
         path->depth = 0;
         return PAGE_NONE;
@@ -155,7 +170,7 @@ static uint64_t path_next_leaf(struct lmdb_path *path, const struct lmdb_tree *t
     *index = is_reverse ? *index - 1 : *index + 1;
     uint64_t number = page_child_at(tree, path->pages[level], *index);
     while (++level < branches_count) {
-        const uint8_t *page = page_at(tree, number);
+        const uint8_t *page = lmdb_tree_page(tree, number);
         if (page == NULL || page_is_leaf(page)) {
             path->depth = 0;
             return PAGE_NONE;

@@ -23,7 +23,15 @@ struct lmdb_tree {
     /* Only a walk (lmdb_walk.h) needs these fields. */
     uint64_t items_count;
     bool has_integer_keys;
+    bool may_be_unreadable; /* true if the read-ahead must not crash on a bad sector */
 };
+
+/* Reads mapped bytes into memory. Returns false if an access to them would raise SIGBUS, because of
+ * a bad sector or the end of the file. Linux before 5.14 cannot check that. */
+bool lmdb_is_readable(const uint8_t *data, size_t count);
+
+/* Returns a branch page or leaf, or NULL if the page is malformed or is found to be unreadable. */
+const uint8_t *lmdb_tree_page(const struct lmdb_tree *tree, uint64_t number);
 
 /* Returns the root page of the newest commit. No commit may run during the call. */
 uint64_t lmdb_tree_newest_root(const uint8_t *map, size_t page_bytes);

@@ -13,15 +13,6 @@
 
 #include "lmdb_page.h"
 
-/* Reads mapped bytes into memory. Returns false if an access to them would raise SIGBUS, because of
- * a bad sector or the end of the file. Linux before 5.14 cannot check that. */
-static bool is_readable(const uint8_t *data, size_t count)
-{
-    size_t offset = (uintptr_t)data % (uintptr_t)sysconf(_SC_PAGESIZE);
-    void *begin = (void *)((uintptr_t)data - offset);
-    return madvise(begin, offset + count, MADV_POPULATE_READ) == 0 || errno != EFAULT;
-}
-
 /* ---- sets of pages ---- */
 
 struct lmdb_pages lmdb_pages_create(uint64_t pages_count)
@@ -73,7 +64,8 @@ static struct lmdb_tree tree_of_record(const struct lmdb_tree *other, const uint
 
 struct lmdb_version lmdb_version_of(const uint8_t *map, size_t map_bytes, const uint8_t *meta)
 {
-    struct lmdb_tree file = {.map = map, .page_bytes = native_u32(meta + META_FREE_AT)};
+    struct lmdb_tree file = {
+        .map = map, .page_bytes = native_u32(meta + META_FREE_AT), .may_be_unreadable = true};
     file.pages_count =
         TL_MIN(native_u64(meta + META_LAST_PAGE_AT) + 1, map_bytes / file.page_bytes);
     return (struct lmdb_version){.txn_id = native_u64(meta + META_TXN_ID_AT),
@@ -95,7 +87,7 @@ static const uint8_t *meta_at(const struct lmdb_file *file, size_t offset)
 {
     if (offset + META_BYTES > file->bytes) return NULL;
     const uint8_t *page = file->map + offset;
-    if (!is_readable(page, META_BYTES) || lmdb_meta_defect(page) != NULL) return NULL;
+    if (!lmdb_is_readable(page, META_BYTES) || lmdb_meta_defect(page) != NULL) return NULL;
     return offset == 0 || offset == native_u32(page + META_FREE_AT) ? page : NULL;
 }
 
@@ -189,7 +181,7 @@ static const char *pages_defect(const struct lmdb_walk *walk, uint64_t first, ui
     for (uint64_t number = first; number < first + count; number++) {
         if (lmdb_pages_has(walk->seen, number)) return "a page is referred to twice";
     }
-    bool is_read = is_readable(tree->map + first * tree->page_bytes, count * tree->page_bytes);
+    bool is_read = lmdb_is_readable(tree->map + first * tree->page_bytes, count * tree->page_bytes);
     return is_read ? NULL : "a page cannot be read";
 }
 

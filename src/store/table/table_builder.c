@@ -162,6 +162,20 @@ enum tl_err table_builder_put(struct table_builder *builder, struct bytes env_ke
     return rc == MDB_SUCCESS ? TL_OK : fail(builder, rc, "writing a table", out_fault);
 }
 
+enum tl_err table_builder_insert(struct table_builder *builder, struct bytes env_key,
+                                 struct bytes value, bool *out_is_new, struct tl_fault *out_fault)
+{
+    TL_ASSERT(builder->cursor != NULL); /* invariant 1 */
+    MDB_val key = {.mv_size = env_key.count, .mv_data = (void *)(uintptr_t)env_key.data};
+    MDB_val val = {.mv_size = value.count, .mv_data = (void *)(uintptr_t)value.data};
+    int rc = mdb_cursor_put(builder->cursor, &key, &val, MDB_NOOVERWRITE);
+    builder->batch_bytes += env_key.count + value.count;
+    *out_is_new = rc != MDB_KEYEXIST;
+    return rc == MDB_SUCCESS || rc == MDB_KEYEXIST
+               ? TL_OK
+               : fail(builder, rc, "writing a table", out_fault);
+}
+
 enum tl_err table_builder_commit(struct table_builder *builder, struct tl_fault *out_fault)
 {
     TL_ASSERT(builder->txn != NULL);    /* invariant 1 */

@@ -30,6 +30,11 @@ TL_MUST_CHECK enum tl_err table_builder_put(struct table_builder *builder, struc
 TL_MUST_CHECK enum tl_err table_builder_commit(struct table_builder *builder,
                                                struct tl_fault *out_fault);
 
+/* Writes an item of a batch in any order of keys, unless the table has the key already. */
+TL_MUST_CHECK enum tl_err table_builder_insert(struct table_builder *builder, struct bytes env_key,
+                                               struct bytes value, bool *out_is_new,
+                                               struct tl_fault *out_fault);
+
 /* Writes the state row, flushes the table, and renames it to its final name. */
 TL_MUST_CHECK enum tl_err table_builder_finish(struct table_builder *builder,
                                                const struct group_state *state, struct bytes conf,

@@ -181,7 +181,7 @@ int cli_backup(struct cli *cli)
     if (!output_file_open(&output.file, "backup", path)) return TRILITH_ERROR;
     catch_signals();
     bool is_partial = false;
-    int code = cli->dir != NULL ? backup_from_dir(cli->dir, &output, &is_partial)
+    int code = cli->dir != NULL ? backup_from_dir(cli, &output, &is_partial)
                                 : backup_from_cluster(cli, &output);
     if (code == TRILITH_OK && (backup_is_interrupted() || !commit(&output))) code = TRILITH_ERROR;
     if (code == TRILITH_OK) print_summary(cli, &output);

@@ -41,9 +41,13 @@ struct json_t *backup_groups_json(uint32_t groups);
 /* ---- backup_cluster.c and backup_dir.c ---- */
 
 /* Both functions add all chunks to the open output, and return an exit code. If backup_from_dir()
- * has to omit damaged groups, it succeeds and sets *out_is_partial. */
+ * has to omit damaged data, it succeeds and sets *out_is_partial. */
 int backup_from_cluster(struct cli *cli, struct backup_output *output);
-int backup_from_dir(const char *path, struct backup_output *output, bool *out_is_partial);
+int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *out_is_partial);
+
+/* Runs a function in a child process, which leaves no core dump. Returns the child's wait status,
+ * or -1 with errno set. */
+int backup_run_child(void (*run)(void *context), void *context);
 
 /* ---- verify.c ---- */
 
@@ -65,6 +69,19 @@ void backup_input_close(struct backup_input *input);
 bool backup_input_read(struct backup_input *input, const char *what,
                        bool (*on_item)(void *context, const struct backup_item *item),
                        void *context);
+
+/* ---- backup_report.c ---- */
+
+#define BACKUP_TIME_TEXT_BYTES 64u
+#define BACKUP_RANGES_SHOWN_MAX 100u /* the limit for each group in messages */
+void backup_format_time(uint64_t time_us, char out_text[BACKUP_TIME_TEXT_BYTES]);
+/* Prints a line for each of the first count_max ranges, and the number of the others. */
+void backup_print_ranges(FILE *out, const char *prefix, raft_group group,
+                         const struct key_ranges *ranges, uint32_t count_max);
+void backup_append_ranges(struct json_t *array, raft_group group, const struct key_ranges *ranges);
+/* These functions describe the last entry of a group in an input that has been read. */
+void backup_print_group(const struct backup_input *input, raft_group group);
+struct json_t *backup_group_json(const struct backup_input *input, raft_group group);
 
 /* ---- backup_tokens.c ---- */
 

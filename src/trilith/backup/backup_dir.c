@@ -2,7 +2,8 @@
  *
  * The head of a backup lists its groups, so all groups are replayed into temporary tables before
  * the first byte is written. Each group has a child process, so that damage which crashes LMDB
- * costs only that group. This process opens only the tables that the children have built.
+ * costs only that group. This process opens only the tables that the children have built. A salvage
+ * needs no children, because it reads the damaged files without LMDB.
  */
 
 #include <errno.h>
@@ -11,6 +12,7 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -34,6 +36,10 @@ struct rescue {
     char temporary[TEMPORARY_BYTES];
     struct report *report;
     struct backup_head head;
+    struct backup_losses losses;
+    raft_group group; /* the group that is being replayed */
+    bool is_salvaging;
+    bool has_damage;
     bool has_genesis;
     bool is_partial; /* true if the backup lacks some of the cluster's data */
 };
@@ -91,17 +97,14 @@ static void remove_temporary(const struct rescue *rescue)
 
 /* ---- replaying ---- */
 
-/* Replays one group in a child process. Returns the child's wait status, or -1 after reporting an
- * error. */
-static int run_child(const struct rescue *rescue, raft_group group, const char *copy_dir)
+int backup_run_child(void (*run)(void *context), void *context)
 {
-    struct report *report = rescue->report;
-    *report = (struct report){.is_finished = false};
+    (void)signal(SIGCHLD, SIG_DFL); /* If it were ignored, waitpid() would get no status. */
     pid_t child = fork();
     if (child == 0) {
         (void)prctl(PR_SET_PDEATHSIG, SIGKILL); /* The child holds the directory's lock, too. */
-        report->err = replay_group(rescue->dir, group, copy_dir, &report->result);
-        report->is_finished = true;
+        (void)setrlimit(RLIMIT_CORE, &(struct rlimit){0, 0});
+        run(context);
         _exit(0);
     }
     int status = -1;
@@ -110,8 +113,21 @@ static int run_child(const struct rescue *rescue, raft_group group, const char *
         if (waitpid(child, &status, 0) == child) return status;
         if (errno != EINTR) break;
     }
-    (void)fail_errno("a child process");
     return -1;
+}
+
+static void run_replay(void *context)
+{
+    struct rescue *rescue = context;
+    struct report *report = rescue->report;
+    raft_group group = rescue->group;
+    char copy_dir[COPY_DIR_BYTES];
+    copy_dir_of(rescue, group, copy_dir);
+    report->err = rescue->is_salvaging
+                      ? replay_salvage(rescue->dir, group, copy_dir, &report->result,
+                                       &rescue->losses.skipped[group])
+                      : replay_group(rescue->dir, group, copy_dir, &report->result);
+    report->is_finished = true;
 }
 
 /* Reports that a group could not be replayed. Returns false if the whole backup must fail, and true
@@ -125,8 +141,10 @@ static bool take_failure(struct rescue *rescue, raft_group group, int status)
                      "the process that read the data has crashed (%s)",
                      WIFSIGNALED(status) ? strsignal(WTERMSIG(status)) : "exit");
     }
+    bool is_copy = strncmp(fault.file, rescue->temporary, strlen(rescue->temporary)) == 0;
+    rescue->has_damage |= !is_copy;
     if (!report->result.is_log_open) return fail_fault(&fault);
-    if (strncmp(fault.file, rescue->temporary, strlen(rescue->temporary)) == 0) {
+    if (is_copy) {
         (void)fprintf(stderr,
                       "trilith: backup: %s: %s; TMPDIR needs free space for a copy of the data\n",
                       fault.file, fault.reason);
@@ -145,14 +163,21 @@ static void report_gaps(struct rescue *rescue, raft_group group)
     if (result->cut_index != 0) {
         (void)fprintf(stderr,
                       "trilith: backup: group %" PRIu32 " is saved only up to index %" PRIu64
-                      ", and later writes are missing: %s: %s\n",
-                      group, result->cut_index, result->fault.file, result->fault.reason);
+                      ", and later writes %s missing: %s: %s\n",
+                      group, result->cut_index, rescue->is_salvaging ? "may be" : "are",
+                      result->fault.file, result->fault.reason);
+        rescue->has_damage = true;
+        if (rescue->is_salvaging) rescue->losses.truncated |= 1u << group;
     }
     if (result->is_restoring) {
         (void)fprintf(stderr, "trilith: backup: a restore into this cluster is not complete, so "
                               "keys may be missing\n");
     }
-    rescue->is_partial |= result->cut_index != 0 || result->is_restoring;
+    const struct key_ranges *skipped = &rescue->losses.skipped[group];
+    backup_print_ranges(stderr, "trilith: backup: skipped in ", group, skipped,
+                        BACKUP_RANGES_SHOWN_MAX);
+    rescue->head.is_partial |= skipped->count > 0 || rescue->losses.truncated != 0;
+    rescue->is_partial |= skipped->count > 0 || result->cut_index != 0 || result->is_restoring;
 }
 
 static bool replay_one(struct rescue *rescue, raft_group group)
@@ -160,8 +185,16 @@ static bool replay_one(struct rescue *rescue, raft_group group)
     char copy_dir[COPY_DIR_BYTES];
     copy_dir_of(rescue, group, copy_dir);
     if (mkdir(copy_dir, 0700) != 0) return fail_errno(copy_dir);
-    int status = run_child(rescue, group, copy_dir);
-    if (status == -1 || backup_is_interrupted()) return false;
+    *rescue->report = (struct report){.is_finished = false};
+    rescue->group = group;
+    int status = 0;
+    if (rescue->is_salvaging) {
+        run_replay(rescue);
+    } else {
+        status = backup_run_child(run_replay, rescue);
+    }
+    if (status == -1) return fail_errno("a child process");
+    if (backup_is_interrupted()) return false;
     const struct report *report = rescue->report;
     const struct replay_result *result = &report->result;
     if (result->has_genesis && !rescue->has_genesis) {
@@ -181,7 +214,6 @@ static bool replay_all(struct rescue *rescue)
     rescue->report = mmap(NULL, sizeof *rescue->report, PROT_READ | PROT_WRITE,
                           MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (rescue->report == MAP_FAILED) return fail_errno("shared memory");
-    (void)signal(SIGCHLD, SIG_DFL); /* If it were ignored, waitpid() would get no status. */
     bool is_ok = true;
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX && is_ok; group++) {
         is_ok = replay_one(rescue, group);
@@ -233,7 +265,7 @@ static bool write_group(const struct rescue *rescue, raft_group group, struct ba
     return is_ok;
 }
 
-static bool write_all(const struct rescue *rescue, struct backup_output *output)
+static bool write_all(struct rescue *rescue, struct backup_output *output)
 {
     const struct output_file *file = &output->file;
     if (rescue->is_partial && !file->is_stream && access(file->path, F_OK) == 0) {
@@ -244,6 +276,7 @@ static bool write_all(const struct rescue *rescue, struct backup_output *output)
         return false;
     }
     backup_output_begin(output, rescue->head);
+    if (rescue->head.is_partial) backup_writer_set_losses(output->writer, &rescue->losses);
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         if ((rescue->head.groups >> group & 1) == 0) continue;
         if (!write_group(rescue, group, output)) return false;
@@ -251,22 +284,38 @@ static bool write_all(const struct rescue *rescue, struct backup_output *output)
     return true;
 }
 
-int backup_from_dir(const char *path, struct backup_output *output, bool *out_is_partial)
+static void suggest_salvage(const struct rescue *rescue)
 {
-    struct rescue rescue = {.head.data_groups_count = 1};
-    struct tl_fault fault;
-    enum tl_err err = data_dir_open_to_inspect(path, &rescue.dir, &fault);
+    if (rescue->is_salvaging) return;
+    (void)fprintf(stderr,
+                  "trilith: backup: --salvage saves what is intact in a damaged directory\n");
+}
+
+int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *out_is_partial)
+{
+    struct rescue rescue = {.head.data_groups_count = 1, .is_salvaging = cli->is_salvaging};
+    struct tl_fault fault, identity = {.group = UINT32_MAX};
+    enum tl_err err =
+        data_dir_open_to_read(cli->dir, cli->is_salvaging ? &identity : NULL, &rescue.dir, &fault);
+    if (identity.reason[0] != '\0') {
+        (void)fprintf(stderr, "trilith: backup: %s is ignored: %s\n", identity.file,
+                      identity.reason);
+    }
     if (err != TL_OK) {
         (void)fail_fault(&fault);
+        if (err == TL_ERR_CORRUPT) suggest_salvage(&rescue);
         bool is_not_ours = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
                            err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT;
         return is_not_ours ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
+    if (data_dir_has_tablets(cli->dir)) rescue.head.data_groups_count = TABLETS_COUNT;
     bool is_ok = make_temporary(&rescue);
     if (is_ok) {
         is_ok = replay_all(&rescue) && write_all(&rescue, output);
         remove_temporary(&rescue);
     }
+    if (rescue.has_damage) suggest_salvage(&rescue);
+    backup_losses_clear(&rescue.losses);
     data_dir_close(rescue.dir);
     *out_is_partial = rescue.is_partial;
     return is_ok ? TRILITH_OK : TRILITH_ERROR;

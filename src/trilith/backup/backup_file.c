@@ -111,7 +111,7 @@ static bool head_is_valid(const struct backup_head *head)
 static void head_encode(const struct backup_head *head, uint8_t at[BACKUP_HEAD_BYTES])
 {
     memcpy(at, MAGIC, MAGIC_BYTES);
-    put_u32(at + AT_FORMAT, BACKUP_FORMAT);
+    put_u32(at + AT_FORMAT, head->is_partial ? BACKUP_FORMAT_PARTIAL : BACKUP_FORMAT);
     put_u32(at + AT_DATA_GROUPS_COUNT, head->data_groups_count);
     memcpy(at + AT_CLUSTER_ID, head->cluster_id.bytes, sizeof head->cluster_id.bytes);
     put_u64(at + AT_TIME, head->time_us);
@@ -139,6 +139,11 @@ void backup_hash_heads(const struct backup_head *heads, uint32_t heads_count,
     EVP_MD_CTX_free(hash);
     buf_release(all);
     for (size_t i = 0; i < sizeof sum; i++) (void)snprintf(out_text + 2 * i, 3, "%02x", sum[i]);
+}
+
+void backup_losses_clear(struct backup_losses *losses)
+{
+    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) key_ranges_clear(&losses->skipped[i]);
 }
 
 uint64_t backup_keys_count(const struct backup_summary *summary)
@@ -264,9 +269,18 @@ struct backup_writer *backup_writer_create(FILE *out, const struct backup_head *
     return writer;
 }
 
+void backup_writer_set_losses(struct backup_writer *writer, struct backup_losses *losses)
+{
+    TL_ASSERT(writer->stream.summary.bytes == 0);
+    writer->stream.summary.head.is_partial = true;
+    writer->stream.summary.losses = *losses;
+    *losses = (struct backup_losses){.truncated = 0};
+}
+
 void backup_writer_destroy(struct backup_writer *writer)
 {
     if (writer == NULL) return;
+    backup_losses_clear(&writer->stream.summary.losses);
     EVP_MD_CTX_free(writer->stream.hash);
     EVP_MD_CTX_free(writer->mark_hash);
     free(writer);
@@ -284,6 +298,33 @@ static bool write_hashed(struct stream *stream, struct bytes bytes)
     return fwrite(bytes.data, 1, bytes.count, stream->file) == bytes.count;
 }
 
+static bool write_number(struct stream *stream, uint32_t number)
+{
+    uint8_t at[LENGTH_BYTES];
+    put_u32(at, number);
+    return write_hashed(stream, bytes_make(at, sizeof at));
+}
+
+static bool write_sized(struct stream *stream, struct bytes bytes)
+{
+    return write_number(stream, (uint32_t)bytes.count) && write_hashed(stream, bytes);
+}
+
+static bool write_losses(struct stream *stream)
+{
+    const struct backup_losses *losses = &stream->summary.losses;
+    bool is_ok = write_number(stream, losses->truncated);
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX && is_ok; group++) {
+        const struct key_ranges *ranges = &losses->skipped[group];
+        is_ok = write_number(stream, ranges->count);
+        for (uint32_t i = 0; i < ranges->count && is_ok; i++) {
+            is_ok = write_sized(stream, buf_bytes(ranges->all[i].start)) &&
+                    write_sized(stream, buf_bytes(ranges->all[i].end));
+        }
+    }
+    return is_ok;
+}
+
 /* The head is written with the first chunk, so that a backup that cannot begin sends nothing into a
  * pipe, and the restore at its other end does not begin either. */
 enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk)
@@ -296,15 +337,13 @@ enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk)
         uint8_t head[BACKUP_HEAD_BYTES];
         head_encode(&stream->summary.head, head);
         if (!write_hashed(stream, bytes_make(head, sizeof head))) return TL_ERR_IO;
+        if (stream->summary.head.is_partial && !write_losses(stream)) return TL_ERR_IO;
     }
     if (decoded.number == 0) {
         sha_copy(writer->mark_hash, stream->hash);
         writer->mark_bytes = stream->summary.bytes;
     }
-    uint8_t length[LENGTH_BYTES];
-    put_u32(length, (uint32_t)chunk.count);
-    if (!write_hashed(stream, bytes_make(length, sizeof length))) return TL_ERR_IO;
-    return write_hashed(stream, chunk) ? TL_OK : TL_ERR_IO;
+    return write_sized(stream, chunk) ? TL_OK : TL_ERR_IO;
 }
 
 enum tl_err backup_writer_rewind(struct backup_writer *writer)
@@ -345,6 +384,7 @@ struct backup_reader *backup_reader_create(FILE *in)
 void backup_reader_destroy(struct backup_reader *reader)
 {
     if (reader == NULL) return;
+    backup_losses_clear(&reader->stream.summary.losses);
     EVP_MD_CTX_free(reader->stream.hash);
     buf_release(reader->chunk);
     for (size_t i = 0; i < TL_COUNT_OF(reader->runs); i++) buf_release(reader->runs[i].chunk);
@@ -375,6 +415,45 @@ static enum tl_err read_hashed(struct stream *stream, uint8_t *at, size_t count)
     return err;
 }
 
+/* Reads a number of the losses, which must be in [least, most]. */
+static enum tl_err read_number(struct stream *stream, uint32_t least, uint32_t most,
+                               uint32_t *out_number)
+{
+    uint8_t at[LENGTH_BYTES] = {0};
+    enum tl_err err = read_hashed(stream, at, sizeof at);
+    *out_number = get_u32(at);
+    if (err != TL_OK || (*out_number >= least && *out_number <= most)) return err;
+    return fail(stream, TL_ERR_INVALID, "the list of skipped ranges is damaged");
+}
+
+static enum tl_err read_range(struct stream *stream, struct key_ranges *ranges)
+{
+    uint8_t bounds[2][KEY_BOUND_BYTES_MAX];
+    uint32_t counts[2];
+    for (size_t i = 0; i < 2; i++) {
+        enum tl_err err = read_number(stream, 1, KEY_BOUND_BYTES_MAX, &counts[i]);
+        if (err == TL_OK) err = read_hashed(stream, bounds[i], counts[i]);
+        if (err != TL_OK) return err;
+    }
+    key_ranges_add(ranges, (enum env_key_kind)bounds[0][0], bytes_make(bounds[0], counts[0]),
+                   bytes_make(bounds[1], counts[1]));
+    return TL_OK;
+}
+
+static enum tl_err read_losses(struct stream *stream)
+{
+    struct backup_losses *losses = &stream->summary.losses;
+    enum tl_err err = read_number(stream, 0, stream->summary.head.groups, &losses->truncated);
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX && err == TL_OK; group++) {
+        uint32_t count;
+        err = read_number(stream, 0, KEY_RANGES_MAX, &count);
+        for (uint32_t i = 0; i < count && err == TL_OK; i++) {
+            err = read_range(stream, &losses->skipped[group]);
+        }
+    }
+    return err;
+}
+
 enum tl_err backup_reader_begin(struct backup_reader *reader)
 {
     struct stream *stream = &reader->stream;
@@ -390,22 +469,23 @@ enum tl_err backup_reader_begin(struct backup_reader *reader)
         return fail(stream, TL_ERR_INVALID, "the head is damaged: its checksum is wrong");
     }
     uint32_t format = get_u32(at + AT_FORMAT);
-    if (format > BACKUP_FORMAT) {
+    if (format > BACKUP_FORMAT_PARTIAL) {
         return fail(stream, TL_ERR_NEWER_FORMAT,
                     "a newer version has written this backup in format %" PRIu32
                     "; this version reads format %u",
-                    format, BACKUP_FORMAT);
+                    format, BACKUP_FORMAT_PARTIAL);
     }
     struct backup_head head = {.time_us = get_u64(at + AT_TIME),
                                .data_groups_count = get_u32(at + AT_DATA_GROUPS_COUNT),
-                               .groups = get_u32(at + AT_GROUPS)};
+                               .groups = get_u32(at + AT_GROUPS),
+                               .is_partial = format == BACKUP_FORMAT_PARTIAL};
     memcpy(head.cluster_id.bytes, at + AT_CLUSTER_ID, sizeof head.cluster_id.bytes);
     if (format == 0 || get_u64(at + AT_GROUPS) != head.groups || !head_is_valid(&head)) {
         return fail(stream, TL_ERR_INVALID, "the head is damaged: its format or groups are wrong");
     }
     stream->summary.head = head;
     begin_group(stream, 0);
-    return TL_OK;
+    return head.is_partial ? read_losses(stream) : TL_OK;
 }
 
 static enum tl_err read_end(struct stream *stream)

@@ -13,11 +13,13 @@
 #include <stdio.h>
 #include <sys/types.h>
 
+#include "trilith/store/key_ranges.h"
 #include "trilith/wire/genesis.h"
 #include "trilith/wire/snapshot_chunk.h"
 #include "trilith/wire/tablet.h"
 
 #define BACKUP_FORMAT 1u
+#define BACKUP_FORMAT_PARTIAL 2u
 #define BACKUP_HEAD_BYTES 64u
 #define BACKUP_HASH_BYTES 32u
 #define BACKUP_HASH_TEXT_BYTES (2u * BACKUP_HASH_BYTES + 1u)
@@ -28,7 +30,16 @@ struct backup_head {
     uint64_t time_us;           /* the Unix time at which the backup began */
     uint32_t data_groups_count; /* the cluster's data groups: 1 or TABLETS_COUNT */
     uint32_t groups;            /* bit n is set if the file contains group n */
+    bool is_partial;            /* true if the file has a struct backup_losses */
 };
+
+/* The parts of its groups that a salvaged backup lacks. */
+struct backup_losses {
+    uint32_t truncated; /* bit n is set if the last log entries of group n may be missing */
+    /* The keys whose state is unknown. An item within these ranges may be outdated. */
+    struct key_ranges skipped[BACKUP_GROUPS_MAX];
+};
+void backup_losses_clear(struct backup_losses *losses);
 
 /* Returns the set of all groups that the cluster has, including group 0. */
 uint32_t backup_all_groups(const struct backup_head *head);
@@ -40,6 +51,7 @@ void backup_hash_heads(const struct backup_head *heads, uint32_t heads_count,
 /* A description of the part of a backup that has been written or read so far. */
 struct backup_summary {
     struct backup_head head;
+    struct backup_losses losses;
     struct group_state states[BACKUP_GROUPS_MAX]; /* each group's state; zero until it begins */
     uint64_t group_bytes[BACKUP_GROUPS_MAX];      /* each group's size according to its chunk 0 */
     uint64_t bytes;
@@ -60,6 +72,8 @@ struct backup_writer;
 /* Creates a writer at the beginning of `out`, which is borrowed. The head lists at least one
  * group. */
 struct backup_writer *backup_writer_create(FILE *out, const struct backup_head *head);
+/* Marks the backup as partial, and takes ownership of *losses. Called before the first chunk. */
+void backup_writer_set_losses(struct backup_writer *writer, struct backup_losses *losses);
 void backup_writer_destroy(struct backup_writer *writer); /* accepts NULL */
 const struct backup_summary *backup_writer_summary(const struct backup_writer *writer);
 

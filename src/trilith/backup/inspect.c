@@ -1,8 +1,10 @@
 /* inspect.c - shows the contents of a stopped node's data directory, and checks all its data for
  * damage.
  *
- * It repairs nothing, and writes only its process id into the lock file. Damage is reported by
- * file, group and index, and does not end the check.
+ * It writes nothing. Damage is reported by file, group and index, and does not end the check.
+ *
+ * LMDB may crash on a damaged page, so each check runs in a child process, which writes its results
+ * into shared memory. The keys of a damaged table are then found without LMDB.
  */
 
 #include <inttypes.h>
@@ -10,11 +12,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
-#include "../common/cli.h"
-#include "../common/progress.h"
-#include "trilith/store/data_dir.h"
+#include "backup.h"
+#include "replay.h"
+#include "trilith/store/salvage.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/placement.h"
 #include "trilith/store/table.h"
@@ -35,6 +38,8 @@ struct group_report {
     char table_dir[PATH_BYTES];
     struct group_state state;
     struct table_totals totals;
+    bool has_log; /* true if `info` is valid */
+    struct key_ranges lost;
 };
 
 struct inspect {
@@ -43,13 +48,17 @@ struct inspect {
     struct log_store *log;
     struct log_reader *reader;
     struct store_id cluster_id;
+    bool has_identity; /* false if the file `identity` is damaged */
     bool has_cluster_id;
     bool is_refused;
     bool is_diverged;
     raft_group diverged_group;
     raft_index diverged_index;
     uint32_t groups_count;
-    struct group_report *groups[LOG_STORE_GROUPS_MAX];
+    struct group_report groups[LOG_STORE_GROUPS_MAX];
+    /* The check that a child runs, and its group or NULL. */
+    void (*check)(struct inspect *inspect, struct group_report *report);
+    struct group_report *checked;
     uint32_t damages_count; /* the total; only the first DAMAGES_MAX are kept */
     struct tl_fault damages[DAMAGES_MAX];
 };
@@ -133,6 +142,7 @@ static void check_log(struct inspect *inspect, struct group_report *report)
         add_damage(inspect, &fault);
         return;
     }
+    report->has_log = true;
     if (report->group == 0) find_genesis(inspect, &report->info);
     buf_release(report->info.conf);
     report->info.conf = NULL;
@@ -222,7 +232,7 @@ static enum tl_err check_open_table(struct inspect *inspect, struct table *table
     report->has_table = true;
     report->state = *table_state(table);
     enum tl_err err = verify_table(inspect, table, report, fault);
-    if (err != TL_OK) return err;
+    if (err != TL_OK || !report->has_log) return err;
     return check_relation(inspect, report, fault);
 }
 
@@ -231,8 +241,10 @@ static void check_table(struct inspect *inspect, struct group_report *report)
     struct tl_fault fault;
     const struct data_dir_table name = {.group = report->group,
                                         .number = report->info.table_number};
-    enum tl_err err = data_dir_table_path(inspect->dir, name, report->table_dir,
-                                          sizeof report->table_dir, &fault);
+    enum tl_err err =
+        report->has_log ? data_dir_table_path(inspect->dir, name, report->table_dir,
+                                              sizeof report->table_dir, &fault)
+                        : replay_find_table(inspect->dir, report->group, report->table_dir, &fault);
     struct table *table = NULL;
     if (err == TL_OK) {
         const struct table_options options = {.dir = report->table_dir,
@@ -258,10 +270,12 @@ static void print_identity(const struct inspect *inspect)
 {
     char id[HASH_TEXT_BYTES];
     store_id_format(data_dir_store_id(inspect->dir), id);
-    (void)printf("directory   %s\nformat      %u\naddress     %s\nstore id    %s\n",
-                 data_dir_path(inspect->dir),
-                 DATA_DIR_FORMAT_FIRST + data_dir_formats(inspect->dir),
-                 data_dir_address(inspect->dir), id);
+    (void)printf("directory   %s\n", data_dir_path(inspect->dir));
+    if (inspect->has_identity) {
+        (void)printf("format      %u\naddress     %s\nstore id    %s\n",
+                     DATA_DIR_FORMAT_FIRST + data_dir_formats(inspect->dir),
+                     data_dir_address(inspect->dir), id);
+    }
     if (inspect->has_cluster_id) {
         store_id_format(&inspect->cluster_id, id);
         (void)printf("cluster id  %s\n", id);
@@ -287,7 +301,7 @@ static void print_logs(const struct inspect *inspect)
     static struct cli_table table;
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
     for (uint32_t i = 0; i < inspect->groups_count; i++) {
-        const struct group_report *report = inspect->groups[i];
+        const struct group_report *report = &inspect->groups[i];
         const struct log_group_info *info = &report->info;
         char hash[HASH_TEXT_BYTES];
         char vote[RAFT_ID_TEXT_BYTES];
@@ -321,7 +335,7 @@ static void print_tables(const struct inspect *inspect)
     static struct cli_table table;
     cli_table_begin(&table, heads, TL_COUNT_OF(heads));
     for (uint32_t i = 0; i < inspect->groups_count; i++) {
-        const struct group_report *report = inspect->groups[i];
+        const struct group_report *report = &inspect->groups[i];
         uint32_t row = table.rows_count;
         cli_table_set(&table, row, 0, "%" PRIu32, report->group);
         cli_table_set(&table, row, 1, "%s",
@@ -353,6 +367,11 @@ static void print_text(const struct inspect *inspect)
         if (fault->group != UINT32_MAX) (void)printf(" group %" PRIu32, fault->group);
         if (fault->index != 0) (void)printf(" index %" PRIu64, fault->index);
         (void)printf(": %s\n", fault->reason);
+    }
+    for (uint32_t i = 0; i < inspect->groups_count; i++) {
+        const struct group_report *report = &inspect->groups[i];
+        backup_print_ranges(stdout, "LOST in ", report->group, &report->lost,
+                            BACKUP_RANGES_SHOWN_MAX);
     }
     if (inspect->damages_count == 0) (void)printf("Every record and row is as it was written.\n");
 }
@@ -429,17 +448,21 @@ static void print_json(const struct inspect *inspect)
 {
     json_t *root = json_object();
     cli_json_put(root, "directory", json_string(data_dir_path(inspect->dir)));
-    put_number(root, "format", DATA_DIR_FORMAT_FIRST + data_dir_formats(inspect->dir));
-    cli_json_put(root, "address", json_string(data_dir_address(inspect->dir)));
-    put_store_id(root, "store_id", data_dir_store_id(inspect->dir));
+    if (inspect->has_identity) {
+        put_number(root, "format", DATA_DIR_FORMAT_FIRST + data_dir_formats(inspect->dir));
+        cli_json_put(root, "address", json_string(data_dir_address(inspect->dir)));
+        put_store_id(root, "store_id", data_dir_store_id(inspect->dir));
+    }
     if (inspect->has_cluster_id) put_store_id(root, "cluster_id", &inspect->cluster_id);
     if (inspect->is_diverged) put_number(root, "diverged_from", inspect->diverged_index);
     if (inspect->is_refused) cli_json_put(root, "refused", json_true());
-    json_t *groups = json_array();
+    json_t *groups = json_array(), *lost = json_array();
     for (uint32_t i = 0; i < inspect->groups_count; i++) {
-        (void)json_array_append_new(groups, json_of_group(inspect->groups[i]));
+        (void)json_array_append_new(groups, json_of_group(&inspect->groups[i]));
+        backup_append_ranges(lost, inspect->groups[i].group, &inspect->groups[i].lost);
     }
     cli_json_put(root, "groups", groups);
+    cli_json_put(root, "lost", lost);
     json_t *damages = json_array();
     for (uint32_t i = 0; i < TL_MIN(inspect->damages_count, DAMAGES_MAX); i++) {
         (void)json_array_append_new(damages, json_of_damage(&inspect->damages[i]));
@@ -459,18 +482,91 @@ static int by_number(const void *one, const void *other)
     return (a > b) - (a < b);
 }
 
-static void check_groups(struct inspect *inspect)
+static void list_groups(struct inspect *inspect, struct group_report *unused)
 {
+    (void)unused;
     raft_group ids[LOG_STORE_GROUPS_MAX];
     uint32_t count = log_store_groups(inspect->log, ids);
     qsort(ids, count, sizeof ids[0], by_number);
-    for (uint32_t i = 0; i < count; i++) {
-        struct group_report *report = calloc(1, sizeof *report);
-        TL_ASSERT(report != NULL);
-        report->group = ids[i];
-        inspect->groups[inspect->groups_count++] = report;
-        check_log(inspect, report);
-        check_table(inspect, report);
+    for (uint32_t i = 0; i < count; i++) inspect->groups[i].group = ids[i];
+    inspect->groups_count = count;
+}
+
+/* Runs a check in the child. Only the check of a table works without a usable log. */
+static void run_check(void *context)
+{
+    struct inspect *inspect = context;
+    char path[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "%s/log", data_dir_path(inspect->dir));
+    const struct log_store_options options = {
+        .dir = path, .map_bytes = MAP_BYTES, .is_read_only = true};
+    struct tl_fault fault;
+    enum tl_err err = TL_OK;
+    if (inspect->check != check_table || inspect->checked->has_log) {
+        err = log_store_open(&options, &inspect->log, &fault);
+        if (err == TL_OK && (err = log_reader_create(inspect->log, &inspect->reader)) != TL_OK) {
+            tl_fault_set(&fault, path, UINT32_MAX, 0, "no reader");
+        }
+    }
+    if (err == TL_OK) inspect->check(inspect, inspect->checked);
+    if (err != TL_OK && err != TL_ERR_NOT_FOUND) add_damage(inspect, &fault);
+}
+
+/* Runs a check in a child process, and returns whether it has found no damage. */
+static bool check_in_child(struct inspect *inspect, struct group_report *report,
+                           void (*check)(struct inspect *inspect, struct group_report *report))
+{
+    uint32_t damages_count = inspect->damages_count;
+    inspect->check = check;
+    inspect->checked = report;
+    int status = backup_run_child(run_check, inspect);
+    if (status != 0) {
+        struct tl_fault fault;
+        bool is_table = check == check_table;
+        tl_fault_set(&fault, is_table ? report->table_dir : data_dir_path(inspect->dir),
+                     report != NULL ? report->group : UINT32_MAX, 0,
+                     "the process that reads the %s %s", is_table ? "table" : "log",
+                     status == -1 ? "cannot be started" : "has crashed");
+        add_damage(inspect, &fault);
+    }
+    return inspect->damages_count == damages_count;
+}
+
+/* Lists the groups that have tables, for a directory without a usable log. */
+static void list_tables(struct inspect *inspect)
+{
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        char path[PATH_MAX];
+        struct tl_fault ignored;
+        if (replay_find_table(inspect->dir, group, path, &ignored) != TL_OK) continue;
+        inspect->groups[inspect->groups_count++].group = group;
+    }
+}
+
+static void find_lost_keys(struct group_report *report)
+{
+    struct table_salvage salvage;
+    struct tl_fault ignored; /* The check of the table has reported the damage. */
+    if (table_salvage(report->table_dir, report->group, NULL, &salvage, &ignored) == TL_OK) {
+        key_ranges_add_all(&report->lost, &salvage.lost);
+    }
+    table_salvage_clear(&salvage);
+}
+
+static void check_groups(struct inspect *inspect)
+{
+    bool is_readable = check_in_child(inspect, NULL, list_groups);
+    bool has_log = inspect->groups_count > 0;
+    if (!has_log) list_tables(inspect);
+    if (is_readable && !has_log && inspect->groups_count > 0) {
+        struct tl_fault fault;
+        tl_fault_set(&fault, data_dir_path(inspect->dir), UINT32_MAX, 0, "the log is missing");
+        add_damage(inspect, &fault);
+    }
+    for (uint32_t i = 0; i < inspect->groups_count; i++) {
+        struct group_report *report = &inspect->groups[i];
+        if (has_log) (void)check_in_child(inspect, report, check_log);
+        if (!check_in_child(inspect, report, check_table)) find_lost_keys(report);
     }
 }
 
@@ -485,50 +581,42 @@ static void check_directory(struct inspect *inspect)
     err = data_dir_refused(inspect->dir, &fault);
     inspect->is_refused = err == TL_OK;
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) add_damage(inspect, &fault);
-    char path[PATH_BYTES];
-    (void)snprintf(path, sizeof path, "%s/log", data_dir_path(inspect->dir));
-    const struct log_store_options options = {
-        .dir = path, .map_bytes = MAP_BYTES, .is_read_only = true};
-    err = log_store_open(&options, &inspect->log, &fault);
-    if (err == TL_ERR_NOT_FOUND) return; /* the node was killed before it created a log */
-    if (err == TL_OK) {
-        err = log_reader_create(inspect->log, &inspect->reader);
-        if (err != TL_OK) tl_fault_set(&fault, path, UINT32_MAX, 0, "no reader");
-    }
-    if (err != TL_OK) {
-        add_damage(inspect, &fault);
-        return;
-    }
     check_groups(inspect);
 }
 
 static void inspect_close(struct inspect *inspect)
 {
-    for (uint32_t i = 0; i < inspect->groups_count; i++) free(inspect->groups[i]);
-    log_reader_destroy(inspect->reader);
-    log_store_close(inspect->log);
+    for (uint32_t i = 0; i < inspect->groups_count; i++) key_ranges_clear(&inspect->groups[i].lost);
     data_dir_close(inspect->dir);
 }
 
 int cli_inspect(struct cli *cli)
 {
-    static struct inspect inspect;
+    struct inspect *inspect =
+        mmap(NULL, sizeof *inspect, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    TL_ASSERT(inspect != MAP_FAILED);
     struct tl_fault fault;
-    enum tl_err err = data_dir_open_to_inspect(cli->args[0], &inspect.dir, &fault);
+    enum tl_err err = data_dir_open_to_read(cli->args[0], NULL, &inspect->dir, &fault);
+    inspect->has_identity = err == TL_OK;
+    if (err == TL_ERR_CORRUPT) {
+        add_damage(inspect, &fault);
+        struct tl_fault ignored;
+        err = data_dir_open_to_read(cli->args[0], &ignored, &inspect->dir, &fault);
+    }
     if (err != TL_OK) {
         (void)fprintf(stderr, "trilith: inspect: %s: %s\n", fault.file, fault.reason);
         bool is_not_ours = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
                            err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT;
         return is_not_ours ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
-    inspect.format = cli->format;
-    check_directory(&inspect);
-    if (inspect.format == CLI_FORMAT_JSON) {
-        print_json(&inspect);
+    inspect->format = cli->format;
+    check_directory(inspect);
+    if (inspect->format == CLI_FORMAT_JSON) {
+        print_json(inspect);
     } else {
-        print_text(&inspect);
+        print_text(inspect);
     }
-    int code = inspect.damages_count == 0 ? TRILITH_OK : TRILITH_ERROR;
-    inspect_close(&inspect);
+    int code = inspect->damages_count == 0 ? TRILITH_OK : TRILITH_ERROR;
+    inspect_close(inspect);
     return code;
 }

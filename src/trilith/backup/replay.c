@@ -10,9 +10,11 @@
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 #include "../common/progress.h"
-#include "trilith/kv/kv_state.h"
+#include "replay_taint.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/placement.h"
 #include "trilith/wire/restore.h"
@@ -24,6 +26,7 @@
 #define COPY_EXPANSION 3u /* the maximum ratio of a table's size to its snapshot's size */
 #define READERS_MAX 8u
 #define CHUNK_LIMIT (1024u * 1024u)
+#define TABLES_MAX 1024u
 #define READ_ENTRIES_MAX 1024u
 #define READ_BYTES_MAX (4u * 1024u * 1024u)
 
@@ -41,6 +44,10 @@ struct replay {
     struct kv_table *rows;
     struct kv_state state;
     uint32_t batch_max; /* the number of entries to read at a time */
+    /* These fields are used only by a salvage. */
+    struct table_salvage salvage;
+    struct taint taint;
+    enum tl_err err; /* the result of the last entry */
 };
 
 static enum tl_err fail(const struct replay *replay, const char *file, raft_index index,
@@ -217,7 +224,9 @@ static enum tl_err apply_entry(struct replay *replay, const struct buf *entry)
 {
     enum tl_err err = kv_table_begin(replay->rows);
     if (err == TL_OK) {
-        err = kv_state_apply(&replay->state, replay->rows, entry, NULL);
+        err = replay->taint.table != NULL
+                  ? taint_apply(&replay->taint, entry)
+                  : kv_state_apply(&replay->state, replay->rows, entry, NULL);
         kv_table_end(replay->rows);
     }
     if (err != TL_OK && replay->state.fault_reason != NULL) {
@@ -284,7 +293,8 @@ static enum tl_err apply_log(struct replay *replay)
     return err == TL_OK ? flush(replay) : err;
 }
 
-static enum tl_err update_copy(struct replay *replay, const char *copy_dir)
+static enum tl_err update_copy(struct replay *replay, const char *copy_dir,
+                               enum tl_err (*apply)(struct replay *replay))
 {
     enum tl_err err =
         replay_open_table(copy_dir, replay->group, false, &replay->copy, replay->fault);
@@ -293,7 +303,7 @@ static enum tl_err update_copy(struct replay *replay, const char *copy_dir)
     err = kv_table_create(replay->views, &replay->rows);
     if (err != TL_OK) return fail_reader(copy_dir, replay->group, err, replay->fault);
     kv_state_init(&replay->state, table_state(replay->copy));
-    err = apply_log(replay);
+    err = apply(replay);
     if (replay->group == 0) read_group_0(replay);
     kv_state_deinit(&replay->state);
     return err;
@@ -333,7 +343,18 @@ static enum tl_err replay_steps(struct replay *replay, const struct data_dir *di
     find_genesis(replay);
     err = check_not_diverged(replay, dir);
     if (err == TL_OK) err = copy_table(replay, dir, copy_dir);
-    return err == TL_OK ? update_copy(replay, copy_dir) : err;
+    return err == TL_OK ? update_copy(replay, copy_dir, apply_log) : err;
+}
+
+static void replay_deinit(struct replay *replay)
+{
+    kv_table_destroy(replay->rows);
+    views_destroy(replay->views);
+    table_close(replay->copy);
+    buf_release(replay->info.conf);
+    log_reader_destroy(replay->reader);
+    log_store_close(replay->log);
+    table_salvage_clear(&replay->salvage);
 }
 
 enum tl_err replay_group(const struct data_dir *dir, raft_group group, const char *copy_dir,
@@ -342,11 +363,108 @@ enum tl_err replay_group(const struct data_dir *dir, raft_group group, const cha
     struct replay replay = {
         .group = group, .result = result, .fault = &result->fault, .batch_max = READ_ENTRIES_MAX};
     enum tl_err err = replay_steps(&replay, dir, copy_dir);
-    kv_table_destroy(replay.rows);
-    views_destroy(replay.views);
-    table_close(replay.copy);
-    buf_release(replay.info.conf);
-    log_reader_destroy(replay.reader);
-    log_store_close(replay.log);
+    replay_deinit(&replay);
+    return err;
+}
+
+/* ---- salvage ---- */
+
+enum tl_err replay_find_table(const struct data_dir *dir, raft_group group, char out_path[PATH_MAX],
+                              struct tl_fault *out_fault)
+{
+    struct data_dir_table tables[TABLES_MAX];
+    const struct data_dir_table *best = NULL;
+    uint32_t count = 0;
+    enum tl_err err = data_dir_tables(dir, tables, TABLES_MAX, &count, out_fault);
+    for (uint32_t i = 0; i < TL_MIN(count, TABLES_MAX) && err == TL_OK; i++) {
+        if (tables[i].group != group || (best != NULL && best->number > tables[i].number)) continue;
+        char file[PATH_MAX + 16];
+        err = data_dir_table_path(dir, tables[i], out_path, PATH_MAX, out_fault);
+        (void)snprintf(file, sizeof file, "%s/data.mdb", out_path);
+        if (access(file, F_OK) == 0) best = &tables[i];
+    }
+    if (err != TL_OK) return err;
+    if (best != NULL) return data_dir_table_path(dir, *best, out_path, PATH_MAX, out_fault);
+    tl_fault_set(out_fault, data_dir_path(dir), group, 0, "the group has no table");
+    return TL_ERR_NOT_FOUND;
+}
+
+static bool apply_salvaged_entry(void *context, struct bytes source)
+{
+    struct replay *replay = context;
+    struct buf *entry = buf_copy(source);
+    struct genesis genesis;
+    if (entry_index(entry) == 1 && genesis_decode(entry_payload(entry), &genesis) == TL_OK) {
+        record_genesis(replay->result, &genesis);
+    }
+    replay->err = apply_entry(replay, entry);
+    buf_release(entry);
+    return replay->err == TL_OK;
+}
+
+static enum tl_err apply_salvaged_log(struct replay *replay)
+{
+    const struct group_state *state = &replay->state.group;
+    struct log_salvage log = {.group = replay->group,
+                              .index = state->index,
+                              .hash = state->chain_hash,
+                              .on_entry = apply_salvaged_entry,
+                              .context = replay,
+                              .defect = "the table's state row is lost, so the log is not used"};
+    replay->taint =
+        (struct taint){.table = &replay->salvage, .state = &replay->state, .rows = replay->rows};
+    if (state->index == 0 || replay->salvage.conf != NULL) log_salvage(replay->log_dir, &log);
+    if (replay->err != TL_OK) return replay->err;
+    if (state->index == 0 && log.defect != NULL)
+        return fail(replay, replay->log_dir, 0, log.defect);
+    replay->result->has_replica = state->index > 0;
+    enum tl_err err = flush(replay);
+    if (err == TL_OK && log.defect != NULL) {
+        replay->result->cut_index = state->index;
+        tl_fault_set(replay->fault, replay->log_dir, replay->group, 0, "%s", log.defect);
+    }
+    return err;
+}
+
+static enum tl_err salvage_steps(struct replay *replay, const struct data_dir *dir,
+                                 const char *copy_dir)
+{
+    struct table_salvage *table = &replay->salvage;
+    (void)snprintf(replay->log_dir, sizeof replay->log_dir, "%s/log", data_dir_path(dir));
+    replay->result->is_log_open = true; /* No failure concerns the other groups. */
+    enum tl_err err = replay_find_table(dir, replay->group, replay->table_dir, replay->fault);
+    bool has_table = err != TL_ERR_NOT_FOUND;
+    if (err == TL_OK) {
+        err = table_salvage(replay->table_dir, replay->group, copy_dir, table, replay->fault);
+    }
+    struct genesis genesis;
+    if (table->conf != NULL && genesis_decode(buf_bytes(table->conf), &genesis) == TL_OK) {
+        record_genesis(replay->result, &genesis);
+    }
+    if (err != TL_OK || table->lost.count > 0 || table->conf == NULL) {
+        /* A log that begins with entry 1 can replace the table. */
+        struct log_salvage log = {.group = replay->group};
+        log_salvage(replay->log_dir, &log);
+        if (!has_table && log.known_index == 0) return TL_OK; /* The node has no replica. */
+        if (log.index > 0 && (err != TL_OK || log.defect == NULL)) {
+            table_salvage_clear(table);
+            err = table_delete(copy_dir, replay->fault);
+            if (err == TL_OK && mkdir(copy_dir, 0700) != 0) {
+                return fail(replay, copy_dir, 0, "the directory cannot be created");
+            }
+        }
+    }
+    if (err == TL_OK) err = check_not_diverged(replay, dir);
+    if (table->conf != NULL) replay->info.conf = buf_acquire(table->conf);
+    return err == TL_OK ? update_copy(replay, copy_dir, apply_salvaged_log) : err;
+}
+
+enum tl_err replay_salvage(const struct data_dir *dir, raft_group group, const char *copy_dir,
+                           struct replay_result *result, struct key_ranges *out_lost)
+{
+    struct replay replay = {.group = group, .result = result, .fault = &result->fault};
+    enum tl_err err = salvage_steps(&replay, dir, copy_dir);
+    if (err == TL_OK) key_ranges_add_all(out_lost, &replay.salvage.lost);
+    replay_deinit(&replay);
     return err;
 }

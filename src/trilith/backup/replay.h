@@ -10,7 +10,10 @@
 #ifndef TRILITH_REPLAY_H
 #define TRILITH_REPLAY_H
 
+#include <limits.h>
+
 #include "trilith/store/data_dir.h"
+#include "trilith/store/key_ranges.h"
 #include "trilith/store/snapshot.h"
 
 /* The result of replay_group(). Each field is set as soon as it is known, so the result is useful
@@ -31,9 +34,20 @@ struct replay_result {
 TL_MUST_CHECK enum tl_err replay_group(const struct data_dir *dir, raft_group group,
                                        const char *copy_dir, struct replay_result *result);
 
+/* Builds the table like replay_group(), but from the intact parts of the table and the log, and
+ * adds the unknown items to *out_lost. LMDB reads only the copy. */
+TL_MUST_CHECK enum tl_err replay_salvage(const struct data_dir *dir, raft_group group,
+                                         const char *copy_dir, struct replay_result *result,
+                                         struct key_ranges *out_lost);
+
 /* Opens a table with the limits that this module uses. */
 TL_MUST_CHECK enum tl_err replay_open_table(const char *path, raft_group group, bool is_read_only,
                                             struct table **out_table, struct tl_fault *out_fault);
+
+/* Finds the group's complete table with the highest number, without the log. Returns
+ * TL_ERR_NOT_FOUND if there is none. Such a table always has a committed state of the group. */
+TL_MUST_CHECK enum tl_err replay_find_table(const struct data_dir *dir, raft_group group,
+                                            char out_path[PATH_MAX], struct tl_fault *out_fault);
 
 /* Checks a non-empty table and creates a snapshot of it. The snapshot keeps reading from the
  * table. */

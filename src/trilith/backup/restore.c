@@ -12,7 +12,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 
-#include "backup.h"
+#include "backup_merge.h"
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/kv/kv_state.h"
@@ -42,10 +42,13 @@ struct restore {
     uint32_t inputs_count;
     struct backup_input inputs[CLI_ARGS_MAX];
     struct backup_head heads[CLI_ARGS_MAX];
-    uint32_t chosen[CLI_ARGS_MAX]; /* for each input, the set of groups that it provides */
-    uint32_t missing;              /* the set of groups that no input contains */
-    uint32_t current;              /* the index of the input that is being sent */
-    uint64_t revision;             /* the highest revision in any data group of any input */
+    struct backup_merge merge;
+    uint32_t missing;   /* the set of groups that no input contains */
+    json_t *older_keys; /* the keys from older states, for the output in JSON */
+    /* The ids of the leases that the rows need, and of those that were sent, as big-endian numbers.
+     * They are collected only if group 1 has skipped ranges. */
+    struct text needed_leases, sent_leases;
+    uint64_t revision; /* the highest revision in any data group of any input */
     uint32_t targets_count;
     bool keeps_records;                   /* true if the idempotency records are restored */
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
@@ -107,46 +110,42 @@ static bool check_complete(struct restore *restore)
     return false;
 }
 
-static const struct group_state *state_of(const struct restore *restore, uint32_t input,
-                                          raft_group group)
+static const struct group_state *state_of(const struct backup_input *input, raft_group group)
 {
-    return &backup_reader_summary(restore->inputs[input].reader)->states[group];
+    return &backup_reader_summary(input->reader)->states[group];
 }
 
-/* Raft compares logs in the same way: the one with the higher term, then the higher index, has
- * every committed entry that the other one has. */
-static bool is_newer(const struct group_state *one, const struct group_state *other)
-{
-    return one->term != other->term ? one->term > other->term : one->index > other->index;
-}
-
-static void record_revisions(struct restore *restore, uint32_t input)
+static void record_revisions(struct restore *restore, const struct backup_input *input)
 {
     for (raft_group group = 1; group < BACKUP_GROUPS_MAX; group++) {
-        restore->revision = TL_MAX(restore->revision, state_of(restore, input, group)->revision);
+        restore->revision = TL_MAX(restore->revision, state_of(input, group)->revision);
     }
 }
 
-/* Verifies the input files, and chooses the newest snapshot of each group. The state of a group
- * that an input lacks is zero, so any real snapshot is newer. */
+static bool check_filled(const struct restore *restore)
+{
+    bool is_filled = true;
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX && !restore->cli->allows_missing;
+         group++) {
+        const struct key_ranges *unfilled = &restore->merge.groups[group].unfilled;
+        backup_print_ranges(stderr, "trilith: restore: skipped by every backup in ", group,
+                            unfilled, BACKUP_RANGES_SHOWN_MAX);
+        is_filled &= unfilled->count == 0;
+    }
+    if (is_filled) return true;
+    (void)fprintf(stderr, "trilith: restore: add the backups of other nodes or an older backup, or "
+                          "use --allow-missing\n");
+    return false;
+}
+
+/* Verifies the input files, and chooses the sources of each group. */
 static bool verify_and_choose(struct restore *restore)
 {
-    if (!restore->inputs[0].is_file) {
-        restore->chosen[0] = restore->heads[0].groups;
-        return true;
-    }
-    for (uint32_t i = 0; i < restore->inputs_count; i++) {
+    for (uint32_t i = 0; i < restore->inputs_count && restore->inputs[i].is_file; i++) {
         if (!backup_input_read(&restore->inputs[i], "verify", NULL, NULL)) return false;
-        record_revisions(restore, i);
     }
-    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
-        uint32_t best = 0;
-        for (uint32_t i = 1; i < restore->inputs_count; i++) {
-            if (is_newer(state_of(restore, i, group), state_of(restore, best, group))) best = i;
-        }
-        restore->chosen[best] |= restore->heads[best].groups & 1u << group;
-    }
-    return true;
+    backup_merge_init(&restore->merge, restore->inputs, restore->inputs_count);
+    return check_filled(restore);
 }
 
 /* ---- requests ---- */
@@ -314,6 +313,16 @@ static uint64_t move_deadline(uint64_t deadline_us, uint64_t lease_time_us)
     return deadline_us > lease_time_us ? deadline_us - lease_time_us : TL_MIN(deadline_us, 1u);
 }
 
+/* Adds a lease's id to a list, if the rows and leases of group 1 may be of different states. */
+static void record_lease(const struct restore *restore, struct text *ids, uint64_t id)
+{
+    const struct backup_sources *sources = &restore->merge.groups[1];
+    if (id == 0 || (sources->count == 1 && sources->unfilled.count == 0)) return;
+    uint8_t bytes[sizeof id];
+    put_u64_be(bytes, id);
+    text_add(ids, bytes_make(bytes, sizeof bytes));
+}
+
 static void add_row(struct restore *restore, struct bytes env_key, struct bytes row,
                     uint64_t lease_time_us)
 {
@@ -330,6 +339,7 @@ static void add_row(struct restore *restore, struct bytes env_key, struct bytes 
         row_encode_head(&header, row_content_type(row, &header), copy->data);
         row = buf_bytes(copy);
     }
+    record_lease(restore, &restore->needed_leases, header.expiry.lease);
     target->rows_count++;
     digest_add(&target->digest, row_element(key, row));
     add_item(restore, target, env_key, row);
@@ -344,15 +354,45 @@ static void maybe_add_lease(struct restore *restore, struct bytes env_key, struc
     struct lease lease;
     uint8_t buffer[LEASE_BYTES_MAX];
     if (lease_decode(env_key, value, &lease) != TL_OK) return;
+    record_lease(restore, &restore->sent_leases, lease.id);
     lease.deadline_us = move_deadline(lease.deadline_us, lease_time_us);
     add_item(restore, &restore->targets[0], env_key, lease_encode(&lease, buffer));
 }
 
+static int compare_ids(const void *one, const void *other)
+{
+    return memcmp(one, other, sizeof(uint64_t));
+}
+
+/* Adds an expired lease for each lease that a row needs and that no input has supplied. Without it
+ * the row would never expire. The supplied leases have arrived in the order of their ids. */
+static void add_missing_leases(struct restore *restore)
+{
+    const size_t size = sizeof(uint64_t);
+    const struct text *needed = &restore->needed_leases, *sent = &restore->sent_leases;
+    if (needed->count > 0) qsort(needed->data, needed->count / size, size, compare_ids);
+    for (size_t at = 0; at < needed->count; at += size) {
+        const uint8_t *id = needed->data + at;
+        if (at > 0 && compare_ids(id - size, id) == 0) continue;
+        if (sent->count > 0 && bsearch(id, sent->data, sent->count / size, size, compare_ids)) {
+            continue;
+        }
+        const struct lease lease = {.id = get_u64_be(id), .ttl_s = 1, .deadline_us = 1};
+        uint8_t key[ENV_KEY_BYTES_MAX], value[LEASE_BYTES_MAX];
+        add_item(restore, &restore->targets[0], lease_key_make(lease.id, bytes_make(NULL, 0), key),
+                 lease_encode(&lease, value));
+        (void)fprintf(stderr,
+                      "trilith: restore: lease %" PRIu64 " is lost or has ended, so its keys "
+                      "expire at once\n",
+                      lease.id);
+    }
+}
+
 /* Adds an idempotency record, unless the old cluster was already free to evict it. */
-static void maybe_add_record(struct restore *restore, const struct backup_item *item)
+static void maybe_add_record(struct restore *restore, const struct backup_item *item,
+                             const struct group_state *state)
 {
     if (!restore->keeps_records || item->group == 0) return;
-    const struct group_state *state = state_of(restore, restore->current, item->group);
     struct record record;
     enum tl_err err = record_decode(item->value, &record);
     TL_ASSERT(err == TL_OK); /* The reader of the backup has checked the record. */
@@ -361,31 +401,38 @@ static void maybe_add_record(struct restore *restore, const struct backup_item *
     add_item(restore, &restore->targets[item->group - 1], item->env_key, item->value);
 }
 
-static bool take_item(void *context, const struct backup_item *item)
+static void list_older(struct restore *restore, const struct backup_input *input,
+                       const struct backup_item *item)
 {
-    struct restore *restore = context;
-    uint64_t lease_time_us = state_of(restore, restore->current, item->group)->lease_time_us;
-    uint8_t kind = item->env_key.data[0];
-    if (kind == ENV_KEY_ROW && item->group == 0) {
-        /* The other rows of group 0 describe the old cluster, and are not restored. */
-        return backup_tokens_take(&restore->tokens, &restore->inputs[restore->current], item);
+    struct key_ranges key = {.count = 0};
+    key_ranges_add_key(&key, item->env_key);
+    if (restore->cli->format == CLI_FORMAT_JSON) {
+        backup_append_ranges(restore->older_keys, item->group, &key);
+    } else {
+        (void)printf("Taken from an older state in %s", input->name);
+        backup_print_ranges(stdout, ", ", item->group, &key, 1);
     }
-    if (kind == ENV_KEY_ROW) add_row(restore, item->env_key, item->value, lease_time_us);
-    if (kind == ENV_KEY_RECORD) maybe_add_record(restore, item);
-    if (kind == ENV_KEY_LEASE) maybe_add_lease(restore, item->env_key, item->value, lease_time_us);
-    return !atomic_load(&restore->is_failed);
+    key_ranges_clear(&key);
 }
 
-static bool send_input(struct restore *restore, uint32_t index)
+static bool take_item(void *context, const struct backup_input *input,
+                      const struct backup_item *item, bool is_older)
 {
-    struct backup_input *input = &restore->inputs[index];
-    if (input->is_file) {
-        backup_reader_begin_merge(input->reader, input->start, restore->chosen[index]);
+    struct restore *restore = context;
+    const struct group_state *newest =
+        state_of(restore->merge.groups[item->group].inputs[0], item->group);
+    uint64_t lease_time_us =
+        TL_MAX(newest->lease_time_us, state_of(input, item->group)->lease_time_us);
+    uint8_t kind = item->env_key.data[0];
+    if (kind == ENV_KEY_ROW && is_older) list_older(restore, input, item);
+    if (kind == ENV_KEY_ROW && item->group == 0) {
+        /* The other rows of group 0 describe the old cluster, and are not restored. */
+        return backup_tokens_take(&restore->tokens, input, item);
     }
-    restore->current = index;
-    if (!backup_input_read(input, "restore", take_item, restore)) return false;
-    record_revisions(restore, index);
-    return true;
+    if (kind == ENV_KEY_ROW) add_row(restore, item->env_key, item->value, lease_time_us);
+    if (kind == ENV_KEY_RECORD) maybe_add_record(restore, item, newest);
+    if (kind == ENV_KEY_LEASE) maybe_add_lease(restore, item->env_key, item->value, lease_time_us);
+    return !atomic_load(&restore->is_failed);
 }
 
 static bool send_rows(struct restore *restore)
@@ -395,7 +442,11 @@ static bool send_rows(struct restore *restore)
     restore->pool = client_pool_create(clients, REQUESTS_MAX, send_batch, restore);
     bool is_ok = restore->pool != NULL;
     if (!is_ok) (void)fprintf(stderr, "trilith: restore: threads cannot be created\n");
-    for (uint32_t i = 0; i < restore->inputs_count && is_ok; i++) is_ok = send_input(restore, i);
+    is_ok = is_ok && backup_merge_read(&restore->merge, take_item, restore);
+    if (is_ok) add_missing_leases(restore);
+    for (uint32_t i = 0; i < restore->inputs_count; i++) {
+        record_revisions(restore, &restore->inputs[i]);
+    }
     for (uint32_t i = 0; i < restore->targets_count; i++) {
         struct batch *batch = TL_TAKE(&restore->targets[i].batch);
         if (batch != NULL && is_ok) client_pool_submit(restore->pool, TL_TAKE(&batch));
@@ -473,6 +524,34 @@ static void print_tokens(const struct backup_tokens *tokens)
     if (has_any) (void)putchar('\n');
 }
 
+static void put_sources(const struct restore *restore, json_t *root)
+{
+    json_t *groups = json_array(), *older = json_array(), *unfilled = json_array();
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        const struct backup_sources *sources = &restore->merge.groups[group];
+        if (sources->count == 0) continue;
+        (void)json_array_append_new(groups, backup_group_json(sources->inputs[0], group));
+        backup_append_ranges(older, group, &sources->older);
+        backup_append_ranges(unfilled, group, &sources->unfilled);
+    }
+    cli_json_put(root, "groups", groups);
+    cli_json_put(root, "older_keys", json_incref(restore->older_keys));
+    cli_json_put(root, "older_ranges", older);
+    cli_json_put(root, "unfilled_ranges", unfilled);
+}
+
+static void print_sources(const struct restore *restore)
+{
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        const struct backup_sources *sources = &restore->merge.groups[group];
+        if (sources->count > 0) backup_print_group(sources->inputs[0], group);
+        backup_print_ranges(stdout, "Recent writes may be missing in ", group, &sources->older,
+                            KEY_RANGES_MAX);
+        backup_print_ranges(stdout, "Skipped by every backup in ", group, &sources->unfilled,
+                            KEY_RANGES_MAX);
+    }
+}
+
 static void print_summary(const struct restore *restore)
 {
     uint64_t keys_count = 0;
@@ -486,6 +565,7 @@ static void print_summary(const struct restore *restore)
                                  "tokens_kept", list_names(&restore->tokens, true), "tokens",
                                  backup_tokens_json(&restore->tokens));
         TL_ASSERT(root != NULL);
+        put_sources(restore, root);
         cli_print_json(root);
         json_decref(root);
         return;
@@ -494,6 +574,7 @@ static void print_summary(const struct restore *restore)
     if (restore->missing != 0) backup_format_groups(restore->missing, groups);
     (void)printf("Restored %" PRIu64 " key%s%s%s.\n", keys_count, keys_count == 1 ? "" : "s",
                  restore->missing != 0 ? ", without " : "", groups);
+    print_sources(restore);
     print_tokens(&restore->tokens);
     if ((restore->missing & 1) != 0) {
         (void)puts("No tokens were restored, because no backup contains group 0.");
@@ -504,12 +585,8 @@ static void print_summary(const struct restore *restore)
  * those of a pipe are refused later. */
 static bool check_leases(const struct restore *restore, struct trilith_client *client)
 {
-    uint64_t leases_count = 0;
-    for (uint32_t i = 0; i < restore->inputs_count; i++) {
-        if ((restore->chosen[i] >> 1 & 1) != 0)
-            leases_count = state_of(restore, i, 1)->leases_count;
-    }
-    if (leases_count == 0) return true;
+    const struct backup_sources *sources = &restore->merge.groups[1];
+    if (sources->count == 0 || state_of(sources->inputs[0], 1)->leases_count == 0) return true;
     struct trilith_response response;
     (void)trilith_request(client, "GET", "/v1/cluster", NULL, 0, NULL, false, &response);
     json_t *root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
@@ -540,7 +617,7 @@ static bool restore_cluster(struct restore *restore)
 
 int cli_restore(struct cli *cli)
 {
-    struct restore restore = {.cli = cli};
+    struct restore restore = {.cli = cli, .older_keys = json_array()};
     bool is_ok = true;
     for (int i = 0; i < cli->args_count && is_ok; i++) is_ok = open_input(&restore, cli->args[i]);
     is_ok = is_ok && check_complete(&restore) && verify_and_choose(&restore) &&
@@ -555,5 +632,9 @@ int cli_restore(struct cli *cli)
     }
     for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);
     backup_tokens_clear(&restore.tokens);
+    backup_merge_deinit(&restore.merge);
+    json_decref(restore.older_keys);
+    text_clear(&restore.needed_leases);
+    text_clear(&restore.sent_leases);
     return is_ok ? TRILITH_OK : TRILITH_ERROR;
 }

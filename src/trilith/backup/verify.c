@@ -4,7 +4,6 @@
 #include <inttypes.h>
 #include <jansson.h>
 #include <sys/stat.h>
-#include <time.h>
 
 #include "backup.h"
 
@@ -77,20 +76,18 @@ static bool take_item(void *context, const struct backup_item *item)
     return backup_tokens_take(&verification->tokens, &verification->input, item);
 }
 
-static void print_json(const struct backup_summary *summary, const struct backup_tokens *tokens)
+static void print_json(const struct backup_input *input, const struct backup_tokens *tokens)
 {
+    const struct backup_summary *summary = backup_reader_summary(input->reader);
+    json_t *skipped = json_array();
     const struct backup_head *head = &summary->head;
     char id[HASH_TEXT_BYTES];
     store_id_format(&head->cluster_id, id);
     json_t *groups = json_array();
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
         if ((head->groups >> group & 1) == 0) continue;
-        const struct group_state *state = &summary->states[group];
-        json_t *item =
-            json_pack("{s:I,s:I,s:I,s:I,s:I}", "group", (json_int_t)group, "term",
-                      (json_int_t)state->term, "index", (json_int_t)state->index, "revision",
-                      (json_int_t)state->revision, "rows", (json_int_t)state->rows_count);
-        (void)json_array_append_new(groups, item);
+        (void)json_array_append_new(groups, backup_group_json(input, group));
+        backup_append_ranges(skipped, group, &summary->losses.skipped[group]);
     }
     json_t *root = json_pack(
         "{s:I,s:I,s:s,s:I,s:b,s:o,s:o,s:o}", "keys", (json_int_t)backup_keys_count(summary),
@@ -99,20 +96,26 @@ static void print_json(const struct backup_summary *summary, const struct backup
         backup_groups_json(backup_all_groups(head) & ~head->groups), "tokens",
         backup_tokens_json(tokens));
     TL_ASSERT(root != NULL);
+    cli_json_put(root, "partial", json_boolean(head->is_partial));
+    cli_json_put(root, "skipped", skipped);
     cli_print_json(root);
     json_decref(root);
 }
 
-static void print_text(const struct backup_summary *summary)
+static void print_text(const struct backup_input *input)
 {
+    const struct backup_summary *summary = backup_reader_summary(input->reader);
     const struct backup_head *head = &summary->head;
-    char date[64] = "an unknown time";
-    time_t seconds = (time_t)(head->time_us / 1000000u);
-    struct tm parts;
-    if (gmtime_r(&seconds, &parts) != NULL) (void)strftime(date, sizeof date, "%F %T UTC", &parts);
+    char date[BACKUP_TIME_TEXT_BYTES];
+    backup_format_time(head->time_us, date);
     uint64_t keys_count = backup_keys_count(summary);
-    (void)printf("The backup of %s is intact and has %" PRIu64 " key%s.\n", date, keys_count,
-                 keys_count == 1 ? "" : "s");
+    (void)printf("The backup of %s is %s and has %" PRIu64 " key%s.\n", date,
+                 head->is_partial ? "partial" : "intact", keys_count, keys_count == 1 ? "" : "s");
+    for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
+        if ((head->groups >> group & 1) != 0) backup_print_group(input, group);
+        backup_print_ranges(stdout, "Skipped in ", group, &summary->losses.skipped[group],
+                            KEY_RANGES_MAX);
+    }
     uint32_t missing = backup_all_groups(head) & ~head->groups;
     if (missing == 0) return;
     char groups[BACKUP_GROUPS_TEXT_BYTES];
@@ -127,9 +130,9 @@ int cli_verify(struct cli *cli)
     bool is_intact = backup_input_open(input, "verify", cli->args[0]) &&
                      backup_input_read(input, "verify", take_item, &verification);
     if (is_intact && cli->format == CLI_FORMAT_JSON) {
-        print_json(backup_reader_summary(input->reader), &verification.tokens);
+        print_json(input, &verification.tokens);
     } else if (is_intact) {
-        print_text(backup_reader_summary(input->reader));
+        print_text(input);
         backup_tokens_print(&verification.tokens, "A restore would store these tokens:");
     }
     backup_input_close(input);

@@ -67,6 +67,7 @@ struct cli {
     char *const *command; /* the command that `lock` runs; NULL-terminated */
     const char *dir;      /* --dir; NULL if a backup reads from the cluster */
     bool allows_missing;
+    bool is_salvaging;
     bool is_unrouted; /* true if keys go to the endpoints, not to their tablets' leaders */
     bool shows_tablets;
     bool is_secure; /* true with `demo --secure` */
