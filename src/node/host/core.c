@@ -43,6 +43,8 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         batch->log.ops[i].deletable = group->log.is_held ? 0 : group->flush.durable_index;
         batch->log.ops[i].keep_from = group->log.keep_from;
     }
+    /* Only requests/log_damage.c deletes entries near a damaged page. */
+    if (group->log.damaged_index != 0) batch->log.ops[i].deletable = 0;
     if (op->truncate_from != 0) { /* the entries that replace these have other keys */
         node_prefetch_cancel(group->node, &group->apply.prefetch);
         group->apply.prefetched_index =

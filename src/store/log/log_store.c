@@ -599,6 +599,7 @@ static enum tl_err open_env(struct log_store *store, const struct log_store_opti
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_env_open", UINT32_MAX, 0, fault);
     }
+    (void)snprintf(store->dir, sizeof store->dir, "%s", options->dir); /* shorter than `path` */
     store->map = (struct lmdb_map){.dir = store->path, .marks_store = true};
     lmdb_map_catch_assertions(&store->map, store->env);
     (void)lmdb_map_set_current(&store->map);

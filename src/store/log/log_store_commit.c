@@ -15,6 +15,7 @@
 #include <stdio.h>
 
 #include "../env/lmdb_env.h"
+#include "../env/lmdb_walk.h"
 #include "trilith/base/codec.h"
 #include "trilith/base/crash_point.h"
 
@@ -535,6 +536,40 @@ static enum tl_err drop_first(const struct log_commit *commit, bool *out_is_inta
     return rc == MDB_SUCCESS ? TL_OK : log_commit_fail(commit, rc, "deleting an old entry", index);
 }
 
+/* Returns a description of the first defect in a tree, or NULL. If `name` is not NULL, also finds
+ * the named database. */
+static const char *find_defect(struct lmdb_tree tree, const char *name, struct lmdb_tree *out_named)
+{
+    struct lmdb_walk walk = {.tree = tree, .seen = lmdb_pages_create(tree.pages_count)};
+    struct lmdb_item item = {.defect = NULL};
+    while (item.defect == NULL && lmdb_walk_next(&walk, &item)) {
+        bool is_named = name != NULL && bytes_equal(item.key, bytes_of(name));
+        if (is_named && !lmdb_item_tree(&tree, &item, out_named)) item.defect = "a log is missing";
+    }
+    lmdb_pages_destroy(&walk.seen);
+    return item.defect;
+}
+
+/* Checks the pages of the group's database, once for each damaged entry. A deletion makes LMDB copy
+ * neighbouring pages, and a malformed page would make it write outside the copy. */
+static enum tl_err check_pages(const struct log_commit *commit, raft_index damaged_index)
+{
+    struct log_group *group = commit->group;
+    if (group->pages_checked_for == damaged_index) return TL_OK;
+    struct lmdb_file file;
+    enum tl_err err = lmdb_file_open(commit->store->dir, group->group, &file, commit->fault);
+    if (err != TL_OK) return err;
+    char name[32];
+    (void)snprintf(name, sizeof name, LOG_STORE_NAME_LOG_PREFIX "%u", group->group);
+    struct lmdb_tree log = {.root = 0};
+    const char *defect = find_defect(file.version.main, name, &log);
+    if (defect == NULL) defect = find_defect(log, NULL, NULL);
+    lmdb_file_close(&file);
+    if (defect != NULL) return log_commit_corrupt(commit, damaged_index, defect);
+    group->pages_checked_for = damaged_index;
+    return TL_OK;
+}
+
 /* Deletes entries up to op->damaged_index, or a part of them. The new base is an intact entry, or
  * the table's last entry. */
 static enum tl_err drop_damaged(const struct log_commit *commit, struct log_op *op)
@@ -543,8 +578,8 @@ static enum tl_err drop_damaged(const struct log_commit *commit, struct log_op *
     TL_ASSERT(op->damaged_index <= op->deletable);
     TL_ASSERT(op->flushed.index == op->deletable);
     if (op->damaged_index <= state->base.index) return TL_OK;
-    enum tl_err err =
-        op->deletable > log_state_last_drained(state) ? log_tail_drain(commit) : TL_OK;
+    enum tl_err err = check_pages(commit, op->damaged_index);
+    if (err == TL_OK && op->deletable > log_state_last_drained(state)) err = log_tail_drain(commit);
     raft_index last = TL_MIN(op->damaged_index, state->base.index + LOG_DELETE_MAX);
     uint64_t bytes = 0;
     while (err == TL_OK && state->base.index < op->deletable) {

@@ -100,7 +100,8 @@ struct log_group {
     MDB_dbi dbi;
     /* Owned by the log writer thread. */
     struct log_state durable;
-    struct log_state pending; /* working copy during log_store_commit() */
+    struct log_state pending;     /* working copy during log_store_commit() */
+    raft_index pages_checked_for; /* the last damaged entry for which the pages were checked */
 };
 
 struct log_store {
@@ -114,6 +115,7 @@ struct log_store {
     uint64_t file_bytes_at_open;
     bool is_read_only;
     bool is_salvaging;
+    char dir[PATH_MAX];
     char path[PATH_MAX]; /* path of the data file */
     struct lmdb_map map; /* the current map of each thread that accesses the file's pages */
 

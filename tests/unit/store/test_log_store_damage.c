@@ -9,6 +9,8 @@
 #include <unistd.h>
 
 #include "log_store_fixture.h"
+#include "src/store/env/lmdb_page.h"
+#include "src/store/env/lmdb_walk.h"
 #include "trilith/base/codec.h"
 
 #define ENTRIES_COUNT 60u
@@ -247,6 +249,27 @@ static enum tl_err drop(raft_index damaged_index, raft_index flushed_index)
                                     .time_us = entry_time_us(entry)}};
     fixture_open();
     return model_commit(model, &op);
+}
+
+Test(log_store_damage, no_entry_is_deleted_if_a_page_of_the_log_is_malformed)
+{
+    flip_entry(2, 100);
+    struct lmdb_file file;
+    cr_assert_eq(lmdb_file_open(fixture_dir, 5, &file, &fixture_fault), TL_OK);
+    char path[sizeof fixture_dir + 16];
+    (void)snprintf(path, sizeof path, "%s/data.mdb", fixture_dir);
+    int fd = open(path, O_WRONLY);
+    struct bytes entry = buf_bytes(model->entries[25]);
+    size_t page_bytes = file.version.main.page_bytes;
+    for (size_t at = 0; at < file.bytes; at += page_bytes) { /* every copy of the entry's leaf */
+        if (!page_is_leaf(file.map + at) || page_nodes_count(file.map + at) < 9) continue;
+        if (memmem(file.map + at, page_bytes, entry.data, entry.count) != NULL)
+            cr_assert_eq(pwrite(fd, "\xff\xff", 2, (off_t)(at + PAGE_UPPER_AT)), 2);
+    }
+    close(fd);
+    lmdb_file_close(&file);
+    cr_assert_eq(drop(2, 40), TL_ERR_CORRUPT);
+    cr_assert_not_null(strstr(fixture_fault.reason, "bounds"), "%s", fixture_fault.reason);
 }
 
 Test(log_store_damage, the_base_moves_to_an_intact_entry_after_the_damaged_entry)
