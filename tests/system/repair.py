@@ -414,7 +414,8 @@ def alone(args, chance):
             assert [i["key"] for i in node.request("GET", f"/v1/kv?end={intact[5]}").json()["items"]] == intact[:5]
             health = node.request("GET", "/readyz?verbose").json()
             assert health["damaged"] == [1] and not health["ready"], health
-            assert "is damaged; the replica waits" in trilith(5, [node], "status")
+            text = trilith(5, [node], "status")
+            assert "is damaged; the replica waits" in text and "--salvage" in text and "No quorum" not in text, text
             assert "1 waiting without a healthy peer" in trilith(1, [node], "scrub")
             assert table_dirs(node, 1) == [directory] and os.path.exists(os.path.join(directory, "data.mdb"))
         node.kill()

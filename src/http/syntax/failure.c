@@ -36,7 +36,7 @@ const struct failure *failure_of_err(enum tl_err err)
         {TL_ERR_DIVERGED,
          {503, "diverged", "this node's data differs from that of most replicas", false}},
         {TL_ERR_DAMAGED,
-         {503, "damaged", "this node's table is damaged, and no other replica has replaced it yet",
+         {503, "damaged", "the request needs a damaged table, and no intact replica is available",
           false}},
         {TL_ERR_OTHER_CLUSTER,
          {503, "other_cluster", "this node's address is a member of another cluster; see /readyz",

@@ -77,16 +77,22 @@ static inline uint32_t page_nodes_count(const uint8_t *page)
     return (native_u16(page + PAGE_LOWER_AT) - PAGE_HEADER_BYTES) / 2;
 }
 
+/* Returns whether a page's header, apart from its number, is that of a branch page or leaf that has
+ * nodes. */
+static inline bool page_has_nodes(const struct lmdb_tree *tree, const uint8_t *page)
+{
+    uint16_t flags = native_u16(page + PAGE_FLAGS_AT);
+    uint16_t lower = native_u16(page + PAGE_LOWER_AT);
+    return (flags == PAGE_BRANCH || flags == PAGE_LEAF) && lower >= PAGE_HEADER_BYTES + 2 &&
+           lower <= tree->page_bytes;
+}
+
 /* Returns a branch page or leaf, or NULL if the page is not valid or has no nodes. */
 static inline const uint8_t *page_at(const struct lmdb_tree *tree, uint64_t number)
 {
     if (number == PAGE_NONE || number >= tree->pages_count) return NULL;
     const uint8_t *page = tree->map + number * tree->page_bytes;
-    uint16_t flags = native_u16(page + PAGE_FLAGS_AT);
-    uint16_t lower = native_u16(page + PAGE_LOWER_AT);
-    bool is_valid = native_u64(page) == number && (flags == PAGE_BRANCH || flags == PAGE_LEAF) &&
-                    lower >= PAGE_HEADER_BYTES + 2 && lower <= tree->page_bytes;
-    return is_valid ? page : NULL;
+    return native_u64(page) == number && page_has_nodes(tree, page) ? page : NULL;
 }
 
 /* Returns a node of a page, or a zeroed node if the node does not lie within the page. */

@@ -197,14 +197,23 @@ static bool has_valid_bounds(const uint8_t *page)
     return lower % 2 == 0 && lower <= upper && upper == first;
 }
 
+/* Returns whether a page has its own number. One flipped bit is a defect, but the page is read. */
+static bool has_number(struct lmdb_walk *walk, const uint8_t *page, uint64_t number)
+{
+    int flipped_count = __builtin_popcountll(native_u64(page) ^ number);
+    if (flipped_count == 1) walk->pending_defect = "the number of a page is wrong";
+    return flipped_count <= 1;
+}
+
 /* Appends a branch page or leaf to the path. Returns a description of its defect, or NULL. */
 static const char *enter_page(struct lmdb_walk *walk, uint64_t number)
 {
     struct lmdb_path *path = &walk->path;
     const char *defect = pages_defect(walk, number, 1);
     if (defect != NULL) return defect;
-    const uint8_t *page = page_at(&walk->tree, number);
-    if (page == NULL) return "the header of a page is malformed";
+    const uint8_t *page = walk->tree.map + number * walk->tree.page_bytes;
+    if (!page_has_nodes(&walk->tree, page) || !has_number(walk, page, number))
+        return "the header of a page is malformed";
     if (path->depth == LMDB_TREE_DEPTH_MAX) return "the tree is too deep";
     if (!has_valid_bounds(page)) walk->pending_defect = "the bounds of a page are wrong";
     lmdb_pages_add(walk->seen, number);
@@ -223,7 +232,7 @@ static const char *read_overflow(struct lmdb_walk *walk, struct page_node node,
     if (defect != NULL) return defect;
     const uint8_t *page = tree->map + first * tree->page_bytes;
     uint64_t count = native_u32(page + PAGE_LOWER_AT);
-    if (native_u64(page) != first || native_u16(page + PAGE_FLAGS_AT) != PAGE_OVERFLOW ||
+    if (!has_number(walk, page, first) || native_u16(page + PAGE_FLAGS_AT) != PAGE_OVERFLOW ||
         count * tree->page_bytes < (uint64_t)PAGE_HEADER_BYTES + node.number) {
         return "the header of an overflow page is malformed";
     }
@@ -298,7 +307,7 @@ static bool advance(struct lmdb_walk *walk, struct lmdb_item *item)
         if (index == page_nodes_count(page)) {
             path->depth--;
         } else if (page_is_leaf(page)) {
-            item->page = native_u64(page);
+            item->page = (uint64_t)(page - walk->tree.map) / walk->tree.page_bytes;
             read_item(walk, page, index, item);
             return true;
         } else {

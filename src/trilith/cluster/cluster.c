@@ -272,6 +272,17 @@ bool cli_is_full(const json_t *cluster)
     return false;
 }
 
+static bool has_damaged_table(const json_t *cluster)
+{
+    size_t i;
+    const json_t *group;
+    json_array_foreach(json_object_get(cluster, "groups"), i, group)
+    {
+        if (json_array_size(json_object_get(group, "damaged")) > 0) return true;
+    }
+    return false;
+}
+
 void cli_print_can_lose(const json_t *cluster)
 {
     long long can_lose = cli_json_integer(cluster, "can_lose");
@@ -280,6 +291,8 @@ void cli_print_can_lose(const json_t *cluster)
     } else if (cli_is_full(cluster)) {
         (void)printf(
             "Too few voters have free space: new data is refused; reads and deletions continue.\n");
+    } else if (can_lose < 0 && !cli_is_sharded(cluster) && has_damaged_table(cluster)) {
+        (void)printf("Too few replicas are both reachable and intact: writes are refused.\n");
     } else if (can_lose < 0 && !cli_is_sharded(cluster)) {
         (void)printf("No quorum: writes are refused.\n");
     } else if (can_lose <= 0) {

@@ -87,8 +87,10 @@ static void note_damage(struct notes *notes, const char *address, const json_t *
              id, address, (missing_bytes - 1) / (1024 * 1024) + 1);
     } else {
         note(notes, "The table of group %llu on %s is damaged; %s.\n", id, address,
-             has_peer ? "it is being repaired from a peer"
-                      : "the replica waits, because no peer with an intact copy is connected");
+             has_peer
+                 ? "it is being repaired from a peer"
+                 : "the replica waits, because no peer with an intact copy is connected. If "
+                   "there is none, save the intact keys with `trilith backup --dir --salvage`");
     }
     if (json_is_true(json_object_get(group, "refuses_entries"))) {
         note(notes, "%s accepts no entries of group %llu, because its log has no space left.\n",

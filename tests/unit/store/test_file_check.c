@@ -97,6 +97,19 @@ Test(file_check, a_zeroed_header_is_found_exactly_in_the_pages_that_are_in_use)
     lmdb_pages_destroy(&used);
 }
 
+Test(file_check, a_flipped_bit_in_the_number_of_a_page_is_found_and_loses_no_item)
+{
+    const struct lmdb_tree *tree = &file.version.main;
+    uint64_t number = tree->root ^ 4;
+    overwrite(file.map + tree->root * page_bytes, &number, sizeof number);
+    cr_assert_eq(check_structure(), TL_ERR_CORRUPT);
+    struct lmdb_walk walk = {.tree = *tree, .seen = lmdb_pages_create(tree->pages_count)};
+    uint64_t count = 0;
+    for (struct lmdb_item item; lmdb_walk_next(&walk, &item);) count += item.value.data != NULL;
+    cr_assert_eq(count, tree->items_count);
+    lmdb_pages_destroy(&walk.seen);
+}
+
 Test(file_check, a_page_in_use_on_the_free_list_is_found)
 {
     struct lmdb_pages seen = lmdb_pages_create(file.version.main.pages_count);
