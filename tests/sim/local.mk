@@ -4,8 +4,8 @@ check_LIBRARIES += libsim.a
 libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c \
     tests/sim/event_heap.c tests/sim/event_heap.h tests/sim/full.c tests/sim/host.c \
     tests/sim/liveness.c tests/sim/mem_data_dir.c tests/sim/mem_disk.c tests/sim/mem_disk.h \
-    tests/sim/mem_file_check.c \
-    tests/sim/mem_log_store.c tests/sim/mem_snapshot.c tests/sim/mem_table.c tests/sim/model.c \
+    tests/sim/mem_file_check.c tests/sim/mem_log_store.c \
+    tests/sim/mem_snapshot.c tests/sim/mem_table.c tests/sim/model.c \
     tests/sim/model.h tests/sim/members.c tests/sim/moments.c tests/sim/nemesis.c \
     tests/sim/network.c tests/sim/oracle.c tests/sim/oracle_ack.c tests/sim/oracle_conf.c \
     tests/sim/reading.c tests/sim/rollback.c tests/sim/rot.c tests/sim/sim.c tests/sim/sim.h \
@@ -44,6 +44,6 @@ tests_unit_test_mem_disk_SOURCES = tests/unit/sim/test_mem_disk.c tests/lib/full
     tests/lib/full_table.h tests/lib/log_entries.c tests/lib/log_entries.h
 tests_unit_test_mem_disk_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/tests/lib \
     $(CRITERION_CFLAGS)
-tests_unit_test_mem_disk_LDADD = libsim.a libsimlog.a libwire.a libbase.a $(XXHASH_LIBS) \
+tests_unit_test_mem_disk_LDADD = libsim.a libsimlog.a libsim.a libwire.a libbase.a $(XXHASH_LIBS) \
     $(LMDB_LIBS) $(CRITERION_LIBS)
 endif
