@@ -136,7 +136,11 @@ Test(backup_file, a_written_file_is_read_and_has_the_documented_layout)
 {
     struct image image = make_image();
     cr_assert_eq(read_image(&image), TL_OK, "%s", summary.reason);
-    cr_assert_arr_eq(&summary.head, &head, sizeof head);
+    cr_assert_arr_eq(&summary.head.cluster_id, &head.cluster_id, sizeof head.cluster_id);
+    cr_assert_eq(summary.head.time_us, head.time_us);
+    cr_assert_eq(summary.head.data_groups_count, head.data_groups_count);
+    cr_assert_eq(summary.head.groups, head.groups);
+    cr_assert_not(summary.head.is_partial);
     cr_assert_eq(backup_keys_count(&summary), ROWS_COUNT);
     cr_assert(summary.states[0].index == 5 && summary.states[7].index == 9);
     cr_assert_eq(summary.bytes, image.count);
