@@ -10,13 +10,12 @@ under "differences" list all exceptions.
 import argparse
 import collections
 import contextlib
-import os
 import random
 import re
-import subprocess
 
-from lib.cluster import Cluster, Node, free_ports, wait_for
+from lib.cluster import Cluster
 from lib.etcd_api import ENUMS, PRECONDITION, Gateway, Grpc, error_of
+from lib.etcd_server import running_etcd
 from lib.needs import need_programs
 from lib.secured import stop
 
@@ -27,31 +26,6 @@ VALUES = [b"", b"\0", b"1", b"2", b"10", b"x", b"xy", b"\xff\xfe", b'"\\\n', b"v
 LEASES = [1, 2, 3, 2**63 - 1, -5]
 TTL_S = 10000                           # No lease expires during the test.
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
-
-
-@contextlib.contextmanager
-def running_etcd(cluster):
-    """Yields a Node that has etcd's address."""
-    etcd = Node(cluster, free_ports(1)[0])
-    client_url, peer_url = f"http://{etcd.address}", f"http://127.0.0.1:{etcd.port + 10000}"
-    environment = {name: value for name, value in os.environ.items() if not name.upper().endswith("_PROXY")}
-    with open(etcd.log, "wb") as log:
-        etcd.process = subprocess.Popen(
-            ["etcd", "--data-dir", etcd.dir, "--listen-client-urls", client_url, "--advertise-client-urls", client_url,
-             "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url, "--initial-cluster", f"default={peer_url}"],
-            stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
-
-    def is_healthy():
-        try:
-            return etcd.request("GET", "/health").status == 200
-        except OSError:
-            return False
-
-    try:
-        wait_for(is_healthy, 30, "etcd", etcd)
-        yield etcd
-    finally:
-        etcd.kill()
 
 
 # ---- requests ----

@@ -1,0 +1,33 @@
+"""Runs the installed etcd, with which the tests of etcd's API confirm their expectations."""
+
+import contextlib
+import os
+import subprocess
+
+from lib.cluster import Node, free_ports, wait_for
+
+
+@contextlib.contextmanager
+def running_etcd(cluster, *options):
+    """Yields a Node that has etcd's address. Its files are in the directory of the cluster."""
+    etcd = Node(cluster, free_ports(1)[0])
+    client_url, peer_url = f"http://{etcd.address}", f"http://127.0.0.1:{etcd.port + 10000}"
+    environment = {name: value for name, value in os.environ.items() if not name.upper().endswith("_PROXY")}
+    with open(etcd.log, "wb") as log:
+        etcd.process = subprocess.Popen(
+            ["etcd", "--data-dir", etcd.dir, "--listen-client-urls", client_url, "--advertise-client-urls", client_url,
+             "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url, "--initial-cluster", f"default={peer_url}",
+             *options],
+            stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+
+    def is_healthy():
+        try:
+            return etcd.request("GET", "/health").status == 200
+        except OSError:
+            return False
+
+    try:
+        wait_for(is_healthy, 30, "etcd", etcd)
+        yield etcd
+    finally:
+        etcd.kill()
