@@ -40,7 +40,7 @@ RESTORE_STEPS = ", ".join(f"post /v1/restore/{step}" for step in ("begin", "rows
 TOKEN_CHANGES = "post /v1/tokens, post /v1/tokens/{name}/rotate, delete /v1/tokens/{name}"
 LINK_FAULTS = "post /v1/faults/fail-link, post /v1/faults/fix-link"
 OTHER_FAULTS = ", ".join(f"post /v1/faults/{name}" for name in ("pause", "slow-disk", "full-disk", "fail-process"))
-ETCD_ROUTES = ("ETCD_GRPC_PREFIX", "/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")      # etcd defines them
+ETCD_ROUTES = ("/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")      # etcd defines them
 # (status, reason, operations)
 STATUSES_NOT_TRIED = (
     ("404", "the node would have to be a member of a sharded cluster, and of no shard", "get /kvs/get_partition_id"),

@@ -6,82 +6,91 @@
 #define RESPONSE_BYTES 512u /* the initial capacity of a response */
 
 struct method {
-    const char *grpc_name;    /* the path after ETCD_GRPC_PREFIX */
-    const char *gateway_name; /* the path after /v3/ */
+    const char *grpc_path;
+    const char *gateway_name; /* the path after /v3/, or NULL if the gateway lacks the call */
     const ProtobufCMessageDescriptor *request_type;
     void (*serve)(struct etcd_call *call);
-    bool is_stream;
+    bool is_stream; /* true if the client sends a stream of requests */
     /* True if the call needs no token, because clients send it before they have one. */
     bool is_public;
 };
 
 #define METHOD(grpc, gateway, type, handler)                                                 \
-    .grpc_name = grpc, .gateway_name = gateway, .request_type = &etcd__##type##__descriptor, \
+    .grpc_path = grpc, .gateway_name = gateway, .request_type = &etcd__##type##__descriptor, \
     .serve = handler
 
 static const struct method methods[] = {
-    {METHOD("KV/Range", "kv/range", range_request, serve_range)},
-    {METHOD("KV/Put", "kv/put", put_request, serve_put)},
-    {METHOD("KV/Txn", "kv/txn", txn_request, serve_txn)},
-    {METHOD("KV/DeleteRange", "kv/deleterange", delete_request, serve_delete)},
-    {METHOD("KV/Compact", "kv/compaction", compact_request, serve_compact)},
-    {METHOD("Watch/Watch", "watch", watch_request, serve_watch), .is_stream = true},
-    {METHOD("Lease/LeaseGrant", "lease/grant", grant_request, serve_grant)},
-    {METHOD("Lease/LeaseKeepAlive", "lease/keepalive", lease_id, serve_keep_alive),
+    {METHOD("/etcdserverpb.KV/Range", "kv/range", range_request, serve_range)},
+    {METHOD("/etcdserverpb.KV/Put", "kv/put", put_request, serve_put)},
+    {METHOD("/etcdserverpb.KV/Txn", "kv/txn", txn_request, serve_txn)},
+    {METHOD("/etcdserverpb.KV/DeleteRange", "kv/deleterange", delete_request, serve_delete)},
+    {METHOD("/etcdserverpb.KV/Compact", "kv/compaction", compact_request, serve_compact)},
+    {METHOD("/etcdserverpb.Watch/Watch", "watch", watch_request, serve_watch), .is_stream = true},
+    {METHOD("/etcdserverpb.Lease/LeaseGrant", "lease/grant", grant_request, serve_grant)},
+    {METHOD("/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", lease_id, serve_keep_alive),
      .is_stream = true},
-    {METHOD("Lease/LeaseRevoke", "lease/revoke", lease_id, serve_revoke)},
-    {METHOD("Lease/LeaseRevoke", "kv/lease/revoke", lease_id, serve_revoke)},
-    {METHOD("Lease/LeaseTimeToLive", "lease/timetolive", time_to_live_request, serve_time_to_live)},
-    {METHOD("Lease/LeaseTimeToLive", "kv/lease/timetolive", time_to_live_request,
+    {METHOD("/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", lease_id, serve_revoke)},
+    {METHOD("/etcdserverpb.Lease/LeaseRevoke", "kv/lease/revoke", lease_id, serve_revoke)},
+    {METHOD("/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", time_to_live_request,
             serve_time_to_live)},
-    {METHOD("Lease/LeaseLeases", "lease/leases", empty, serve_leases)},
-    {METHOD("Lease/LeaseLeases", "kv/lease/leases", empty, serve_leases)},
-    {METHOD("Cluster/MemberList", "cluster/member/list", empty, serve_members), .is_public = true},
-    {METHOD("Maintenance/Status", "maintenance/status", empty, serve_status)},
-    {METHOD("Maintenance/Alarm", "maintenance/alarm", alarm_request, serve_alarm)},
-    {METHOD("Auth/Authenticate", "auth/authenticate", authenticate_request, serve_authenticate),
+    {METHOD("/etcdserverpb.Lease/LeaseTimeToLive", "kv/lease/timetolive", time_to_live_request,
+            serve_time_to_live)},
+    {METHOD("/etcdserverpb.Lease/LeaseLeases", "lease/leases", empty, serve_leases)},
+    {METHOD("/etcdserverpb.Lease/LeaseLeases", "kv/lease/leases", empty, serve_leases)},
+    {METHOD("/etcdserverpb.Cluster/MemberList", "cluster/member/list", empty, serve_members),
+     .is_public = true},
+    {METHOD("/etcdserverpb.Maintenance/Status", "maintenance/status", empty, serve_status)},
+    {METHOD("/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", alarm_request, serve_alarm)},
+    {METHOD("/etcdserverpb.Auth/Authenticate", "auth/authenticate", authenticate_request,
+            serve_authenticate),
      .is_public = true},
 };
 
-static bool is_grpc_path(struct bytes path)
+static const struct method *find_grpc_method(struct bytes path)
 {
-    return bytes_have_prefix(path, bytes_of(ETCD_GRPC_PREFIX));
+    for (size_t i = 0; i < TL_COUNT_OF(methods); i++) {
+        if (text_is(path, methods[i].grpc_path)) return &methods[i];
+    }
+    return NULL;
 }
 
-/* Returns the method for a path, or NULL. The path has matched an etcd route, so a gateway path
- * begins with a version such as /v3/. */
-static const struct method *find_method(struct bytes path)
+/* Returns the method of a request, or NULL. The gateway's paths begin with a version such as /v3/. */
+static const struct method *find_method(const struct exchange *exchange)
 {
-    bool is_grpc = is_grpc_path(path);
-    size_t prefix_bytes = strlen(ETCD_GRPC_PREFIX);
-    if (!is_grpc) {
-        const uint8_t *slash = memchr(path.data + 1, '/', path.count - 1);
-        prefix_bytes = slash != NULL ? (size_t)(slash - path.data) + 1 : path.count;
-    }
-    struct bytes name = bytes_skip(path, prefix_bytes);
+    struct bytes path = exchange->path;
+    if (etcd_is_grpc(exchange)) return find_grpc_method(path);
+    const uint8_t *slash = memchr(path.data + 1, '/', path.count - 1);
+    if (slash == NULL) return NULL;
+    struct bytes name = bytes_skip(path, (size_t)(slash - path.data) + 1);
     for (size_t i = 0; i < TL_COUNT_OF(methods); i++) {
-        if (text_is(name, is_grpc ? methods[i].grpc_name : methods[i].gateway_name))
+        if (methods[i].gateway_name != NULL && text_is(name, methods[i].gateway_name))
             return &methods[i];
     }
     return NULL;
 }
 
-bool etcd_is_public(struct bytes path)
+bool etcd_has_grpc_call(struct bytes path)
 {
-    const struct method *method = find_method(path);
-    return method != NULL && method->is_public;
+    return find_grpc_method(path) != NULL;
 }
 
-bool etcd_streams_body(struct bytes path)
+bool etcd_is_public(const struct exchange *exchange)
 {
-    const struct method *method = is_grpc_path(path) ? find_method(path) : NULL;
-    return method != NULL && method->is_stream;
+    const struct method *method = find_method(exchange);
+    return method != NULL ? method->is_public : etcd_is_grpc(exchange);
+}
+
+/* An unknown call may be a stream, whose client waits for a response before it ends its request. */
+bool etcd_streams_body(const struct http_request *request, struct bytes path)
+{
+    if (!request_is_grpc(request)) return false;
+    const struct method *method = find_grpc_method(path);
+    return method == NULL || method->is_stream;
 }
 
 bool etcd_is_grpc(const struct exchange *exchange)
 {
-    return exchange->protocol->peek != NULL && is_grpc_path(exchange->path) &&
-           request_is_grpc(&exchange->request);
+    return exchange->protocol->peek != NULL && request_is_grpc(&exchange->request);
 }
 
 /* ---- responses ---- */
@@ -285,7 +294,7 @@ static enum etcd_status take_request(struct etcd_call *call)
 static enum etcd_status admit(const struct exchange *exchange, const struct method *method)
 {
     struct http_server *server = exchange->server;
-    if (is_grpc_path(exchange->path) && !etcd_is_grpc(exchange)) return ETCD_NOT_GRPC;
+    if (!etcd_is_grpc(exchange) && etcd_has_grpc_call(exchange->path)) return ETCD_NOT_GRPC;
     if (method == NULL) return ETCD_NO_CALL;
     if (http_is_sharded(server)) return ETCD_SHARDED;
     return http_has_cluster(server) && !exchange_is_elsewhere(exchange) ? ETCD_OK
@@ -298,7 +307,7 @@ void etcd_serve(struct exchange *exchange)
         respond_method(exchange, "POST");
         return;
     }
-    const struct method *method = find_method(exchange->path);
+    const struct method *method = find_method(exchange);
     struct etcd_call *call = exchange_alloc(exchange, sizeof *call);
     *call = (struct etcd_call){
         .exchange = exchange,

@@ -9,7 +9,6 @@
 
 #include "../compat/compat.h"
 
-#define ETCD_GRPC_PREFIX "/etcdserverpb."
 /* The maximum size of a request in protobuf. A JSON body may be larger, because of base64. */
 #define ETCD_REQUEST_BYTES_MAX (1536u * 1024u)
 #define ETCD_BODY_BYTES_MAX (ETCD_REQUEST_BYTES_MAX / 3 * 4 + HTTP_BODY_OVERHEAD_BYTES)
@@ -22,9 +21,11 @@ void etcd_health_serve(struct exchange *exchange);
 void etcd_respond_failure(struct exchange *exchange, const struct failure *failure);
 /* Returns whether the request is a gRPC call. No browser can send such a request. */
 bool etcd_is_grpc(const struct exchange *exchange);
-/* These functions return whether the call with this path needs no token, and whether it has a
- * stream of requests. */
-bool etcd_is_public(struct bytes path);
-bool etcd_streams_body(struct bytes path);
+/* Returns whether the path is that of a gRPC call that is implemented. */
+bool etcd_has_grpc_call(struct bytes path);
+/* Returns whether the call needs no token. An unknown gRPC call needs none to get its error. */
+bool etcd_is_public(const struct exchange *exchange);
+/* Returns whether an HTTP/2 request is a gRPC call that is served before its body has ended. */
+bool etcd_streams_body(const struct http_request *request, struct bytes path);
 
 #endif

@@ -14,6 +14,7 @@ bool http_is_open(const struct http_server *server)
 
 bool request_is_grpc(const struct http_request *request)
 {
+    if (!text_is(request->method, "POST")) return false;
     for (size_t i = 0; i < request->fields_count; i++) {
         const struct http_field *field = &request->fields[i];
         if (!text_is(field->name, "content-type")) continue;

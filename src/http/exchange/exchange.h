@@ -533,7 +533,7 @@ struct claim {
     struct bytes authorization; /* the value of one Authorization header, or of gRPC's `token` */
 };
 
-bool request_is_grpc(const struct http_request *request); /* checks Content-Type */
+bool request_is_grpc(const struct http_request *request); /* checks method and Content-Type */
 struct claim claim_of(const struct http_request *request);
 
 /* Returns whether the node admits requests without a token. */

@@ -277,7 +277,7 @@ static bool end_head(struct http2_call *call, bool has_body)
         call->is_overdrawn = true;
         head->failure = failure_of_err(TL_ERR_FULL);
     }
-    call->is_streamed = head->failure == NULL && router_streams_body(head->request.target);
+    call->is_streamed = head->failure == NULL && router_streams_body(&head->request);
     if (head->failure == NULL && head->has_length) head->failure = check_body(call, head->length);
     if (head->failure == NULL && has_body && head->expects_continue) http2_response_continue(call);
     call->state = CALL_BODY;

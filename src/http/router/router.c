@@ -51,7 +51,6 @@ static const struct route routes[] = {
     {"/v1/watch", false, FAMILY_WATCH, NEED_KEYS, watch_serve},
     {"/v1/leases", false, FAMILY_LEASES, NEED_KEYS, leases_serve},
     {LEASES_PREFIX, true, FAMILY_LEASES, NEED_KEYS, lease_serve},
-    {ETCD_GRPC_PREFIX, true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
     {"/v3/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
     {"/v3beta/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
     {"/v3alpha/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},
@@ -100,6 +99,9 @@ static const struct route routes[] = {
     {"/", false, FAMILY_OTHER, NEED_NONE, root_serve},
 };
 
+/* The route of all gRPC calls, whose paths are listed in etcd/call.c. */
+static const struct route grpc_route = {"/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve};
+
 static const struct route *route_of(struct bytes path)
 {
     for (size_t i = 0; i < TL_COUNT_OF(routes); i++) {
@@ -107,7 +109,7 @@ static const struct route *route_of(struct bytes path)
         bool is_valid_length = routes[i].is_prefix ? path.count >= count : path.count == count;
         if (is_valid_length && memcmp(path.data, routes[i].path, count) == 0) return &routes[i];
     }
-    return NULL;
+    return etcd_has_grpc_call(path) ? &grpc_route : NULL;
 }
 
 static size_t body_bytes_max(const struct http_server *server, enum http_family family)
@@ -148,15 +150,18 @@ bool router_is_health_check(struct bytes target)
     return family_of(target) == FAMILY_HEALTH;
 }
 
-bool router_streams_body(struct bytes target)
+bool router_streams_body(const struct http_request *request)
 {
-    return etcd_streams_body(target);
+    struct bytes path;
+    struct bytes query;
+    split_target(request->target, &path, &query);
+    return etcd_streams_body(request, path);
 }
 
 static const struct route *take_route(struct exchange *exchange)
 {
     split_target(exchange->request.target, &exchange->path, &exchange->query);
-    const struct route *route = route_of(exchange->path);
+    const struct route *route = etcd_is_grpc(exchange) ? &grpc_route : route_of(exchange->path);
     if (route != NULL) exchange->family = route->family;
     if (exchange->family == FAMILY_ETCD) exchange->respond_failure = etcd_respond_failure;
     return route;
@@ -185,8 +190,7 @@ static enum need need_of(const struct exchange *exchange, const struct route *ro
     if (route == NULL) return NEED_ADMIN;
     /* Without authentication, etcd's public calls must pass the checks against hostile web pages
      * like any other call. */
-    if (route->family == FAMILY_ETCD && !http_is_open(exchange->server) &&
-        etcd_is_public(exchange->path))
+    if (route->family == FAMILY_ETCD && !http_is_open(exchange->server) && etcd_is_public(exchange))
         return NEED_NONE;
     if (route->need == NEED_KEYS) return NEED_KEYS;
     if (!is_reading(exchange)) return NEED_ADMIN;

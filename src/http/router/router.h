@@ -18,7 +18,7 @@ void router_serve(struct exchange *exchange);
 void router_refuse(struct exchange *exchange, const struct failure *failure);
 /* Returns whether the resource reads its request body as a stream. A protocol with peek() then
  * serves the request as soon as its headers have arrived, with an empty body. */
-bool router_streams_body(struct bytes target);
+bool router_streams_body(const struct http_request *request);
 /* Returns whether a request target is a health check, which is served without TLS. */
 bool router_is_health_check(struct bytes target);
 /* Returns the largest body that the resource with this request target accepts. */

@@ -141,7 +141,7 @@ static void describe_route(const char *path, char *out_row, size_t row_bytes)
     }
     const char *read = probe("GET", sample.read_target, "", NULL);
     const char *write = probe(sample.method, sample.read_target, sample.headers, sample.body);
-    if (strncmp(path, "/v3", 3) == 0 || strcmp(path, ETCD_GRPC_PREFIX) == 0) {
+    if (strncmp(path, "/v3", 3) == 0) {
         write = "[depends on the call](etcd.md#secured-clusters)";
     }
     char reading[64] = "";
