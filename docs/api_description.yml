@@ -1198,6 +1198,12 @@ paths:
       tags: [node]
       summary: Reports whether the process serves requests; never depends on a quorum
       security: []
+      parameters:
+        - name: verbose
+          in: query
+          allowEmptyValue: true
+          description: Lists the check, in the format of etcd and Kubernetes
+          schema: {type: string}
       responses:
         '200': {$ref: '#/components/responses/Text'}
   /readyz:

@@ -12,7 +12,7 @@ static const char *const names[] = {
     "LIST_FORMAT", "LOG_FORMAT", "LOG_LEVEL", "LOG_RETAIN", "MAP_SIZE", "MAX_VALUE_SIZE",
     "PEER_LISTEN", "REPLICAS", "REQUEST_TIMEOUT", "SCRUB_INTERVAL", "SECRET_FILE", "SHARDS",
     "SKIP_START_CHECK", "START_TIMEOUT", "TENTATIVE_WRITES", "TLS_CERT", "TLS_CLIENT_CA", "TLS_KEY",
-    "VIEW",
+    "VIEW", "WATCH_PROGRESS_INTERVAL",
     /* The command line and scripts/lab use these. */
     "CA", "CLIENT_CERT", "CLIENT_KEY", "ENDPOINTS", "FENCE", "SHELL_HISTORY", "TOKEN_FILE", "BUILD",
     "LAB"};

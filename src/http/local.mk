@@ -30,7 +30,7 @@ libhttp_a_SOURCES += src/http/compat/causal.c src/http/compat/causal.h src/http/
     src/http/compat/key_value_store_shard.c src/http/compat/key_value_store_view.c \
     src/http/compat/keys.c src/http/compat/kvs.c
 libhttp_a_SOURCES += src/http/etcd/call.c src/http/etcd/call.h src/http/etcd/cluster.c \
-    src/http/etcd/errors.c src/http/etcd/etcd.h src/http/etcd/keys.c src/http/etcd/kv.c \
+    src/http/etcd/errors.c src/http/etcd/etcd.h src/http/etcd/health.c src/http/etcd/keys.c src/http/etcd/kv.c \
     src/http/etcd/lease.c src/http/etcd/reads.c src/http/etcd/sorter.c src/http/etcd/sorter.h \
     src/http/etcd/stream.c src/http/etcd/txn.c src/http/etcd/watch.c
 libhttp_a_SOURCES += src/http/router/browser.c src/http/router/router.c src/http/router/router.h

@@ -444,6 +444,8 @@ static enum tl_err open_http(struct program *program, struct tl_fault *out_fault
                                                .address = options->address,
                                                .version = TL_VERSION,
                                                .request_timeout_ns = options->request_timeout_ns,
+                                               .progress_interval_ns =
+                                                   options->progress_interval_ns,
                                                .value_bytes_max = options->value_bytes_max,
                                                .idempotency_records = options->idempotency_records,
                                                .connections_max = connections_max(options),

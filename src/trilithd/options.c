@@ -689,6 +689,10 @@ static enum tl_err get_limits(struct settings *settings, struct options *options
                        &options->request_timeout_ns);
     }
     if (err == TL_OK) {
+        err = get_time(settings, SETTING_WATCH_PROGRESS_INTERVAL, 30000000000u, 1000000000u, DAY_NS,
+                       &options->progress_interval_ns);
+    }
+    if (err == TL_OK) {
         err = get_time(settings, SETTING_START_TIMEOUT, 60000000000u, 0, 3600000000000u,
                        &options->start_timeout_ns);
     }

@@ -76,6 +76,7 @@ struct options {
     struct map_sizes maps_min; /* the sizes down to which machine_fit_maps() may reduce `maps` */
     bool has_reduced_maps;
     uint64_t request_timeout_ns;
+    uint64_t progress_interval_ns;
     uint64_t start_timeout_ns;
     uint64_t election_timeout_ns;
     uint32_t value_bytes_max;

@@ -129,6 +129,11 @@ static const struct {
                                  "TIME",
                                  {NULL, NULL},
                                  "Maximum time until a request gets a response (5s)"},
+    [SETTING_WATCH_PROGRESS_INTERVAL] = {"watch-progress-interval",
+                                         "TIME",
+                                         {NULL, NULL},
+                                         "Time between two notifications of an idle watch with "
+                                         "progress_notify in etcd's API (30s)"},
     [SETTING_START_TIMEOUT] =
         {"start-timeout",
          "TIME",

@@ -233,7 +233,7 @@ def operations(cluster, secured, isolated):
             *unable("/keys/animals", {"type": "PUT", "value": []}, Content_Type=js)],
         "get /keys/{key}": [*read("/keys/animals"), ask(400, "/keys/stone")],
         **key_value_store(unable, one, newborn, small),
-        "get /livez": [ask(200, "/livez"), ask(200, "/livez", at=newborn)],
+        "get /livez": [ask(200, "/livez"), ask(200, "/livez?verbose="), ask(200, "/livez", at=newborn)],
         "get /readyz": [ask(200, "/readyz"), ask(200, "/readyz?verbose="), ask(503, "/readyz", at=newborn),
                         ask(503, "/readyz?verbose=", at=newborn), lambda: wait_unconfirmed(isolated),
                         ask(503, "/readyz?verbose=", at=isolated)],

@@ -137,6 +137,8 @@ def bad_json():
             check_limits(client)
             for name in CALLS:
                 for body in (b"[]", b"1", b"null", b"{}x", b'{"a":"\\u12"}', b'{"a":1,}', b"\0", b"[" * 100000, b'{"a":' * 100000):
+                    if name in STREAMS and body == b"{}x":       # The first request of this stream is valid.
+                        continue
                     expect_error(client.post(name, body), INVALID)
                     assert client.status == 400
             whole = to_json(TXN)

@@ -23,8 +23,9 @@ struct http_server_options {
     const char *address;         /* this node's address, for Trilith-Node; borrowed until destroy */
     const char *version;         /* the program's version; static, without quotes */
     uint64_t request_timeout_ns; /* --request-timeout, 5 s */
-    uint32_t value_bytes_max;    /* --max-value-size, 1 MiB */
-    uint32_t idempotency_records; /* --idempotency-records, 262,144 */
+    uint64_t progress_interval_ns; /* --watch-progress-interval, 30 s */
+    uint32_t value_bytes_max;      /* --max-value-size, 1 MiB */
+    uint32_t idempotency_records;  /* --idempotency-records, 262,144 */
     uint32_t connections_max; /* the connection limit, which leaves descriptors for other uses */
     /* --client-memory (256 MiB), the limit for incomplete bodies and unsent responses. */
     size_t held_bytes_max;

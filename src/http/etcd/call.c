@@ -13,6 +13,7 @@ struct method {
     bool is_stream; /* true if the client sends a stream of requests */
     /* True if the call needs no token, because clients send it before they have one. */
     bool is_public;
+    bool is_health_check; /* true if the call needs neither TLS nor a replica */
 };
 
 #define METHOD(grpc, gateway, type, handler)                                                 \
@@ -41,6 +42,12 @@ static const struct method methods[] = {
      .is_public = true},
     {METHOD("/etcdserverpb.Maintenance/Status", "maintenance/status", empty, serve_status)},
     {METHOD("/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", alarm_request, serve_alarm)},
+    {METHOD("/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", empty,
+            serve_defragment)},
+    {METHOD("/grpc.health.v1.Health/Check", NULL, health_request, serve_health_check),
+     .is_public = true, .is_health_check = true},
+    {METHOD("/grpc.health.v1.Health/Watch", NULL, health_request, serve_health_watch),
+     .is_public = true, .is_health_check = true},
     {METHOD("/etcdserverpb.Auth/Authenticate", "auth/authenticate", authenticate_request,
             serve_authenticate),
      .is_public = true},
@@ -54,7 +61,7 @@ static const struct method *find_grpc_method(struct bytes path)
     return NULL;
 }
 
-/* Returns the method of a request, or NULL. The gateway's paths begin with a version such as /v3/. */
+/* Returns the method of a request, or NULL. A gateway path begins with a version such as /v3/. */
 static const struct method *find_method(const struct exchange *exchange)
 {
     struct bytes path = exchange->path;
@@ -72,6 +79,12 @@ static const struct method *find_method(const struct exchange *exchange)
 bool etcd_has_grpc_call(struct bytes path)
 {
     return find_grpc_method(path) != NULL;
+}
+
+bool etcd_is_health_check(struct bytes path)
+{
+    const struct method *method = find_grpc_method(path);
+    return method != NULL && method->is_health_check;
 }
 
 bool etcd_is_public(const struct exchange *exchange)
@@ -266,7 +279,7 @@ void *call_decode(const struct etcd_call *call, struct bytes source, struct mess
     return NULL;
 }
 
-static enum etcd_status take_request(struct etcd_call *call)
+static enum etcd_status take_request(struct etcd_call *call, bool is_stream)
 {
     struct exchange *exchange = call->exchange;
     struct bytes body = exchange->request.body;
@@ -277,6 +290,8 @@ static enum etcd_status take_request(struct etcd_call *call)
         }
         if (body.data[0] != 0) return ETCD_COMPRESSED;
         body = bytes_skip(body, GRPC_PREFIX_BYTES);
+    } else if (is_stream) {
+        body = json_split_first(body, &call->unread);
     }
     if (!exchange_reserve(exchange, body.count)) return ETCD_OVERLOADED;
     struct message_arena arena = {.pool = exchange->pool};
@@ -296,6 +311,7 @@ static enum etcd_status admit(const struct exchange *exchange, const struct meth
     struct http_server *server = exchange->server;
     if (!etcd_is_grpc(exchange) && etcd_has_grpc_call(exchange->path)) return ETCD_NOT_GRPC;
     if (method == NULL) return ETCD_NO_CALL;
+    if (method->is_health_check) return ETCD_OK;
     if (http_is_sharded(server)) return ETCD_SHARDED;
     return http_has_cluster(server) && !exchange_is_elsewhere(exchange) ? ETCD_OK
                                                                         : ETCD_NOT_EXECUTED;
@@ -319,7 +335,8 @@ void etcd_serve(struct exchange *exchange)
     enum etcd_status status = admit(exchange, method);
     if (status == ETCD_OK) {
         call->request_type = method->request_type;
-        if (!method->is_stream || call->encoding == ENCODING_JSON) status = take_request(call);
+        if (!method->is_stream || call->encoding == ENCODING_JSON)
+            status = take_request(call, method->is_stream);
     }
     if (status == ETCD_OK) {
         method->serve(call);

@@ -81,6 +81,9 @@ struct etcd_error {
       "the response would exceed 128 MiB; read the range in pages with a limit")                   \
     X(ETCD_EXECUTED_LARGE, GRPC_RESOURCE_EXHAUSTED,                                                \
       "the writes were executed, but the response would exceed 128 MiB")                           \
+    X(ETCD_DEFRAG_FAILED, GRPC_FAILED_PRECONDITION,                                                \
+      "the table was not rewritten; the event defrag_failed in the node's log has the reason")     \
+    X(ETCD_NO_SERVICE, GRPC_NOT_FOUND, "unknown service; the name of the service must be empty")   \
     X(ETCD_NO_CALL, GRPC_UNIMPLEMENTED, "Trilith does not implement this call; see docs/etcd.md")  \
     X(ETCD_NOT_GRPC, GRPC_UNIMPLEMENTED,                                                           \
       "this path needs gRPC over HTTP/2; the JSON gateway is under /v3")                           \
@@ -109,6 +112,7 @@ struct etcd_call {
     const ProtobufCMessageDescriptor *request_type;
     enum encoding encoding; /* protobuf for gRPC, JSON for the gateway */
     void *request;          /* the decoded request; NULL for a gRPC stream */
+    struct bytes unread;    /* the gateway's further requests of a stream, which follow `request` */
     Etcd__Header header;    /* the header of the response */
     /* True if a write may have taken effect, so that a later error has an unknown outcome. */
     bool has_written;
@@ -169,6 +173,10 @@ void *call_stream_take(struct etcd_call *call, h2o_mem_pool_t *pool);
 bool call_stream_is_full(const struct etcd_call *call);
 /* Sends a response. If memory is short, the stream is stopped instead. */
 void call_stream_send(struct etcd_call *call, const void *response);
+/* These functions are the two steps of call_stream_send(). Large responses that follow each other
+ * should be encoded into one text, because each sending copies the queue. */
+void call_stream_encode(const struct etcd_call *call, struct text *text, const void *response);
+void call_stream_send_encoded(struct etcd_call *call, struct bytes responses);
 /* These functions stop the stream, unless it is already stopped. The stream ends after the queued
  * responses have been sent. */
 void call_stream_end(struct etcd_call *call, enum etcd_status status);
@@ -250,6 +258,9 @@ void serve_leases(struct etcd_call *call);
 void serve_members(struct etcd_call *call);
 void serve_status(struct etcd_call *call);
 void serve_alarm(struct etcd_call *call);
+void serve_defragment(struct etcd_call *call);
+void serve_health_check(struct etcd_call *call);
+void serve_health_watch(struct etcd_call *call);
 void serve_authenticate(struct etcd_call *call);
 
 #endif

@@ -1,4 +1,4 @@
-/* cluster.c - the calls MemberList, Status, Alarm and Authenticate, and /version and /health. */
+/* cluster.c - the calls MemberList, Status, Alarm, Defragment and Authenticate, and /version. */
 
 #include "call.h"
 
@@ -74,6 +74,46 @@ void serve_alarm(struct etcd_call *call)
     call_respond(call, &response);
 }
 
+/* Responds to Defragment when the rewrite of the table has ended. */
+static void await_defrag(struct exchange *exchange)
+{
+    struct etcd_call *call = exchange->etcd_call;
+    struct node_status status;
+    node_get_status(exchange->server->node, &status);
+    if (exchange->server->state != SERVER_OPEN) {
+        call_fail(call, ETCD_UNKNOWN);
+    } else if (status.defrag.is_running) {
+        exchange_sleep(exchange, await_defrag);
+    } else if (status.defrag.error[0] != '\0') {
+        call_fail(call, ETCD_DEFRAG_FAILED);
+    } else {
+        Etcd__HeaderResponse response = ETCD__HEADER_RESPONSE__INIT;
+        response.header = call_header(call, call_revision(call));
+        call_respond(call, &response);
+    }
+}
+
+/* Serves Defragment. If a rewrite is already running, the call shares its outcome. */
+void serve_defragment(struct etcd_call *call)
+{
+    struct exchange *exchange = call->exchange;
+    bool is_admin = exchange_is_admin(exchange);
+    exchange_begin_audit(exchange, !is_admin);
+    if (!is_admin) {
+        respond_denial(exchange, REFUSAL_ADMIN_RIGHT);
+        return;
+    }
+    struct node_status status;
+    node_get_status(exchange->server->node, &status);
+    enum tl_err err =
+        status.defrag.is_running ? TL_OK : node_defrag(exchange->server->node, NODE_DATA_GROUP);
+    if (err == TL_OK) {
+        exchange_sleep(exchange, await_defrag);
+    } else {
+        call_fail(call, err == TL_ERR_NO_SPACE ? ETCD_NO_SPACE : ETCD_NOT_EXECUTED);
+    }
+}
+
 /* Serves Authenticate. The user is the name of a token, and the password is the token's secret. */
 void serve_authenticate(struct etcd_call *call)
 {
@@ -107,53 +147,15 @@ void serve_authenticate(struct etcd_call *call)
     call_respond(call, &response);
 }
 
-/* ---- plain HTTP ---- */
-
-static bool take_get(struct exchange *exchange)
-{
-    bool is_get = exchange->method == METHOD_GET || exchange->method == METHOD_HEAD;
-    if (!is_get) respond_method(exchange, "GET, HEAD");
-    return is_get;
-}
-
-static void respond_literal(struct exchange *exchange, int status, const char *json)
-{
-    respond(exchange, status, bytes_of("application/json"), bytes_of(json));
-}
+/* ---- GET /version ---- */
 
 void etcd_version_serve(struct exchange *exchange)
 {
-    if (!take_get(exchange)) return;
-    respond_literal(exchange, 200,
-                    "{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION
-                    "\"}");
-}
-
-static void on_health(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
-{
-    (void)reader;
-    if (err == TL_OK) {
-        respond_literal(exchange, 200, "{\"health\":\"true\"}");
-    } else {
-        respond_literal(exchange, 503, "{\"health\":\"false\"}");
-    }
-}
-
-void etcd_health_serve(struct exchange *exchange)
-{
-    struct http_server *server = exchange->server;
-    if (!take_get(exchange)) return;
-    if (http_has_cluster(server) && http_is_sharded(server)) {
-        respond_literal(exchange, 503,
-                        "{\"health\":\"false\",\"reason\":\"a cluster with shards does not have "
-                        "etcd's API; use /readyz\"}");
+    if (exchange->method != METHOD_GET && exchange->method != METHOD_HEAD) {
+        respond_method(exchange, "GET, HEAD");
         return;
     }
-    if (!http_has_cluster(server) || exchange_is_elsewhere(exchange) ||
-        node_is_restoring(server->node)) {
-        on_health(exchange, TL_ERR_STARTING, NULL);
-        return;
-    }
-    exchange->is_authorized = true; /* no key is read */
-    exchange_view(exchange, on_health);
+    respond(exchange, 200, bytes_of("application/json"),
+            bytes_of("{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION
+                     "\"}"));
 }

@@ -23,6 +23,8 @@ void etcd_respond_failure(struct exchange *exchange, const struct failure *failu
 bool etcd_is_grpc(const struct exchange *exchange);
 /* Returns whether the path is that of a gRPC call that is implemented. */
 bool etcd_has_grpc_call(struct bytes path);
+/* Returns whether the path is that of a call of gRPC's service Health. */
+bool etcd_is_health_check(struct bytes path);
 /* Returns whether the call needs no token. An unknown gRPC call needs none to get its error. */
 bool etcd_is_public(const struct exchange *exchange);
 /* Returns whether an HTTP/2 request is a gRPC call that is served before its body has ended. */

@@ -283,7 +283,7 @@ static void renew_once(struct etcd_call *call)
 void serve_keep_alive(struct etcd_call *call)
 {
     if (!exchange_authorize_leases(call->exchange)) return;
-    if (call->encoding == ENCODING_JSON) {
+    if (call->encoding == ENCODING_JSON && call->unread.count == 0) {
         renew_once(call);
         return;
     }

@@ -1,7 +1,7 @@
-/* stream.c - the streams of Watch and LeaseKeepAlive.
+/* stream.c - the calls with a stream of responses, such as Watch and LeaseKeepAlive.
  *
- * Encoded responses wait in exchange->kept until the last piece has been sent. A stream of the JSON
- * gateway has one request, which is the body.
+ * Encoded responses wait in exchange->kept until the last piece has been sent. The JSON gateway
+ * receives the whole body first, which is a sequence of requests.
  */
 
 #include "call.h"
@@ -64,27 +64,39 @@ static bool enqueue(struct exchange *exchange, struct bytes response)
     return true;
 }
 
+void call_stream_encode(const struct etcd_call *call, struct text *text, const void *response)
+{
+    static const uint8_t prefix[GRPC_PREFIX_BYTES];
+    size_t begin = text->count;
+    bool is_json = call->encoding == ENCODING_JSON;
+    text_add(text, is_json ? bytes_of("{\"result\":") : bytes_make(prefix, sizeof prefix));
+    message_add(text, call->encoding, response, NULL);
+    if (is_json) {
+        text_add_string(text, "}\n");
+    } else {
+        put_u32_be((uint8_t *)text->data + begin + 1,
+                   (uint32_t)(text->count - begin - GRPC_PREFIX_BYTES));
+    }
+}
+
+void call_stream_send_encoded(struct etcd_call *call, struct bytes responses)
+{
+    if (call->stream->is_stopped) return;
+    /* After this error a client resumes on another connection, and loses nothing. */
+    if (!enqueue(call->exchange, responses)) call_stream_end(call, ETCD_NOT_EXECUTED);
+    flush(call);
+}
+
 /* The text uses a temporary pool, because the exchange's pool is not freed until the stream
  * ends. */
 void call_stream_send(struct etcd_call *call, const void *response)
 {
-    static const uint8_t prefix[GRPC_PREFIX_BYTES];
-    if (call->stream->is_stopped) return;
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     struct text text = text_make(&pool, TEXT_BYTES);
-    bool is_json = call->encoding == ENCODING_JSON;
-    text_add(&text, is_json ? bytes_of("{\"result\":") : bytes_make(prefix, sizeof prefix));
-    message_add(&text, call->encoding, response, NULL);
-    if (is_json) {
-        text_add_string(&text, "}\n");
-    } else {
-        put_u32_be((uint8_t *)text.data + 1, (uint32_t)(text.count - GRPC_PREFIX_BYTES));
-    }
-    /* After this error a client resumes on another connection, and loses nothing. */
-    if (!enqueue(call->exchange, text_bytes(&text))) call_stream_end(call, ETCD_NOT_EXECUTED);
+    call_stream_encode(call, &text, response);
+    call_stream_send_encoded(call, text_bytes(&text));
     h2o_mem_clear_pool(&pool);
-    flush(call);
 }
 
 bool call_stream_is_full(const struct etcd_call *call)
@@ -137,6 +149,14 @@ static void *refuse_input(struct etcd_call *call, enum etcd_status status)
     return NULL;
 }
 
+/* Returns whether the next request has to wait for a later turn, in which `proceed` is called. */
+static bool must_pause(struct exchange *exchange)
+{
+    if (http_turn_has_budget(exchange->server)) return false;
+    if (!stream_is_busy(exchange)) exchange_pause(exchange, proceed);
+    return true;
+}
+
 static void *take_grpc(struct etcd_call *call, h2o_mem_pool_t *pool)
 {
     struct exchange *exchange = call->exchange;
@@ -152,10 +172,7 @@ static void *take_grpc(struct etcd_call *call, h2o_mem_pool_t *pool)
     if (input.count < bytes) {
         return has_ended && input.count > 0 ? refuse_input(call, ETCD_BAD_PROTOBUF) : NULL;
     }
-    if (!http_turn_has_budget(exchange->server)) {
-        if (!stream_is_busy(exchange)) exchange_pause(exchange, proceed);
-        return NULL;
-    }
+    if (must_pause(exchange)) return NULL;
     exchange_use_turn(exchange, REQUEST_COST_BYTES + bytes);
     struct message_arena arena = {.pool = pool};
     enum etcd_status status;
@@ -166,12 +183,24 @@ static void *take_grpc(struct etcd_call *call, h2o_mem_pool_t *pool)
     return request != NULL ? request : refuse_input(call, status);
 }
 
+static void *take_json(struct etcd_call *call, h2o_mem_pool_t *pool)
+{
+    if (call->request != NULL) return TL_TAKE(&call->request);
+    call->stream->has_input_ended = call->unread.count == 0;
+    if (call->unread.count == 0 || must_pause(call->exchange)) return NULL;
+    struct bytes source = json_split_first(call->unread, &call->unread);
+    exchange_use_turn(call->exchange, REQUEST_COST_BYTES + source.count);
+    if (source.count > HTTP_STREAMED_BYTES) return refuse_input(call, ETCD_TOO_LARGE);
+    struct message_arena arena = {.pool = pool};
+    enum etcd_status status;
+    void *request = call_decode(call, source, &arena, &status);
+    return request != NULL ? request : refuse_input(call, status);
+}
+
 void *call_stream_take(struct etcd_call *call, h2o_mem_pool_t *pool)
 {
     if (call->stream->is_stopped || call_stream_is_full(call)) return NULL;
-    if (call->encoding == ENCODING_PROTOBUF) return take_grpc(call, pool);
-    call->stream->has_input_ended = true;
-    return TL_TAKE(&call->request);
+    return call->encoding == ENCODING_PROTOBUF ? take_grpc(call, pool) : take_json(call, pool);
 }
 
 void call_stream_begin(struct etcd_call *call, struct call_stream *stream)

@@ -1,8 +1,9 @@
 /* watch.c - etcd's Watch call, a stream that carries many watches.
  *
- * Requests are handled in order. A create request waits for a linearizable read, and later requests
- * wait behind it. A client resumes after the last revision that it was told, so no message may have
- * a revision above an event that is still to come, or below one that has been sent.
+ * Requests are handled in order. A create request waits for a linearizable read, a progress request
+ * may wait for a causal read, and later requests wait behind them. A client resumes after the last
+ * revision that it was told, so no message may have a revision above an event that is still to
+ * come, or below one that has been sent.
  */
 
 #include <search.h>
@@ -15,7 +16,11 @@
 /* A create request waits this long for a leader, as an open watch does. A Go client cancels all
  * watches of a stream that ends for lack of a leader, so an election must not end it. */
 #define LEADER_WAIT_NS 3000000000ull
-#define TREE_NODE_BYTES 160u /* the memory of a watch in the tree of ids and in the node */
+/* The events of a fragment have at most this size, unless it has only one event. gRPC's clients
+ * refuse messages above 4 MiB by default. */
+#define FRAGMENT_BYTES (1024u * 1024u)
+#define RESPONSE_OVERHEAD_BYTES 256u /* the usual size of a response without its events */
+#define TREE_NODE_BYTES 160u         /* the memory of a watch in the tree of ids and in the node */
 
 struct watches;
 
@@ -23,10 +28,12 @@ struct etcd_watch {
     int64_t id;
     struct watches *watches;
     struct node_watch node_watch;
-    int64_t start; /* the first revision that the client wants */
-    uint64_t told; /* the revision of the last message sent to the client */
+    int64_t start;    /* the first revision that the client wants */
+    uint64_t told;    /* the revision of the last message sent to the client */
+    uint64_t sent_ns; /* the time of that message, or of the watch's creation */
     bool has_id;
     bool wants_progress;
+    bool wants_fragments;
     bool skips[2]; /* the event types to skip, indexed by Etcd__Filter */
     h2o_linklist_t link;
     h2o_linklist_t blocked;
@@ -42,6 +49,7 @@ struct watches {
     size_t held_bytes;
     int64_t next_id;
     struct etcd_watch *created; /* the new watch that waits for `read`, or NULL */
+    bool is_reading;            /* true while a request waits for `read` */
     struct node_read read;
     uint64_t progress_revision; /* the revision that a progress_request waits for, or 0 */
     uint64_t notify_ns;
@@ -87,10 +95,8 @@ static void destroy_watch(struct etcd_watch *watch)
 static void on_stop(struct etcd_call *call)
 {
     struct watches *watches = call->state;
-    if (watches->created != NULL) {
-        node_read_cancel(node_of(watches), &watches->read);
-        destroy_watch(TL_TAKE(&watches->created));
-    }
+    if (watches->is_reading) node_read_cancel(node_of(watches), &watches->read);
+    if (watches->created != NULL) destroy_watch(TL_TAKE(&watches->created));
     while (!h2o_linklist_is_empty(&watches->all)) {
         destroy_watch(TL_CONTAINER_OF(watches->all.next, struct etcd_watch, link));
     }
@@ -106,13 +112,10 @@ static Etcd__WatchResponse make_response(struct watches *watches, int64_t id, ui
     return response;
 }
 
-/* Sends a watch's cancellation. A gateway stream also ends, because it has only one watch and its
- * clients notice only the end of the stream. */
 static void send_canceled(struct watches *watches, Etcd__WatchResponse *response)
 {
     response->canceled = true;
     call_stream_send(watches->call, response);
-    if (watches->call->encoding == ENCODING_JSON) call_stream_end(watches->call, ETCD_OK);
 }
 
 static void refuse_create(struct watches *watches, const char *reason)
@@ -196,6 +199,17 @@ static void add_event(struct text *text, enum encoding encoding, const struct ev
     message_add_element(text, encoding, FIELD_EVENTS, &message.base);
 }
 
+static void add_events_response(const struct etcd_watch *watch, struct text *responses,
+                                struct bytes elements, bool is_fragment)
+{
+    Etcd__WatchResponse response = make_response(watch->watches, watch->id, watch->told);
+    response.fragment = is_fragment;
+    message_set_elements(responses->pool, &response.base, FIELD_EVENTS, elements);
+    call_stream_encode(watch->watches->call, responses, &response);
+}
+
+/* Sends the events in one response, or in fragments. Only the last revision of the events can be
+ * large, so all fragments have the same header. */
 static void on_events(struct node_watch *node_watch, uint32_t place, struct bytes events)
 {
     struct etcd_watch *watch = TL_CONTAINER_OF(node_watch, struct etcd_watch, node_watch);
@@ -205,18 +219,26 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     struct text text = text_make(&pool, events.count);
+    struct text responses = text_make(&pool, events.count + RESPONSE_OVERHEAD_BYTES);
+    size_t begin = 0; /* the offset in `text` of the first event that is not in a response yet */
     struct reader reader = reader_make(events);
     for (struct event event; event_next(&reader, &event);) {
         if (watch->skips[event.row.count > 0 ? ETCD__FILTER__NOPUT : ETCD__FILTER__NODELETE])
             continue;
+        size_t end = text.count;
         add_event(&text, call->encoding, &event);
         watch->told = event.revision;
+        if (watch->wants_fragments && end > begin && text.count - begin > FRAGMENT_BYTES) {
+            add_events_response(watch, &responses, bytes_make(text.data + begin, end - begin),
+                                true);
+            begin = end;
+        }
     }
     resume(watch);
     if (text.count > 0) {
-        Etcd__WatchResponse response = make_response(watch->watches, watch->id, watch->told);
-        message_set_elements(&pool, &response.base, FIELD_EVENTS, text_bytes(&text));
-        call_stream_send(call, &response);
+        watch->sent_ns = http_now_ns();
+        add_events_response(watch, &responses, bytes_skip(text_bytes(&text), begin), false);
+        call_stream_send_encoded(call, text_bytes(&responses));
     }
     h2o_mem_clear_pool(&pool);
 }
@@ -249,6 +271,17 @@ static uint64_t position_of(const struct etcd_watch *watch)
     return node_watch_position(node_of(watch->watches), &watch->node_watch, 0);
 }
 
+/* Returns whether the watch should be notified of its position: at once if that has risen, and
+ * otherwise after an interval of silence, which shows the client that its stream works. */
+static bool is_notification_due(const struct etcd_watch *watch, uint64_t position, uint64_t now_ns)
+{
+    const struct http_server *server = watch->watches->call->exchange->server;
+    if (!watch->wants_progress || position < TL_MAX(watch->told, (uint64_t)watch->start - 1))
+        return false;
+    return (position > watch->told && position >= (uint64_t)watch->start) ||
+           now_ns >= watch->sent_ns + server->options.progress_interval_ns;
+}
+
 static void maybe_notify(struct watches *watches)
 {
     uint64_t now_ns = http_now_ns();
@@ -259,9 +292,9 @@ static void maybe_notify(struct watches *watches)
         struct etcd_watch *watch = TL_CONTAINER_OF(link, struct etcd_watch, link);
         uint64_t position = position_of(watch);
         if (call_stream_is_full(watches->call)) return;
-        if (!watch->wants_progress || position <= watch->told || position < (uint64_t)watch->start)
-            continue;
+        if (!is_notification_due(watch, position, now_ns)) continue;
         watch->told = position;
+        watch->sent_ns = now_ns;
         Etcd__WatchResponse response = make_response(watches, watch->id, position);
         call_stream_send(watches->call, &response);
         if (watches->stream.is_stopped) return;
@@ -296,7 +329,7 @@ static void maybe_respond_progress(struct watches *watches)
     call_stream_send(watches->call, &response);
 }
 
-/* ---- creating a watch ---- */
+/* ---- requests that wait for a read ---- */
 
 static void proceed(struct etcd_call *call);
 
@@ -311,6 +344,7 @@ static void open_watch(struct watches *watches, struct etcd_watch *watch)
     void *inserted = tsearch(watch, &watches->by_id, compare_ids);
     TL_ASSERT(inserted != NULL);
     h2o_linklist_insert(&watches->all, &watch->link);
+    watch->sent_ns = http_now_ns();
     if (watch->start == 0) watch->start = (int64_t)state->revision + 1;
     Etcd__WatchResponse response = make_response(watches, watch->id, state->revision);
     response.created = true;
@@ -331,14 +365,50 @@ static void open_watch(struct watches *watches, struct etcd_watch *watch)
 static void on_read_ready(struct node_read *read, enum tl_err err)
 {
     struct watches *watches = TL_CONTAINER_OF(read, struct watches, read);
-    struct etcd_watch *watch = TL_TAKE(&watches->created);
+    watches->is_reading = false;
     if (err != TL_OK || !node_read_is_valid(node_of(watches), read)) {
-        destroy_watch(watch);
         call_stream_end(watches->call, ETCD_NOT_EXECUTED);
-        return;
+    } else if (watches->created != NULL) {
+        open_watch(watches, TL_TAKE(&watches->created));
+    } else {
+        watches->progress_revision = call_revision(watches->call);
     }
-    open_watch(watches, watch);
     if (!watches->stream.is_stopped) proceed(watches->call);
+}
+
+/* Starts a read, after which on_read_ready() finishes the request. Returns true if the read is
+ * ready at once, so that on_read_ready() will not be called. */
+static bool begin_read(struct watches *watches, enum node_consistency consistency,
+                       uint64_t causal_token_us)
+{
+    struct http_server *server = watches->call->exchange->server;
+    watches->read = (struct node_read){
+        .group = NODE_DATA_GROUP,
+        .consistency = consistency,
+        .causal_token_us = causal_token_us,
+        .deadline_ns = http_now_ns() + LEADER_WAIT_NS,
+        .is_patient = true,
+        .on_ready = on_read_ready,
+    };
+    bool is_ready;
+    if (node_read(server->node, &watches->read, &is_ready) != TL_OK) {
+        call_stream_end(watches->call, ETCD_NOT_EXECUTED);
+        return false;
+    }
+    watches->is_reading = !is_ready;
+    pump_wake(server->pump);
+    return is_ready;
+}
+
+/* A follower usually responds to a write before it applies the write, whereas etcd applies it
+ * first. So a progress request waits for the writes to which this node has responded. */
+static void begin_progress(struct watches *watches)
+{
+    const struct http_server *server = watches->call->exchange->server;
+    uint64_t written_us = server->written_time_us;
+    if (node_applied_time_us(server->node, NODE_DATA_GROUP) >= written_us ||
+        begin_read(watches, NODE_CAUSAL, written_us))
+        watches->progress_revision = call_revision(watches->call);
 }
 
 /* Allocates a watch for a create request. Returns NULL if memory is short. */
@@ -366,6 +436,7 @@ static struct etcd_watch *create_watch(struct watches *watches, const Etcd__Watc
         .start = request->start_revision,
         .has_id = request->watch_id != 0,
         .wants_progress = request->progress_notify,
+        .wants_fragments = request->fragment,
     };
     memcpy(watch->bounds, range.start.data, range.start.count);
     if (range.end.count > 0)
@@ -396,7 +467,6 @@ static const char *check_create(const struct watches *watches, const Etcd__Watch
 static void begin_create(struct watches *watches, const Etcd__WatchCreate *request,
                          h2o_mem_pool_t *pool)
 {
-    struct http_server *server = watches->call->exchange->server;
     struct bytes key = request->key.len > 0 ? bytes_of_field(request->key) : bytes_make("", 1);
     struct key_range range = key_range_make(pool, field_of_bytes(key), request->range_end);
     const char *reason = check_create(watches, request, key, range);
@@ -404,18 +474,12 @@ static void begin_create(struct watches *watches, const Etcd__WatchCreate *reque
         refuse_create(watches, reason);
         return;
     }
-    watches->read = (struct node_read){
-        .group = NODE_DATA_GROUP,
-        .deadline_ns = http_now_ns() + LEADER_WAIT_NS,
-        .is_patient = true,
-        .on_ready = on_read_ready,
-    };
     watches->created = create_watch(watches, request, range);
-    bool is_ready; /* unused, because a linearizable read is never ready at once */
-    if (watches->created == NULL || node_read(server->node, &watches->read, &is_ready) != TL_OK) {
+    if (watches->created == NULL) {
         call_stream_end(watches->call, ETCD_NOT_EXECUTED);
+    } else {
+        (void)begin_read(watches, NODE_LINEARIZABLE, 0); /* never ready at once */
     }
-    pump_wake(server->pump);
 }
 
 /* ---- requests ---- */
@@ -433,16 +497,25 @@ static void cancel(struct watches *watches, int64_t id)
 static bool handle_next(struct watches *watches, h2o_mem_pool_t *pool)
 {
     const Etcd__WatchRequest *request =
-        watches->created == NULL ? call_stream_take(watches->call, pool) : NULL;
+        !watches->is_reading ? call_stream_take(watches->call, pool) : NULL;
     if (request == NULL || !check_caller(watches->call)) return false;
     if (request->is_case == ETCD__WATCH_REQUEST__IS_CREATE_REQUEST) {
         begin_create(watches, request->create_request, pool);
     } else if (request->is_case == ETCD__WATCH_REQUEST__IS_CANCEL_REQUEST) {
         cancel(watches, request->cancel_request->watch_id);
     } else if (request->is_case == ETCD__WATCH_REQUEST__IS_PROGRESS_REQUEST) {
-        watches->progress_revision = call_revision(watches->call);
+        begin_progress(watches);
     }
     return true;
+}
+
+/* Ends a stream that can have no further response. Java's client half-closes a stream instead of
+ * canceling it, and the gateway's clients notice a canceled watch only by the end of the stream. */
+static void maybe_end(struct watches *watches)
+{
+    if (watches->stream.has_input_ended && h2o_linklist_is_empty(&watches->all) &&
+        watches->progress_revision == 0)
+        call_stream_end(watches->call, ETCD_OK);
 }
 
 static void proceed(struct etcd_call *call)
@@ -460,6 +533,7 @@ static void proceed(struct etcd_call *call)
     h2o_mem_clear_pool(&pool);
     maybe_notify(watches);
     maybe_respond_progress(watches);
+    maybe_end(watches);
 }
 
 void serve_watch(struct etcd_call *call)

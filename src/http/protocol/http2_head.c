@@ -158,7 +158,7 @@ void http2_head_add(struct http2_head *head, h2o_mem_pool_t *pool, struct http_f
     if (refusal != REFUSAL_NONE) head->failure = failure_of_refusal(refusal);
 }
 
-void http2_head_end(struct http2_head *head)
+void http2_head_end(struct http2_head *head, bool needs_host)
 {
     const uint32_t necessary = SEEN_METHOD | SEEN_SCHEME | SEEN_PATH;
     if (head->request.target.count == 0) head->request.target = bytes_of("");
@@ -166,6 +166,7 @@ void http2_head_end(struct http2_head *head)
     if ((head->seen & necessary) != necessary) {
         head->failure = failure_of_refusal(REFUSAL_PSEUDO_FIELD);
     } else if ((head->seen & (SEEN_AUTHORITY | SEEN_HOST)) == 0) {
-        head->failure = failure_of_refusal(REFUSAL_HOST);
+        head->request.host = bytes_of("");
+        if (needs_host) head->failure = failure_of_refusal(REFUSAL_HOST);
     }
 }

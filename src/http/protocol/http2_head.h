@@ -30,6 +30,6 @@ struct http2_head {
 /* Copies the field into the pool, or sets head->failure. Ignores all fields after a failure. */
 void http2_head_add(struct http2_head *head, h2o_mem_pool_t *pool, struct http_field field);
 /* Sets head->failure if a necessary field is missing. */
-void http2_head_end(struct http2_head *head);
+void http2_head_end(struct http2_head *head, bool needs_host);
 
 #endif

@@ -265,7 +265,8 @@ static bool end_head(struct http2_call *call, bool has_body)
 {
     struct http2_session *session = call->session;
     struct http2_head *head = &call->head;
-    http2_head_end(head);
+    /* Load balancers send their health checks without a host. */
+    http2_head_end(head, !router_is_health_check(head->request.target));
     http2_call_count(call);
     identify_stranger(call);
     if (!reserve(call, 0)) {

@@ -99,8 +99,14 @@ static const struct route routes[] = {
     {"/", false, FAMILY_OTHER, NEED_NONE, root_serve},
 };
 
-/* The route of all gRPC calls, whose paths are listed in etcd/call.c. */
+/* The routes of the gRPC calls, whose paths are listed in etcd/call.c. */
 static const struct route grpc_route = {"/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve};
+static const struct route grpc_health_route = {"/", true, FAMILY_HEALTH, NEED_KEYS, etcd_serve};
+
+static const struct route *grpc_route_of(struct bytes path)
+{
+    return etcd_is_health_check(path) ? &grpc_health_route : &grpc_route;
+}
 
 static const struct route *route_of(struct bytes path)
 {
@@ -109,7 +115,7 @@ static const struct route *route_of(struct bytes path)
         bool is_valid_length = routes[i].is_prefix ? path.count >= count : path.count == count;
         if (is_valid_length && memcmp(path.data, routes[i].path, count) == 0) return &routes[i];
     }
-    return etcd_has_grpc_call(path) ? &grpc_route : NULL;
+    return etcd_has_grpc_call(path) ? grpc_route_of(path) : NULL;
 }
 
 static size_t body_bytes_max(const struct http_server *server, enum http_family family)
@@ -161,9 +167,11 @@ bool router_streams_body(const struct http_request *request)
 static const struct route *take_route(struct exchange *exchange)
 {
     split_target(exchange->request.target, &exchange->path, &exchange->query);
-    const struct route *route = etcd_is_grpc(exchange) ? &grpc_route : route_of(exchange->path);
-    if (route != NULL) exchange->family = route->family;
-    if (exchange->family == FAMILY_ETCD) exchange->respond_failure = etcd_respond_failure;
+    const struct route *route =
+        etcd_is_grpc(exchange) ? grpc_route_of(exchange->path) : route_of(exchange->path);
+    if (route == NULL) return NULL;
+    exchange->family = route->family;
+    if (route->serve == etcd_serve) exchange->respond_failure = etcd_respond_failure;
     return route;
 }
 
@@ -190,7 +198,7 @@ static enum need need_of(const struct exchange *exchange, const struct route *ro
     if (route == NULL) return NEED_ADMIN;
     /* Without authentication, etcd's public calls must pass the checks against hostile web pages
      * like any other call. */
-    if (route->family == FAMILY_ETCD && !http_is_open(exchange->server) && etcd_is_public(exchange))
+    if (route->serve == etcd_serve && !http_is_open(exchange->server) && etcd_is_public(exchange))
         return NEED_NONE;
     if (route->need == NEED_KEYS) return NEED_KEYS;
     if (!is_reading(exchange)) return NEED_ADMIN;

@@ -5,11 +5,13 @@
 #include <jansson.h>
 
 /* Any response shows that the process works. The response does not depend on a quorum, because
- * otherwise a supervisor would restart healthy nodes during a partition. */
+ * otherwise a supervisor would restart healthy nodes during a partition. The verbose form lists
+ * this one check in the format of etcd and Kubernetes. */
 void livez_serve(struct exchange *exchange)
 {
-    if (!exchange_take_get(exchange, NULL, 0)) return;
-    respond_text(exchange, 200, "ok\n");
+    struct query_param verbose = {.name = "verbose"};
+    if (!exchange_take_get(exchange, &verbose, 1)) return;
+    respond_text(exchange, 200, verbose.is_present ? "[+]ping ok\nok\n" : "ok\n");
 }
 
 /* What /readyz reports. */

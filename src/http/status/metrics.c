@@ -759,6 +759,36 @@ static void add_watches(struct text *text, const struct node_metrics *metrics,
                 metrics->keys_expired_count);
 }
 
+static void add_etcd_metric(struct text *text, const char *name, const char *type, const char *help,
+                            uint64_t value)
+{
+    text_printf(text, "# HELP etcd_%s %s\n# TYPE etcd_%s %s\n", name, help, name, type);
+    text_printf(text, "etcd_%s %llu\n", name, (unsigned long long)value);
+}
+
+/* Adds the metrics on which etcd's standard alerts rest, under etcd's names. */
+static void add_etcd_metrics(struct text *text, const struct http_server *server,
+                             const struct node_metrics *metrics, const struct node_status *node)
+{
+    if (node->is_sharded) return;
+    struct node_group_status group;
+    /* Without a local replica the status is all zeros. */
+    (void)describe_group(server, node, NODE_DATA_GROUP, &group);
+    add_etcd_metric(text, "server_has_leader", "gauge", "Whether this node knows a leader.",
+                    group.raft.leader != RAFT_ID_NONE ? 1 : 0);
+    add_etcd_metric(text, "server_leader_changes_seen_total", "counter", "New leaders seen.",
+                    group.raft.leader_changes_count);
+    add_etcd_metric(text, "server_proposals_failed_total", "counter",
+                    "Writes that failed, or whose outcome is unknown.",
+                    metrics->writes_failed_count + metrics->writes_unknown_count);
+    add_etcd_metric(text, "server_quota_backend_bytes", "gauge",
+                    "Maximum size of the table (--map-size).", node->map_limit_bytes);
+    add_etcd_metric(text, "mvcc_db_total_size_in_bytes", "gauge",
+                    "Size of the table's file, including free pages.", group.file_bytes);
+    add_etcd_metric(text, "mvcc_db_total_size_in_use_in_bytes", "gauge",
+                    "Bytes of the table's pages in use.", group.map_used_bytes);
+}
+
 void metrics_serve(struct exchange *exchange)
 {
     if (!exchange_take_get(exchange, NULL, 0)) return;
@@ -784,5 +814,6 @@ void metrics_serve(struct exchange *exchange)
     add_scans(&text, &server->counters);
     add_watches(&text, metrics, &node);
     add_process(&text, server);
+    add_etcd_metrics(&text, server, metrics, &node);
     respond_built(exchange, 200, "text/plain; version=0.0.4; charset=utf-8", &text);
 }

@@ -157,22 +157,23 @@ static bool take_value_begin(struct scan *scan, bool *out_is_whole)
 }
 
 /* Scans the closing brackets after a value, up to a comma (*out_is_done false) or the end of the
- * text. */
+ * outermost value. */
 static bool take_value_end(struct scan *scan, bool *out_is_done)
 {
     for (;;) {
         skip_blanks(scan);
         *out_is_done = scan->depth == 0;
-        if (*out_is_done) return scan->at == scan->end;
+        if (*out_is_done) return true;
         if (take(scan, ',')) return !is_in_object(scan) || take_name(scan);
         if (!take(scan, is_in_object(scan) ? '}' : ']')) return false;
         scan->depth--;
     }
 }
 
-static bool is_valid(struct bytes text, uint32_t depth_max)
+/* Returns the length of the first JSON text with the blanks around it, or 0 if it is invalid. */
+static size_t measure(struct bytes text, uint32_t depth_max)
 {
-    if (text.count == 0) return false;
+    if (text.count == 0) return 0;
     struct scan scan;
     scan.at = text.data;
     scan.end = text.data + text.count;
@@ -180,12 +181,25 @@ static bool is_valid(struct bytes text, uint32_t depth_max)
     scan.depth = 0; /* is_object needs no initialization, because push() sets each bit */
     for (;;) {
         bool is_whole = false;
-        if (!take_value_begin(&scan, &is_whole)) return false;
+        if (!take_value_begin(&scan, &is_whole)) return 0;
         if (!is_whole) continue;
         bool is_done = false;
-        if (!take_value_end(&scan, &is_done)) return false;
-        if (is_done) return true;
+        if (!take_value_end(&scan, &is_done)) return 0;
+        if (is_done) return (size_t)(scan.at - text.data);
     }
+}
+
+static bool is_valid(struct bytes text, uint32_t depth_max)
+{
+    return text.count > 0 && measure(text, depth_max) == text.count;
+}
+
+struct bytes json_split_first(struct bytes texts, struct bytes *out_rest)
+{
+    size_t count = measure(texts, JSON_DEPTH_MAX);
+    if (count == 0) count = texts.count;
+    *out_rest = bytes_skip(texts, count);
+    return bytes_make(texts.data, count);
 }
 
 bool json_is_valid(struct bytes text)

@@ -23,6 +23,10 @@ bool json_is_valid_element(struct bytes text);
  * level. */
 bool json_is_valid_envelope(struct bytes text);
 
+/* Splits a sequence of JSON texts into the first text, which is returned, and the rest. If the
+ * first text is invalid, all bytes are returned. */
+struct bytes json_split_first(struct bytes texts, struct bytes *out_rest);
+
 /* Returns whether a text that passed json_is_valid() is an array of strings. */
 bool json_is_string_list(struct bytes json);
 

@@ -188,6 +188,7 @@ Test(http_access, every_call_of_etcd_needs_what_the_document_says)
         {"/v3/lease/leases", "{}", "`write`"},
         {"/v3/maintenance/status", "{}", "any token"},
         {"/v3/maintenance/alarm", "{}", "any token"},
+        {"/v3/maintenance/defragment", "{}", "`admin`"},
         {"/v3/cluster/member/list", "{}", "nothing"},
     };
     fake.write_err = TL_ERR_NO_QUORUM;

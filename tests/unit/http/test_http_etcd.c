@@ -61,3 +61,11 @@ Test(http_etcd, a_cluster_with_shards_refuses_every_call)
     expect_error("/v3/watch", "{\"create_request\":" PUT "}", 501, "shards");
     expect_untouched();
 }
+
+Test(http_etcd, defragment_reports_why_it_cannot_start)
+{
+    fake.maintenance_err = TL_ERR_NO_SPACE;
+    expect_error("/v3/maintenance/defragment", "{}", 429, "database space exceeded");
+    fake.maintenance_err = TL_ERR_BUSY;
+    expect_error("/v3/maintenance/defragment", "{}", 503, "etcdserver: no leader");
+}

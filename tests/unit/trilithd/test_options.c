@@ -65,6 +65,7 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_not(options.is_log_json);
     cr_assert_eq(options.log_retain_bytes, 128u << 20);
     cr_assert_eq(options.request_timeout_ns, 5000000000u);
+    cr_assert_eq(options.progress_interval_ns, 30000000000u);
     cr_assert_eq(options.start_timeout_ns, 60000000000u);
     cr_assert_eq(options.value_bytes_max, 1u << 20);
     cr_assert_eq(options.idempotency_records, 262144);
@@ -202,6 +203,7 @@ static const struct {
     {A "--request-timeout 5KiB", "--request-timeout"},
     {A "--request-timeout 1ms", "--request-timeout"},
     {A "--request-timeout 2h", "--request-timeout"},
+    {A "--watch-progress-interval 500ms", "--watch-progress-interval"},
     {A "--idempotency-records 0", "--idempotency-records"},
     {A "--idempotency-records 1KiB", "--idempotency-records"},
     {A "--log-format xml", "--log-format"},
