@@ -288,9 +288,12 @@ class Gateway(Calls):
             return error_of(document["error"]["grpc_code"], document["error"]["message"])
         return from_json(CALLS[name][3], document["result"] if name in STREAMS else document)
 
-    def open(self, name, request):
+    def open(self, name, *requests):
+        return self.open_body(name, b"\n".join(map(to_json, requests)))
+
+    def open_body(self, name, body):
         self.connections.append(self.node.connection(TIMEOUT))
-        self.connections[-1].request("POST", f"/v3/{CALLS[name][1]}", to_json(request), self.headers)
+        self.connections[-1].request("POST", f"/v3/{CALLS[name][1]}", body, self.headers)
         return GatewayStream(self.connections[-1], name)
 
     def call_once(self, name, request):

@@ -7,6 +7,13 @@ import subprocess
 from lib.cluster import Node, free_ports, wait_for
 
 
+def is_healthy(node):
+    try:
+        return node.request("GET", "/health").status == 200
+    except OSError:
+        return False
+
+
 @contextlib.contextmanager
 def running_etcd(cluster, *options):
     """Yields a Node that has etcd's address. Its files are in the directory of the cluster."""
@@ -19,15 +26,8 @@ def running_etcd(cluster, *options):
              "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url, "--initial-cluster", f"default={peer_url}",
              *options],
             stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
-
-    def is_healthy():
-        try:
-            return etcd.request("GET", "/health").status == 200
-        except OSError:
-            return False
-
     try:
-        wait_for(is_healthy, 30, "etcd", etcd)
+        wait_for(lambda: is_healthy(etcd), 30, "etcd", etcd)
         yield etcd
     finally:
         etcd.kill()
