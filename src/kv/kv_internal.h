@@ -23,8 +23,9 @@ struct kv_apply {
     struct buf **results; /* points to kv_state.results, the buffer for a transaction's results */
     /* True if a request waits for the results, or an idempotency record will store them. */
     bool needs_results;
-    uint64_t cost_bytes;     /* the cost of this entry so far; see kv_state.cost_bytes */
-    struct history *history; /* kv_state.history; may be NULL */
+    uint64_t cost_bytes;       /* the cost of this entry so far; see kv_state.cost_bytes */
+    struct history *history;   /* kv_state.history; may be NULL */
+    struct history *deletions; /* kv_state.deletions; may be NULL */
     size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
     bool has_begun_history; /* true if this entry has raised `formats` to FORMATS_WATCH or above */
     bool is_stamped; /* this field and the next three are copied to struct kv_state on success */

@@ -69,9 +69,17 @@ enum tl_err kv_restore_load(struct kv_apply *apply, const struct command *comman
     return err;
 }
 
-/* The new revision is at least the log time in microseconds. An entry raises the revision by at
- * most one, and log time by at least a microsecond. So that time is above every revision that the
- * old cluster has assigned, even after the backup, unless clocks were set back. */
+/* Returns a revision above every revision that the old cluster has assigned, even after the backup,
+ * unless clocks were set back. An entry raises the revision by at most one, and log time by at
+ * least a microsecond. So no group has advanced by more revisions than microseconds have passed
+ * since its state in the backup, and no revision is above the log time. */
+static uint64_t sealed_revision(const struct kv_apply *apply, const struct seal *seal)
+{
+    uint64_t revision = TL_MAX(seal->revision, apply->group.revision) + 1;
+    if (seal->time_us == 0) return TL_MAX(revision, apply->time_us);
+    return revision + apply->time_us - TL_MIN(seal->time_us, apply->time_us);
+}
+
 void kv_restore_seal(struct kv_apply *apply, const struct command *command,
                      struct kv_result *result)
 {
@@ -87,12 +95,13 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
         /* The loaded deadlines assume a lease clock of 0; with a later clock they would expire
          * early. */
         if (group->lease_time_us > 0 && group->deadlines_count > 0) return;
-        apply->revision = TL_MAX(apply->time_us, TL_MAX(seal.revision, group->revision) + 1);
+        apply->revision = sealed_revision(apply, &seal);
         group->revision = apply->revision;
         /* Clients can retry only from now on, so the age of the loaded records counts from now. */
         if (group->formats >= FORMATS_SESSIONS) group->records_restored_us = apply->time_us;
         /* The loaded rows have no events, so no watch can continue across the seal. */
         if (apply->history != NULL) history_skip(apply->history, group->revision - 1);
+        if (apply->deletions != NULL) history_skip(apply->deletions, group->revision - 1);
         result->status = KV_CREATED;
     } else if (group->revision > seal.revision) {
         result->status = KV_REPLACED;

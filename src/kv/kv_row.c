@@ -110,6 +110,9 @@ enum tl_err kv_row_remove(struct kv_apply *apply, struct bytes key, const struct
     }
     digest_remove(&group->rows_digest, row_element(key, old->row));
     add_event(apply, key, bytes_make(NULL, 0), old, is_expired);
+    if (apply->deletions != NULL) {
+        history_add(apply->deletions, &(struct event){.revision = apply->revision, .key = key});
+    }
     kv_expiry_change(apply, key, old->header.expiry, (struct expiry){0, 0});
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     kv_table_delete(apply->table, apply->index, env_key_make(ENV_KEY_ROW, key, buffer));

@@ -267,6 +267,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         .revision = state->group.revision + 1,
         .results = &state->results,
         .history = state->history,
+        .deletions = state->deletions,
         .first_deadline_us = state->first_deadline_us,
         .oldest_record_position = state->oldest_record_position,
     };

@@ -279,6 +279,8 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     prng_init(&node->watches.prng, node->incarnation);
     node->histories.bytes_max = options->history_bytes;
     node->histories.block_bytes = (size_t)node_limit(node, HISTORY_BLOCK_BYTES);
+    node->deletions.bytes_max = (size_t)node_limit(node, NODE_DELETIONS_BYTES);
+    node->deletions.block_bytes = node->histories.block_bytes;
     node_enter(node);
     node->bootstrap.view_count = TL_MIN(options->view_count, RAFT_MEMBERS_MAX);
     for (uint32_t i = 0; i < node->bootstrap.view_count; i++)

@@ -290,6 +290,8 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
 uint32_t command_required_formats(const struct command *command)
 {
     if (command->sequence != 0 || command->has_records) return FORMATS_SESSIONS;
+    if (command->type == COMMAND_SEAL && command->value.count == SEAL_BYTES_MAX)
+        return FORMATS_SEAL_TIME;
     if (command->is_extended) return FORMATS_ETCD;
     return command->type == COMMAND_DELETE_RANGE || command->is_timed ? FORMATS_WATCH : 0;
 }
@@ -303,6 +305,8 @@ uint32_t command_formats(struct bytes payload)
     uint8_t type = payload.data[TYPE_AT];
     if (type == COMMAND_MARK) return (uint32_t)TL_MIN(get_u64(payload.data + BY_AT), FORMATS_MAX);
     if ((payload.data[FLAGS_AT] & (FLAG_SEQUENCE | FLAG_RECORDS)) != 0) return FORMATS_SESSIONS;
+    if (type == COMMAND_SEAL && payload.count == HEAD_BYTES + SEAL_BYTES_MAX)
+        return FORMATS_SEAL_TIME;
     if ((payload.data[FLAGS_AT] & FLAG_EXTENDED) != 0) return FORMATS_ETCD;
     if (type == COMMAND_DELETE_RANGE || (payload.data[FLAGS_AT] & FLAG_TIMED) != 0) {
         return FORMATS_WATCH;

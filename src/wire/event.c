@@ -69,7 +69,7 @@ void history_item_seal(const struct history_item *item, uint8_t out_key[HISTORY_
                        uint8_t value[HISTORY_ITEM_HEAD_BYTES])
 {
     TL_ASSERT(item->bytes.data == value + HISTORY_ITEM_HEAD_BYTES);
-    out_key[0] = ENV_KEY_HISTORY;
+    out_key[0] = (uint8_t)item->kind;
     put_u64_be(out_key + 1, item->first);
     for (uint32_t i = 0; i < 4; i++) out_key[9 + i] = (uint8_t)(item->part >> (24 - 8 * i));
     put_u64(value, env_key_checksum(bytes_make(out_key, HISTORY_KEY_BYTES)));
@@ -81,7 +81,7 @@ void history_item_seal(const struct history_item *item, uint8_t out_key[HISTORY_
 
 bool history_key_parse(struct bytes env_key, uint64_t *out_first, uint32_t *out_part)
 {
-    if (env_key.count != HISTORY_KEY_BYTES || env_key.data[0] != ENV_KEY_HISTORY) return false;
+    if (env_key.count != HISTORY_KEY_BYTES || !env_key_is_history(env_key)) return false;
     *out_first = get_u64_be(env_key.data + 1);
     *out_part = (uint32_t)get_u64_be(env_key.data + 5); /* the last four bytes */
     return true;
@@ -97,6 +97,7 @@ enum tl_err history_item_decode(struct bytes env_key, struct bytes value,
         get_u64(value.data + ITEM_AT_CHECKSUM) != hash_checksum(bytes_skip(value, ITEM_AT_LAST))) {
         return TL_ERR_CORRUPT;
     }
+    item.kind = (enum env_key_kind)env_key.data[0];
     item.last = get_u64(value.data + ITEM_AT_LAST);
     item.parts_count = get_u32(value.data + ITEM_AT_PARTS_COUNT);
     item.bytes = bytes_skip(value, HISTORY_ITEM_HEAD_BYTES);

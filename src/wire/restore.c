@@ -56,22 +56,27 @@ const char *load_check_items(struct bytes items, struct load_traits *out_traits)
     return NULL;
 }
 
-void seal_encode(const struct seal *seal, uint8_t out_bytes[SEAL_BYTES])
+struct bytes seal_encode(const struct seal *seal, uint8_t space[SEAL_BYTES_MAX])
 {
     TL_ASSERT(seal->revision < SEAL_REVISION_LIMIT);
-    put_u64(out_bytes, seal->rows_count);
-    hash_put(out_bytes + 8, seal->rows_digest);
-    put_u64(out_bytes + 8 + HASH_BYTES, seal->revision);
+    put_u64(space, seal->rows_count);
+    hash_put(space + 8, seal->rows_digest);
+    put_u64(space + 8 + HASH_BYTES, seal->revision);
+    put_u64(space + SEAL_BYTES_MIN, seal->time_us);
+    return bytes_make(space, seal->time_us != 0 ? SEAL_BYTES_MAX : SEAL_BYTES_MIN);
 }
 
 enum tl_err seal_decode(struct bytes source, struct seal *out_seal)
 {
-    if (source.count != SEAL_BYTES) return TL_ERR_INVALID;
+    bool has_time = source.count == SEAL_BYTES_MAX;
+    if (source.count != SEAL_BYTES_MIN && !has_time) return TL_ERR_INVALID;
     *out_seal = (struct seal){
         .rows_count = get_u64(source.data),
         .rows_digest = hash_get(source.data + 8),
         .revision = get_u64(source.data + 8 + HASH_BYTES),
+        .time_us = has_time ? get_u64(source.data + SEAL_BYTES_MIN) : 0,
     };
+    if (has_time && out_seal->time_us == 0) return TL_ERR_INVALID;
     return out_seal->revision < SEAL_REVISION_LIMIT ? TL_OK : TL_ERR_INVALID;
 }
 

@@ -145,6 +145,7 @@ bool env_key_is_valid(struct bytes env_key, struct bytes value)
     case ENV_KEY_DEADLINE:
     case ENV_KEY_LEASE:
     case ENV_KEY_HISTORY:
+    case ENV_KEY_DELETIONS:
         return value.count >= sizeof(uint64_t) && get_u64(value.data) == env_key_checksum(env_key);
     default:
         return false;

@@ -264,27 +264,32 @@ static void merge_commit(struct merge *merge, struct mem_table *durable)
 
 static bool merge_history_item(void *context, struct bytes env_key, struct bytes value)
 {
+    merge_up_to(context, env_key);
     merge_push(context, buf_copy(env_key), buf_copy(value));
     return true;
 }
 
-/* The history follows all other items. */
+/* The histories follow all other items. */
 static void merge_history(struct merge *merge, const struct history_tail *tail)
 {
     const struct mem_table_version *old = merge->old;
     struct history_trim trim = history_trim_begin(tail);
     for (size_t i = old->items_count; i-- > 0;) {
-        if (!history_trim_add(&trim, buf_bytes(old->items[i].key), old->items[i].value->count))
-            break;
+        struct bytes env_key = buf_bytes(old->items[i].key);
+        if (env_key.data[0] > tail->kind) continue;
+        if (!history_trim_add(&trim, env_key, buf_bytes(old->items[i].value))) break;
     }
     while (merge->old_at < old->items_count) {
-        if (history_trim_drops(&trim, buf_bytes(old->items[merge->old_at].key))) {
+        struct bytes env_key = buf_bytes(old->items[merge->old_at].key);
+        if (history_trim_drops(&trim, env_key)) {
             merge->old_at++;
-        } else {
+        } else if (env_key.data[0] < tail->kind) {
             merge_keep(merge);
+        } else {
+            break;
         }
     }
-    (void)history_tail_write(tail, merge_history_item, merge);
+    (void)history_tail_write(&trim, merge_history_item, merge);
 }
 
 /* One transaction: the rows of the memtable and, unless NULL, the state. The meta key 'm' sorts
@@ -303,8 +308,11 @@ static void commit(struct mem_table *durable, const struct memtable *memtable,
     if (memtable != NULL) {
         raft_index at = memtable_final(memtable)->index;
         memtable_walk(memtable, bytes_make(NULL, 0), at, merge_item, &merge);
-        const struct history_tail *tail = memtable_history(memtable);
-        if (tail != NULL) merge_history(&merge, tail);
+        for (uint8_t kind = ENV_KEY_HISTORY; kind <= ENV_KEY_DELETIONS; kind++) {
+            const struct history_tail *tail = memtable_history(memtable);
+            while (tail != NULL && tail->kind != kind) tail = tail->next;
+            if (tail != NULL) merge_history(&merge, tail);
+        }
     }
     merge_commit(&merge, durable);
 }

@@ -521,6 +521,7 @@ static struct kv_result run_mark(struct model *model, const struct command *comm
         if (model->revision > 1) model->revision++;
         model->marked_revision = model->revision;
     }
+    if (model->formats < FORMATS_DELETIONS) model->deletions_revision = model->revision;
     model->formats = TL_MAX(model->formats, (uint64_t)command->by);
     return (struct kv_result){.status = KV_CREATED};
 }

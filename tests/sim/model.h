@@ -103,7 +103,8 @@ struct model {
     uint64_t stale_sequences_count;
     uint64_t idempotent_retries_count;
     uint64_t formats;
-    uint64_t marked_revision; /* the revision from which on tables keep the events */
+    uint64_t marked_revision;    /* the revision from which on tables keep the events */
+    uint64_t deletions_revision; /* the revision from which on tables keep the deletions */
     uint64_t lease_time_us;
     struct hash128 entry_hash;  /* the hash of the entry that is being applied */
     struct model_lease *leases; /* in the order of their indexes */

@@ -153,6 +153,7 @@
     X(watches_resumed)          \
     X(watches_without_replica)  \
     X(watches_below_history)    \
+    X(watches_proven)           \
     X(watches_compacted)        \
     X(watches_leaderless)       \
     X(watches_cut_off)          \

@@ -6,7 +6,8 @@
  *
  *   93  a watch receives the model's events of each group once, in order, and in whole revisions
  *   94  its position never decreases, and never passes an event that it has not received
- *   95  it ends only with a documented error, and is not compacted while the events must exist
+ *   95  it ends only with a documented error, and is not compacted while the events must exist,
+ *       or while the replicas must be able to prove that there were none
  *   96  it does not stall: it ends on an isolated node, and catches up in a recovered cluster
  *
  * A node may apply an entry in the turn in which the entry is committed, before the model has it.
@@ -27,6 +28,7 @@
 /* A table keeps at least a quarter of this, less one segment of the history. */
 #define KEPT_BYTES (8u << 20)
 #define TABLET_KEPT_BYTES (1u << 20)
+#define DELETIONS_KEPT_BYTES (1u << 20) /* the least that a group keeps of its deletions */
 #define SEGMENT_BYTES (128u << 10)
 
 enum pace { PACE_IN_CALLBACK, PACE_PROMPT, PACE_SLOW, PACES_COUNT };
@@ -56,6 +58,7 @@ struct watcher {
     enum tl_err end;
     uint64_t excused_ns; /* the last time at which its node needed no contact with a peer */
     uint64_t installs_count;
+    uint64_t proofs_count;
     struct message *messages;
 };
 
@@ -194,6 +197,22 @@ static bool is_kept_by_all(const struct watcher *watcher, uint32_t place)
     return bytes <= kept_bytes / 4 / sim->swarm.limits_divisor;
 }
 
+/* Returns whether the range has no events after the position, and every replica that has the next
+ * revision must know all deletions since. */
+static bool is_provable_by_all(const struct watcher *watcher, uint32_t place)
+{
+    const struct model *model = model_of(watcher, place);
+    uint64_t position = watcher->positions[place];
+    if (model->formats < FORMATS_DELETIONS || position < model->deletions_revision) return false;
+    size_t number = model_events_after(model, position);
+    if (next_selected(watcher, model, &number) != NULL) return false;
+    uint64_t bytes = 0;
+    for (size_t i = 0; i < model->events_count; i++) {
+        if (!model->events[i].row.exists) bytes += EVENT_HEAD_BYTES + model->events[i].key.count;
+    }
+    return bytes <= DELETIONS_KEPT_BYTES / 2 / watcher->sim->swarm.limits_divisor;
+}
+
 static bool is_kept_by_one(const struct watcher *watcher, uint32_t place)
 {
     const struct sim *sim = watcher->sim;
@@ -210,6 +229,7 @@ static bool may_be_compacted(const struct watcher *watcher)
     if (watcher->sim->result->counters.items_damaged > 0) return true;
     for (uint32_t place = 0; place < watcher->watch.groups_count; place++) {
         if (is_kept_by_all(watcher, place)) continue;
+        if (watcher->is_opened_at_rest && is_provable_by_all(watcher, place)) continue;
         if (!watcher->is_opened_at_rest || !is_kept_by_one(watcher, place)) return true;
     }
     return false;
@@ -289,6 +309,9 @@ static void observe(struct watcher *watcher)
     uint64_t installs_count = node_get_metrics(node)->snapshots_installed_count;
     sim->result->counters.watches_in_install += installs_count > watcher->installs_count;
     watcher->installs_count = installs_count;
+    uint64_t proofs_count = node_get_metrics(node)->watch_proofs_count;
+    sim->result->counters.watches_proven += proofs_count > watcher->proofs_count;
+    watcher->proofs_count = proofs_count;
 }
 
 static void close_watch(struct watcher *watcher)
@@ -444,6 +467,7 @@ static void open_watch(struct watcher *watcher, struct sim_node *node)
     watcher->end = TL_OK;
     watcher->excused_ns = sim->now_ns;
     watcher->installs_count = node_get_metrics(node->node)->snapshots_installed_count;
+    watcher->proofs_count = node_get_metrics(node->node)->watch_proofs_count;
     watcher->watches_count++;
     push_resume(watcher);
     host_wake(sim, node);

@@ -295,6 +295,35 @@ def failures():
         check_stopping_node(cluster)
 
 
+def long_waits():
+    """A lock's waiter and a watch continue although their revisions have left the history of every node."""
+    with Cluster(3, ["--history", "16MiB"]) as cluster:
+        ctl = Etcdctl(cluster.nodes)
+        with Grpc(cluster.nodes[0]) as client:
+            lease = client.must("grant", TTL=1000)["ID"]
+            revision = client.must("put", key=b"mutex/holder", lease=lease)["header"]["revision"]
+        with ctl.start("lock", "--ttl=1000", "mutex") as waiter, ctl.start("watch", "rare", f"--rev={revision + 1}") as watch:
+            def wait_for_watches():
+                wait_for(lambda: sum(node.metrics()["trilith_watches"] for node in cluster.nodes) == 2, 60, "both watches")
+
+            wait_for_watches()
+            with Grpc(cluster.nodes[0]) as client:
+                for _ in range(12):
+                    client.must("put", key=b"other", value=bytes(1 << 20))
+            for node in cluster.nodes:
+                stop(node)
+                node.start()
+                cluster.wait_ready()
+                wait_for_watches()
+            wait_for(lambda: sum(node.metrics()["trilith_watch_proofs_total"] for node in cluster.nodes) >= 2, 60, "both proofs")
+            ctl("put", "rare", "1")
+            ctl("del", "mutex/holder")
+            assert watch.take(3) == ["PUT", "rare", "1"] and waiter.take()[0].startswith("mutex/")
+        ctl.fails("required revision has been compacted", "watch", "other", f"--rev={revision + 1}")
+        ctl("compaction", str(ctl.revision()))
+        ctl.fails("required revision has been compacted", "watch", "absent", f"--rev={revision + 1}")
+
+
 # ---- tokens and certificates ----
 
 def check_strangers(node, transport, token):
@@ -411,7 +440,7 @@ def main():
     for module in ("etcd3gw", "oslotest"):
         if importlib.util.find_spec(module) is None:
             skip(f"python3-{module} is not installed")
-    run("etcd_clients", __doc__, (failures, etcd3gw, commands, secured, sharded))
+    run("etcd_clients", __doc__, (failures, long_waits, etcd3gw, commands, secured, sharded))
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ import argparse
 import base64
 import collections
 import concurrent.futures
+import contextlib
 import http.client
 import itertools
 import json
@@ -285,6 +286,29 @@ def compaction(node):
         assert idle.events()[0]["key"] == "rare"
 
 
+def idle_ranges(_):
+    """Watches resume from below the history after restarts, also on a node without a replica, unless their range has changed."""
+    for count, options in ((1, []), (2, ["--replicas", "1"])):
+        with Cluster(count, ["--history", "16MiB", *options]) as cluster:
+            for key in ("same/1", "put/1", "deleted/1"):
+                write(cluster, "PUT", f"/v1/kv/{{a}}{key}", "")
+            with Watch(cluster.nodes[0], "prefix=") as watch:
+                position = watch.line()["position"]
+            write(cluster, "PUT", "/v1/kv/{a}put/1", "")
+            write(cluster, "DELETE", "/v1/kv/{a}deleted/1")
+            for _ in range(7):
+                write(cluster, "PUT", "/v1/kv/{a}large", os.urandom(MIB))
+            restart_all(cluster, signal.SIGTERM)
+            with contextlib.ExitStack() as stack:
+                watches = [stack.enter_context(Watch(node, f"prefix={{a}}same/&since={position}")) for node in cluster.nodes]
+                for node, name in itertools.product(cluster.nodes, ("put", "deleted")):
+                    assert Watch(node, f"prefix={{a}}{name}/&since={position}").error == "compacted", name
+                wait_for(lambda: sum(node.metrics()["trilith_watch_proofs_total"] for node in cluster.nodes) >= count, 30, "proofs")
+                write(cluster, "PUT", "/v1/kv/{a}same/2", "")
+                assert [watch.events()[0]["key"] for watch in watches] == ["{a}same/2"] * count
+    return "resumed below the history, without and with shards"
+
+
 def limits(_):
     with Cluster(1, ["--history", "32MiB", "--client-memory", "32MiB"]) as cluster:
         for check in (forms, dropped_watches, unread_watches, compaction):
@@ -398,6 +422,8 @@ def restores(cluster):
         rows = {row["key"]: row for row in node.rows("b/")}
         assert 280 <= rows["b/timed"]["ttl"] <= 300 and 480 <= rows["b/leased"]["ttl"] <= 500, rows
         assert Watch(node, f"prefix=b/&since={position}").error == "compacted"
+        assert Watch(node, f"key=absent&since={position}").error == "compacted"
+        assert position < node.put("new", "").revision < 10**10, "a restore adds only the microseconds since the backup"
         wait_for(lambda: node.get("b/brief").status == 404, 20, "a restored key to expire")
         assert node.request("DELETE", f"/v1/leases/{lease}").json()["deleted"] == 1
 
@@ -418,7 +444,7 @@ def expiry(_):
 
 
 def main():
-    parts = {part.__name__: part for part in (changes, changes_with_shards, limits, ends, expiry)}
+    parts = {part.__name__: part for part in (changes, changes_with_shards, limits, idle_ranges, ends, expiry)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--changes", type=int, default=100000)
     parser.add_argument("--seed", type=int, default=int(time.time()))

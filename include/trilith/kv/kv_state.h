@@ -53,6 +53,7 @@ struct kv_state {
     /* The watch history, which gets an event for each changed row. Set and owned by the caller;
      * NULL if no events are kept. */
     struct history *history;
+    struct history *deletions; /* the history of deleted keys (history.h); owned like `history` */
 };
 
 /* Initializes the state machine from the group state that belongs to the table. */

@@ -42,6 +42,8 @@
 #define NODE_APPLY_TURN_NS 5000000ull
 /* The limit of the bytes of writes that one turn proposes or forwards. */
 #define NODE_PUSH_TURN_BYTES (512u * 1024u)
+/* memory for the histories of deletions of all groups, before the limits divisor */
+#define NODE_DELETIONS_BYTES (32u * 1024u * 1024u)
 #define NODE_BOOTSTRAP_ASK_INTERVAL_NS 100000000ull
 /* The longest time that a stopping leader waits for its successor. */
 #define NODE_HAND_OVER_MAX_NS 1000000000ull

@@ -249,6 +249,14 @@ struct node_fetch {
     uint64_t rows_count; /* the rows counted so far */
     uint32_t seen_bytes; /* length of `seen`, the last key that this node has read; 0 if none */
     uint8_t seen[KEY_BYTES_MAX];
+    /* The progress of the proof that a range is unchanged since a position below the history. */
+    struct fetch_proof {
+        uint64_t revision; /* the applied revision at the beginning; 0 if no proof is running */
+        uint64_t rows_revision; /* the applied revision when rows were last read */
+        bool has_read_rows;
+        uint64_t position;   /* the revision up to which the deletions have been checked */
+        uint64_t timeout_ns; /* the time that the fetch had left at the beginning */
+    } proof;
     struct node_fetch *next;
     struct node_fetch *previous;
 };

@@ -246,6 +246,7 @@ struct node_metrics {
     uint64_t keys_expired_count;   /* keys that have expired in the replicas on this node */
     uint64_t watches_count;        /* watches that are open now */
     uint64_t watch_messages_count; /* batches of events delivered to watches */
+    uint64_t watch_proofs_count; /* resumptions below the history that a replica here has allowed */
     uint64_t writes_ok_count;
     uint64_t writes_refused_count; /* writes refused at once with TL_ERR_FULL */
     uint64_t writes_failed_count;  /* writes that failed and were certainly not executed */

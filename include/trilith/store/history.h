@@ -3,6 +3,10 @@
  * Role:       The log contains requests, not their effects, so watches read the history instead.
  *             Events are appended to blocks. The histories of a node share one memory limit, at
  *             which the oldest block of any history is dropped.
+ *
+ *             A replica has a second history, of deletions, in another pool. Its events have no
+ *             rows, so it reaches back much further. Together with the revisions of the rows, it
+ *             can prove that a range has not changed since an old revision.
  * Thread:     the loop thread.
  */
 
@@ -54,7 +58,9 @@ struct history_tail {
     uint64_t after; /* the revision of the table before the flush */
     uint64_t first; /* the slices are complete from this revision on; above `last` if empty */
     uint64_t last;  /* the revision of the table after the flush; above `after` */
-    size_t kept_bytes_max; /* size limit up to which the table keeps older events */
+    enum env_key_kind kind;    /* ENV_KEY_HISTORY or ENV_KEY_DELETIONS */
+    size_t kept_bytes_max;     /* size limit up to which the table keeps older events */
+    struct history_tail *next; /* the next tail of the same memtable */
     uint32_t slices_count;
     struct history_slice {
         struct buf *block; /* an owned reference to the block that contains `events` */
@@ -62,14 +68,15 @@ struct history_tail {
     } slices[];
 };
 /* Returns the newest events of the revisions in (after, last]: about bytes_max of them, but always
- * a whole revision. The history must have no event above `last`. The caller sets kept_bytes_max. */
+ * a whole revision. The history must have no event above `last`. The caller sets `kind` and
+ * kept_bytes_max. */
 struct history_tail *history_tail_create(struct history *history, uint64_t after, uint64_t last,
                                          size_t bytes_max);
 void history_tail_destroy(struct history_tail *tail); /* accepts NULL */
 
-/* Replaces the history by the events in a table that no thread is flushing. Returns false if the
- * events could not be read. The history is then empty; a scrub finds the damage. */
-bool history_load(struct history *history, struct table *table);
+/* Replaces the history by the items of this kind in a table that no thread is flushing. Returns
+ * false if the events could not be read. The history is then empty; a scrub finds the damage. */
+bool history_load(struct history *history, struct table *table, enum env_key_kind kind);
 
 /* A position between two events. It is valid until the history or any other history of its pool
  * changes. */

@@ -66,10 +66,11 @@ void memtable_walk(const struct memtable *memtable, struct bytes start, raft_ind
  * copied. */
 void memtable_freeze(struct memtable *memtable, const struct group_state *final, struct bytes conf);
 
-/* Attaches the history events that the memtable's flush will write. Must be called before the
+/* Attaches the events of a history that the memtable's flush will write. Must be called before the
  * memtable is frozen. Takes ownership of `tail`. */
-void memtable_set_history(struct memtable *memtable, struct history_tail *tail);
-const struct history_tail *memtable_history(const struct memtable *memtable); /* may return NULL */
+void memtable_add_history(struct memtable *memtable, struct history_tail *tail);
+/* Returns the first of the attached tails, or NULL. */
+const struct history_tail *memtable_history(const struct memtable *memtable);
 
 raft_index memtable_first(const struct memtable *memtable); /* index before its first entry */
 raft_index memtable_last(const struct memtable *memtable);  /* last published index */

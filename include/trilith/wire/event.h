@@ -51,10 +51,17 @@ bool event_next(struct reader *events, struct event *out_event);
  * decrease and lie in (after, last]. */
 bool events_are_valid(struct bytes events, uint64_t after, uint64_t last);
 
-/* An item of the kind ENV_KEY_HISTORY: one part of a segment, which is the sequence of all events
+/* Returns whether the env key, which must not be empty, has the kind of a history item. */
+static inline bool env_key_is_history(struct bytes env_key)
+{
+    return env_key.data[0] == ENV_KEY_HISTORY || env_key.data[0] == ENV_KEY_DELETIONS;
+}
+
+/* A history item: one part of a segment, which is the sequence of all events, or of all deletions,
  * of the revisions first ... last. */
 struct history_item {
-    uint64_t first; /* >= 1 */
+    enum env_key_kind kind; /* ENV_KEY_HISTORY or ENV_KEY_DELETIONS */
+    uint64_t first;         /* >= 1 */
     uint64_t last;
     uint32_t part; /* from 0 */
     uint32_t parts_count;

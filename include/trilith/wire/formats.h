@@ -18,6 +18,8 @@
 #define FORMATS_TAIL 4u        /* the log's tail, which all groups share (log_store.h) */
 #define FORMATS_SESSIONS 5u    /* sessions, and idempotency records in a load (command.h) */
 #define FORMATS_TOKEN_TIMES 5u /* tokens with a creation time, an expiry or earlier texts */
+#define FORMATS_DELETIONS 5u   /* the history of deletions in the table */
+#define FORMATS_SEAL_TIME 5u   /* a seal with the time of its backup (restore.h) */
 #define FORMATS_NEWEST FORMATS_SESSIONS
 /* The version that every supported peer knows. A cluster may still use a lower version. */
 #define FORMATS_REQUIRED FORMATS_TAIL

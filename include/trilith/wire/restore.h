@@ -27,13 +27,17 @@ const char *load_check_items(struct bytes items, struct load_traits *out_traits)
 #define SEAL_REVISION_LIMIT (UINT64_C(1) << 53)
 
 /* The value of a seal command: what the group must contain after all loads. */
-#define SEAL_BYTES 32u
+#define SEAL_BYTES_MIN 32u /* the size without a time */
+#define SEAL_BYTES_MAX 40u
 struct seal {
     uint64_t rows_count;
     struct hash128 rows_digest;
     uint64_t revision; /* the highest revision of the backup; below SEAL_REVISION_LIMIT */
+    /* the log time of the backup's oldest group state, or 0 if unknown; needs FORMATS_SEAL_TIME */
+    uint64_t time_us;
 };
-void seal_encode(const struct seal *seal, uint8_t out_bytes[SEAL_BYTES]);
+/* Encodes the value of a seal command into `space`, and returns it. */
+struct bytes seal_encode(const struct seal *seal, uint8_t space[SEAL_BYTES_MAX]);
 /* Decodes the value of a seal command. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err seal_decode(struct bytes source, struct seal *out_seal);
 

@@ -86,9 +86,10 @@ enum env_key_kind {
     ENV_KEY_ROW = 'r',    /* the user's key -> row */
     ENV_KEY_RECORD = 's', /* 16-byte hash of an idempotency key -> struct record */
     /* The values of the following kinds begin with env_key_checksum(). */
-    ENV_KEY_DEADLINE = 't', /* time, and the key of a row or lease -> checksum only (lease.h) */
-    ENV_KEY_LEASE = 'u',    /* id -> lease; id and an attached user key -> checksum only */
-    ENV_KEY_HISTORY = 'v',  /* revision and part -> events (event.h) */
+    ENV_KEY_DEADLINE = 't',  /* time, and the key of a row or lease -> checksum only (lease.h) */
+    ENV_KEY_LEASE = 'u',     /* id -> lease; id and an attached user key -> checksum only */
+    ENV_KEY_HISTORY = 'v',   /* revision and part -> events (event.h) */
+    ENV_KEY_DELETIONS = 'w', /* revision and part -> events of deletions, without rows */
 };
 
 /* Builds an env key from the kind byte and `rest` in out_buffer, and returns it. `rest` has at most

@@ -291,12 +291,13 @@ static void on_sealed(struct exchange *exchange, enum tl_err err, const struct k
 static void run_seal(struct exchange *exchange)
 {
     if (!require_running(exchange)) return;
-    uint8_t value[SEAL_BYTES];
-    seal_encode(&exchange->restore_step->seal, value);
+    if (node_formats(exchange->server->node) < FORMATS_SEAL_TIME)
+        exchange->restore_step->seal.time_us = 0;
+    uint8_t value[SEAL_BYTES_MAX];
     struct command command = {
         .type = COMMAND_SEAL,
         .condition_revision = node_unwritten_revision(exchange->server->node),
-        .value = bytes_make(value, sizeof value),
+        .value = seal_encode(&exchange->restore_step->seal, value),
     };
     exchange_write_group(exchange, exchange->restore_step->group, &command, on_sealed);
 }
@@ -317,12 +318,15 @@ void restore_seal_serve(struct exchange *exchange)
     if (step == NULL) return;
     struct seal *seal = &step->seal;
     json_t *root = json_parse(exchange->request.body);
-    bool is_valid = json_object_size(root) == 3 &&
-                    admin_take_number(json_object_get(root, "rows"), SEAL_REVISION_LIMIT - 1,
-                                      &seal->rows_count) &&
-                    take_digest(json_object_get(root, "digest"), &seal->rows_digest) &&
-                    admin_take_number(json_object_get(root, "revision"), SEAL_REVISION_LIMIT - 1,
-                                      &seal->revision);
+    const json_t *time = json_object_get(root, "time_us");
+    bool is_valid =
+        json_object_size(root) == (time != NULL ? 4 : 3) &&
+        (time == NULL || admin_take_number(time, SEAL_REVISION_LIMIT - 1, &seal->time_us)) &&
+        admin_take_number(json_object_get(root, "rows"), SEAL_REVISION_LIMIT - 1,
+                          &seal->rows_count) &&
+        take_digest(json_object_get(root, "digest"), &seal->rows_digest) &&
+        admin_take_number(json_object_get(root, "revision"), SEAL_REVISION_LIMIT - 1,
+                          &seal->revision);
     json_decref(root);
     if (is_valid) {
         start_step(exchange, run_seal);

@@ -751,6 +751,9 @@ static void add_watches(struct text *text, const struct node_metrics *metrics,
     add_gauge(text, "watches", "Open watches.", metrics->watches_count);
     add_counter(text, "watch_messages_total", "Batches of events that were passed to watches.",
                 metrics->watch_messages_count);
+    add_counter(text, "watch_proofs_total",
+                "Watches that resumed below the history, because their range was unchanged.",
+                metrics->watch_proofs_count);
     add_gauge(text, "history_bytes", "Memory of the recent events of all groups.",
               node->history_bytes);
     add_counter(text, "expiry_ticks_total", "Checks of deadlines that this node has proposed.",

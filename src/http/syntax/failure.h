@@ -175,8 +175,8 @@ struct failure {
     X(REFUSAL_RESTORE_BEGIN, 400, "bad_request",                                                   \
       "the body must be a JSON object with one field, backup (64 hex digits)")                     \
     X(REFUSAL_RESTORE_SEAL, 400, "bad_request",                                                    \
-      "the body must be a JSON object with the fields rows, digest (32 hex digits) and revision "  \
-      "(below 2^53)")                                                                              \
+      "the body must be a JSON object with the fields rows, digest (32 hex digits), revision "     \
+      "(below 2^53) and optionally time_us")                                                       \
     X(REFUSAL_NOT_EMPTY, 409, "not_empty",                                                         \
       "the cluster has been written to; a backup can only be restored into a new cluster")         \
     X(REFUSAL_OTHER_RESTORE, 409, "not_empty",                                                     \

@@ -22,8 +22,9 @@
  * of its keys are not counted: they belong to the local caller, or to a peer's message, and there
  * are at most NODE_REQUESTS_MAX such messages of at most FETCH_BYTES_MAX each.
  *
- * A fetch of watch events needs no read index, and skips READING. It fails with TL_ERR_COMPACTED if
- * all reachable replicas have already discarded the events.
+ * A fetch of watch events needs no read index, and skips READING. If the replica has discarded the
+ * events, the fetch goes from READY to SCANNING, to prove that its range had none (view.c). It
+ * fails with TL_ERR_COMPACTED if no reachable replica has the events or can prove that.
  *
  * Invariants, checked by fetch_check() when a fetch enters a state and when it ends:
  *   1. a fetch that was sent to a peer is in fetches.slots, where the reply finds it by request id.
@@ -103,10 +104,10 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
         TL_ASSERT(fetch->asked != node->self);
         break;
     case FETCH_READY:
-        TL_ASSERT(!fetch_has_range(&fetch->fetch)); /* (3) key ranges are not read in one step */
+        TL_ASSERT(!node_fetch_is_scan(fetch)); /* (3) key ranges are not read in one step */
         break;
     case FETCH_SCANNING:
-        TL_ASSERT(fetch_has_range(&fetch->fetch)); /* (3) only key ranges are read in time slices */
+        TL_ASSERT(node_fetch_is_scan(fetch)); /* (3) only key ranges are read in time slices */
         break;
     case FETCH_ENDING:
         TL_ASSERT(!fetch_has_result(fetch->outcome));
@@ -176,6 +177,7 @@ static void try_again(struct node *node, struct node_fetch *fetch)
     leave_state(node, fetch);
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
+    fetch->proof.revision = 0;
     fetch->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
     schedule_check(node, fetch->retry_ns);
     enter_state(node, fetch, FETCH_SEEKING);
@@ -184,7 +186,7 @@ static void try_again(struct node *node, struct node_fetch *fetch)
 static void make_ready(struct node *node, struct node_fetch *fetch)
 {
     leave_state(node, fetch);
-    enter_state(node, fetch, fetch_has_range(&fetch->fetch) ? FETCH_SCANNING : FETCH_READY);
+    enter_state(node, fetch, node_fetch_is_scan(fetch) ? FETCH_SCANNING : FETCH_READY);
 }
 
 static void on_prefetched(struct node_prefetch *prefetch)
@@ -203,7 +205,8 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     if (!node_begin_request(node, fetch->fetch.group, 0)) return TL_ERR_FULL;
     fetch->submitted_ns = node->now_ns;
     fetch->prefetch = (struct node_prefetch){.group = fetch->fetch.group,
-                                             .is_scan = fetch_has_range(&fetch->fetch),
+                                             .is_scan = fetch_has_range(&fetch->fetch) ||
+                                                        fetch->fetch.kind == FETCH_EVENTS,
                                              .describe = node_fetch_describe,
                                              .on_done = on_prefetched};
     fetch->asked = RAFT_ID_NONE;
@@ -213,6 +216,8 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->damaged_at = 0;
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
+    fetch->proof.revision = 0;
+    fetch->read.context = node;
     schedule_check(node, fetch->deadline_ns);
     node->requests.has_new = true;
     enter_state(node, fetch, FETCH_SEEKING);
@@ -533,7 +538,52 @@ static void take_compacted(struct node *node, struct node_fetch *fetch)
     node->requests.has_new = true;
 }
 
-static void execute_events(struct node *node, struct node_fetch *fetch)
+/* Returns true if the fetch now waits for a prefetch. */
+static bool maybe_prefetch(struct node *node, struct node_fetch *fetch)
+{
+    if (!node_prefetch_begin(node, &fetch->prefetch)) return false;
+    leave_state(node, fetch);
+    enter_state(node, fetch, FETCH_PREFETCH);
+    return true;
+}
+
+/* Returns whether an unfinished proof may continue. The proof for a watch of this node takes as
+ * long as its range needs, so its deadline moves. A peer and a probe wait only until their own
+ * deadlines, so these proofs get half of the time, and leave the rest for the other replicas. */
+static bool has_time_for_proof(const struct node *node, struct node_fetch *fetch)
+{
+    if (fetch->is_inbound || fetch->fetch.is_probe) {
+        return node->now_ns + fetch->proof.timeout_ns / 2 < fetch->deadline_ns;
+    }
+    fetch->deadline_ns = node->now_ns + fetch->proof.timeout_ns;
+    return true;
+}
+
+/* Executes one step of a fetch of events. Returns TL_ERR_BUSY if further steps follow. */
+static enum tl_err step_events(struct node *node, struct node_fetch *fetch, uint64_t limit_ns,
+                               struct fetch_result *out_result)
+{
+    struct node_group *group = node_find_group(node, fetch->fetch.group);
+    if (fetch->state == FETCH_READY) {
+        enum tl_err err = node_group_fetch_events(group, &fetch->fetch, out_result);
+        if (err != TL_ERR_COMPACTED || !node_group_begin_proof(group, fetch)) return err;
+        fetch->proof.timeout_ns = fetch->deadline_ns - TL_MIN(fetch->deadline_ns, node->now_ns);
+    } else {
+        if (!fetch->proof.has_read_rows && maybe_prefetch(node, fetch)) return TL_ERR_BUSY;
+        bool is_done;
+        enum tl_err err = node_group_prove(group, fetch, limit_ns, out_result, &is_done);
+        if (err != TL_OK) return err;
+        node->metrics.watch_proofs_count += is_done && !fetch->fetch.is_probe;
+        if (is_done) return TL_OK;
+        /* After a probe, the watch itself reports whether it can resume. */
+        if (!has_time_for_proof(node, fetch))
+            return fetch->fetch.is_probe ? TL_OK : TL_ERR_COMPACTED;
+    }
+    make_ready(node, fetch);
+    return TL_ERR_BUSY;
+}
+
+static void execute_events(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)
 {
     struct fetch_result result;
     /* The read fails with this error if the local replica was removed after the read was queued. */
@@ -541,9 +591,9 @@ static void execute_events(struct node *node, struct node_fetch *fetch)
     if (node->digests.is_diverged) {
         err = TL_ERR_DIVERGED;
     } else if (has_events_here(node, fetch)) {
-        struct node_group *group = node_find_group(node, fetch->fetch.group);
-        err = node_group_fetch_events(group, &fetch->fetch, &result);
+        err = step_events(node, fetch, limit_ns, &result);
     }
+    if (err == TL_ERR_BUSY || node->is_failed) return;
     if (err == TL_OK || err == TL_ERR_DIVERGED || fetch->is_inbound) {
         finish(node, fetch, err, &result);
         return;
@@ -556,7 +606,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
 {
     TL_ASSERT(fetch->state == FETCH_READY || fetch->state == FETCH_SCANNING);
     if (fetch->fetch.kind == FETCH_EVENTS) {
-        execute_events(node, fetch);
+        execute_events(node, fetch, limit_ns);
         return;
     }
     struct node_group *group = node_find_group(node, fetch->fetch.group);
@@ -570,11 +620,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         try_again(node, fetch);
         return;
     }
-    if (node_prefetch_begin(node, &fetch->prefetch)) {
-        leave_state(node, fetch);
-        enter_state(node, fetch, FETCH_PREFETCH);
-        return;
-    }
+    if (maybe_prefetch(node, fetch)) return;
     struct fetch_result result;
     bool is_done = false;
     enum tl_err err = node_group_fetch(group, fetch, limit_ns, &result, &is_done);
@@ -588,9 +634,7 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         take_result(node, fetch, err, &result);
         return;
     }
-    /* Requeue the unfinished scan at the end, so that other scans get time. */
-    leave_state(node, fetch);
-    enter_state(node, fetch, FETCH_SCANNING);
+    make_ready(node, fetch); /* at the end of the list, so that other scans get time */
 }
 
 /* Returns the first read request in `state`, or NULL. Skips requests that a test delays on

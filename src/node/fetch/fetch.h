@@ -19,6 +19,11 @@ void node_fetches_link_lost(struct node *node, raft_id peer);
 void node_fetches_close(struct node *node);
 
 /* ---- view.c ---- */
+/* Returns whether the fetch reads a range of rows from the local replica, in several steps. */
+static inline bool node_fetch_is_scan(const struct node_fetch *fetch)
+{
+    return fetch_has_range(&fetch->fetch) || fetch->proof.revision != 0;
+}
 /* Adds what the next node_group_fetch() will read to a prefetch. `request` belongs to a fetch. */
 void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch);
 /* Reads the rows for a read request until node_monotonic_ns() reaches limit_ns. If *out_is_done is
@@ -33,6 +38,15 @@ TL_MUST_CHECK enum tl_err node_group_fetch(struct node_group *group, struct node
 TL_MUST_CHECK enum tl_err node_group_fetch_events(struct node_group *group,
                                                   const struct fetch *fetch,
                                                   struct fetch_result *out_result);
+/* Begins to prove that the range of a fetch of events has not changed since its position. Returns
+ * false unless the position is below the history, but within the history of deletions. */
+bool node_group_begin_proof(const struct node_group *group, struct node_fetch *fetch);
+/* Continues the proof until node_monotonic_ns() reaches limit_ns. The result has no events, and the
+ * revision up to which the range is known to be unchanged. Returns TL_ERR_COMPACTED if the proof
+ * fails, TL_ERR_FOREIGN if it must begin again, and the errors of node_group_fetch(). */
+TL_MUST_CHECK enum tl_err node_group_prove(struct node_group *group, struct node_fetch *fetch,
+                                           uint64_t limit_ns, struct fetch_result *out_result,
+                                           bool *out_is_done);
 
 /* ---- watch.c ---- */
 /* Empties and returns the node's shared buffer for one batch of watch events (changes of keys). */

@@ -4,6 +4,17 @@
  * read in several steps, each from a new view, so that the event loop is not blocked and no view
  * stays open for long. No step returns stale rows: the replica applied the request's Raft read
  * index before the first step, and each later view is at least as new.
+ *
+ * A fetch of events whose position is below the history succeeds if the replica can prove that the
+ * range has not changed since. The last change of a key is either its row or a deletion, so:
+ *
+ *   1. note the applied revision R;
+ *   2. check that no row of the range is newer than the position;
+ *   3. check that no key of the range was deleted after the position, up to the revision at which
+ *      step 2 has ended, because a changed row may have been deleted before step 2 reached it;
+ *   4. in each part of step 3, check that the history of deletions still has the next revision.
+ *
+ * The watch then continues after R.
  */
 
 #include "fetch.h"
@@ -16,6 +27,8 @@ struct slice {
     uint64_t lease_time_us;
     struct scan_page page;
     struct fetch_record record;
+    uint64_t position;  /* the position of a fetch of events */
+    bool has_newer_row; /* true if a row of the range is newer than `position` */
 };
 
 static void on_row(void *context, struct bytes key, const struct row_header *header,
@@ -28,10 +41,19 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
     fetch_row_write_ttl(slice->rows, header);
 }
 
+static void check_row(void *context, struct bytes key, const struct row_header *header,
+                      struct bytes value)
+{
+    struct slice *slice = context;
+    (void)key;
+    (void)value;
+    slice->has_newer_row |= header->revision > slice->position;
+}
+
 static bool is_time_up(void *context)
 {
     const struct slice *slice = context;
-    return node_monotonic_ns(slice->node) >= slice->limit_ns;
+    return slice->has_newer_row || node_monotonic_ns(slice->node) >= slice->limit_ns;
 }
 
 /* Empties and returns the node's shared buffer for the rows of one result. */
@@ -99,15 +121,16 @@ static struct scan_range range_of(const struct node_fetch *fetch)
 static void page_init(struct scan_page *page, const struct node_fetch *fetch)
 {
     const struct fetch *asked = &fetch->fetch;
-    TL_ASSERT(fetch_has_range(asked));
+    TL_ASSERT(node_fetch_is_scan(fetch));
     bool is_page = asked->kind == FETCH_PAGE;
+    bool is_proof = asked->kind == FETCH_EVENTS;
     *page = (struct scan_page){
         .range = range_of(fetch),
         .rows_max = is_page ? TL_MIN(asked->rows_max, FETCH_ROWS_MAX) : UINT32_MAX,
         .bytes_max = FETCH_PAGE_BYTES,
-        .has_no_values = asked->has_no_values,
+        .has_no_values = asked->has_no_values || is_proof,
         .value_bytes_max = asked->omits_large_values ? FETCH_SMALL_VALUE_BYTES : 0,
-        .on_row = is_page ? on_row : NULL,
+        .on_row = is_page ? on_row : (is_proof ? check_row : NULL),
         .is_time_up = is_time_up,
     };
 }
@@ -123,7 +146,7 @@ static bool is_count_of_all(const struct node_fetch *fetch)
 void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch)
 {
     const struct node_fetch *fetch = TL_CONTAINER_OF(request, struct node_fetch, prefetch);
-    if (!fetch_has_range(&fetch->fetch)) {
+    if (!node_fetch_is_scan(fetch)) {
         uint8_t buffer[ENV_KEY_BYTES_MAX];
         enum env_key_kind kind = fetch->fetch.kind == FETCH_ROW ? ENV_KEY_ROW : ENV_KEY_RECORD;
         prefetch_add_key(prefetch, env_key_make(kind, fetch->fetch.key, buffer));
@@ -134,7 +157,7 @@ void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetc
     }
 }
 
-/* Reads the next portion of a key range, for a request that lists or counts rows. */
+/* Reads the next portion of a key range, for a request that lists, counts or checks rows. */
 static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fetch,
                               struct slice *slice, bool *out_is_done, struct tl_fault *out_fault)
 {
@@ -196,7 +219,8 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     struct slice slice = {.node = node,
                           .rows = take_rows(node),
                           .limit_ns = limit_ns,
-                          .lease_time_us = node_lease_time_us(node, group->id)};
+                          .lease_time_us = node_lease_time_us(node, group->id),
+                          .position = fetch->fetch.position};
     struct tl_fault fault = {.reason = "a row does not decode", .group = group->id};
     enum tl_err err = TL_OK;
     *out_is_done = true;
@@ -209,6 +233,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
         node_group_fail(group, err, &fault);
         return TL_ERR_DAMAGED;
     }
+    if (slice.has_newer_row) return TL_ERR_COMPACTED;
     *out_result = (struct fetch_result){
         .applied = state->index,
         .revision = state->revision,
@@ -239,5 +264,59 @@ enum tl_err node_group_fetch_events(struct node_group *group, const struct fetch
     enum tl_err err = history_read(group->state.history, &filter, fetch->position, last, events,
                                    &out_result->revision, &checked_count);
     out_result->rows = buf_bytes(events);
+    return err;
+}
+
+/* ---- the proof that a range has not changed ---- */
+
+bool node_group_begin_proof(const struct node_group *group, struct node_fetch *fetch)
+{
+    const struct kv_state *state = &group->state;
+    uint64_t position = fetch->fetch.position;
+    if (position + 1 >= history_first(state->history)) return false;
+    if (position + 1 < history_first(state->deletions)) return false;
+    fetch->proof = (struct fetch_proof){.revision = state->group.revision,
+                                        .rows_revision = state->group.revision,
+                                        .position = position};
+    return true;
+}
+
+/* Continues step 3 until limit_ns. Returns TL_ERR_COMPACTED if a key of the range was deleted, or
+ * if the deletions are no longer known. */
+static enum tl_err check_deletions(struct node_group *group, struct node_fetch *fetch,
+                                   uint64_t limit_ns)
+{
+    struct fetch_proof *proof = &fetch->proof;
+    const struct event_filter filter = fetch_filter(&fetch->fetch);
+    struct buf *deleted = node_take_events(group->node);
+    do {
+        uint32_t checked_count;
+        enum tl_err err =
+            history_read(group->state.deletions, &filter, proof->position, proof->rows_revision,
+                         deleted, &proof->position, &checked_count);
+        if (err != TL_OK || deleted->count > 0) return TL_ERR_COMPACTED;
+    } while (proof->position < proof->rows_revision && node_monotonic_ns(group->node) < limit_ns);
+    return TL_OK;
+}
+
+enum tl_err node_group_prove(struct node_group *group, struct node_fetch *fetch, uint64_t limit_ns,
+                             struct fetch_result *out_result, bool *out_is_done)
+{
+    const struct group_state *state = &group->state.group;
+    struct fetch_proof *proof = &fetch->proof;
+    /* A replica that was repaired or created again since the last step may lack changes. */
+    if (state->revision < proof->rows_revision) return TL_ERR_FOREIGN;
+    enum tl_err err = TL_OK;
+    if (!proof->has_read_rows) {
+        proof->rows_revision = state->revision;
+        err = node_group_fetch(group, fetch, limit_ns, out_result, &proof->has_read_rows);
+    }
+    if (err == TL_OK && proof->has_read_rows) err = check_deletions(group, fetch, limit_ns);
+    *out_is_done = proof->position == proof->rows_revision;
+    *out_result =
+        (struct fetch_result){.applied = state->index,
+                              .revision = *out_is_done ? proof->revision : fetch->fetch.position,
+                              .time_us = state->time_us,
+                              .has_events = true};
     return err;
 }

@@ -1098,6 +1098,7 @@ struct node {
     struct node_fetches fetches;
     struct node_watches watches;
     struct history_pool histories;
+    struct history_pool deletions; /* the memory of the histories of deletions */
     struct node_outbox outbox;
     struct node_log_queries log_queries;
 

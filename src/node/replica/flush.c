@@ -37,6 +37,9 @@
  * restart. */
 #define HISTORY_KEPT_BYTES (8u * 1024u * 1024u)
 #define TABLET_HISTORY_KEPT_BYTES (1024u * 1024u)
+/* The number of bytes of past deletions that a tablet's table keeps. The only data group of a
+ * cluster without shards keeps NODE_DELETIONS_BYTES. */
+#define TABLET_DELETIONS_KEPT_BYTES (1024u * 1024u)
 /* A full memtable indicates heavy load, so its flush saves only 1/4 of the usual number of bytes of
  * past watch events to disk. */
 #define BUSY_HISTORY_SHARE 4u
@@ -165,23 +168,35 @@ static bool freeze_is_due(const struct node_group *group)
     return node->is_draining && group->flush.durable_index < group->flush.drain_index;
 }
 
-static void attach_history(struct node_group *group)
+/* Adds about bytes_max of the history's events after the memtable's first revision to the next
+ * flush. */
+static void attach_history(struct node_group *group, struct history *history,
+                           enum env_key_kind kind, size_t bytes_max, size_t kept_bytes_max)
 {
-    const struct group_state *state = &group->state.group;
-    uint64_t after = group->flush.memtable_revision;
-    group->flush.memtable_revision = state->revision;
-    if (group->state.history == NULL || state->formats < FORMATS_WATCH ||
-        state->revision == after) {
-        return;
-    }
+    struct history_tail *tail = history_tail_create(history, group->flush.memtable_revision,
+                                                    group->state.group.revision, bytes_max);
+    tail->kind = kind;
+    tail->kept_bytes_max = kept_bytes_max;
+    memtable_add_history(views_active(group->storage.views), tail);
+}
+
+static void attach_histories(struct node_group *group)
+{
     const struct node *node = group->node;
-    size_t kept_bytes = (size_t)node_limit(node, node_is_sharded(node) ? TABLET_HISTORY_KEPT_BYTES
-                                                                       : HISTORY_KEPT_BYTES);
-    size_t bytes = kept_bytes / (node_group_is_memtable_full(group) ? BUSY_HISTORY_SHARE : 1);
-    struct history_tail *tail =
-        history_tail_create(group->state.history, after, state->revision, bytes);
-    tail->kept_bytes_max = kept_bytes;
-    memtable_set_history(views_active(group->storage.views), tail);
+    const struct kv_state *state = &group->state;
+    if (state->history == NULL || state->group.revision == group->flush.memtable_revision) return;
+    bool is_tablet = node_is_sharded(node);
+    if (state->group.formats >= FORMATS_WATCH) {
+        size_t kept_bytes =
+            (size_t)node_limit(node, is_tablet ? TABLET_HISTORY_KEPT_BYTES : HISTORY_KEPT_BYTES);
+        size_t bytes = kept_bytes / (node_group_is_memtable_full(group) ? BUSY_HISTORY_SHARE : 1);
+        attach_history(group, state->history, ENV_KEY_HISTORY, bytes, kept_bytes);
+    }
+    if (state->group.formats >= FORMATS_DELETIONS) {
+        size_t bytes = (size_t)node_limit(node, is_tablet ? TABLET_DELETIONS_KEPT_BYTES
+                                                          : NODE_DELETIONS_BYTES);
+        attach_history(group, state->deletions, ENV_KEY_DELETIONS, bytes, bytes);
+    }
 }
 
 static void freeze(struct node_group *group)
@@ -192,7 +207,8 @@ static void freeze(struct node_group *group)
     uint32_t frozen_count = views_frozen_count(group->storage.views);
     TL_ASSERT(frozen_count < VIEW_FROZEN_MAX);
     TL_ASSERT(group->apply.conf != NULL);
-    attach_history(group);
+    attach_histories(group);
+    group->flush.memtable_revision = group->state.group.revision;
     views_freeze(group->storage.views, &group->state.group, buf_bytes(group->apply.conf));
     group->flush.frozen_order[frozen_count] = ++node->flush.freezes_count;
     group->flush.memtable_began_ns = 0;

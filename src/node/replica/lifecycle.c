@@ -271,9 +271,11 @@ static enum tl_err open_table(struct node_group *group, const struct log_group_i
     return TL_OK;
 }
 
-void node_group_load_history(struct node_group *group)
+void node_group_load_history(struct node_group *group, enum env_key_kind kind)
 {
-    if (history_load(group->state.history, group->storage.table)) return;
+    struct history *history =
+        kind == ENV_KEY_HISTORY ? group->state.history : group->state.deletions;
+    if (history_load(history, group->storage.table, kind)) return;
     node_log(group->node, LOG_LEVEL_WARN, "history_dropped",
              "group=%u reason=\"the events in the table cannot be read\"", group->id);
 }
@@ -296,7 +298,9 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
     kv_state_init(&group->state, table_state(group->storage.table));
     if (group->id > 0) {
         group->state.history = history_create(&node->histories, group->state.group.revision);
-        node_group_load_history(group);
+        group->state.deletions = history_create(&node->deletions, group->state.group.revision);
+        node_group_load_history(group, ENV_KEY_HISTORY);
+        node_group_load_history(group, ENV_KEY_DELETIONS);
     }
     node_group_set_lease_clock(group);
     group->flush.memtable_revision = group->state.group.revision;
@@ -442,6 +446,7 @@ static void close_replica(struct node_group *group)
     node_group_reset_prefetch(group);
     raft_destroy(group->raft);
     history_destroy(group->state.history);
+    history_destroy(group->state.deletions);
     kv_state_deinit(&group->state);
     kv_table_destroy(group->storage.kv);
     if (group->storage.views != NULL) close_retired(group->storage.views);

@@ -54,8 +54,8 @@ uint64_t node_group_freeze_deadline(const struct node_group *group);
 bool node_group_is_memtable_full(const struct node_group *group);
 
 /* ---- lifecycle.c ---- */
-/* Reloads a data group's in-memory history of watch events from its table. */
-void node_group_load_history(struct node_group *group);
+/* Reloads a data group's history of events (ENV_KEY_HISTORY) or of deletions from its table. */
+void node_group_load_history(struct node_group *group, enum env_key_kind kind);
 /* Opens the replica of the group whose log `info` describes: its table, memtables and Raft core.
  * This function blocks, because it reads the log. */
 TL_MUST_CHECK enum tl_err node_group_open(struct node *node, raft_group id,

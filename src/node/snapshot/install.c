@@ -124,17 +124,22 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     group->storage.table = table;
     const struct group_state *state = table_state(table);
     struct history *history = group->state.history;
+    struct history *deletions = group->state.deletions;
     /* After a repair or defragmentation, the history of watch events in memory usually reaches back
-     * further than the new table's history, and is then kept. */
-    if (history != NULL && state->revision <= group->state.group.revision &&
+     * further than the new table's history, and is then kept. The history of a diverged replica may
+     * be wrong. */
+    if (history != NULL && !group->node->digests.is_diverged &&
+        state->revision <= group->state.group.revision &&
         state->revision >= history_first(history)) {
         history_rewind(history, state->revision);
     } else if (history != NULL) {
-        node_group_load_history(group);
+        node_group_load_history(group, ENV_KEY_HISTORY);
     }
+    if (deletions != NULL) node_group_load_history(group, ENV_KEY_DELETIONS);
     kv_state_deinit(&group->state);
     kv_state_init(&group->state, state);
     group->state.history = history;
+    group->state.deletions = deletions;
     node_group_set_lease_clock(group);
     group->flush.memtable_revision = state->revision;
     group->flush.durable_index = state->index;

@@ -175,7 +175,10 @@ void memtable_destroy(struct memtable *memtable)
     arena_clear(&memtable->nodes);
     arena_clear(&memtable->versions);
     buf_release(memtable->conf);
-    history_tail_destroy(memtable->history);
+    for (struct history_tail *tail; (tail = memtable->history) != NULL;) {
+        memtable->history = tail->next;
+        history_tail_destroy(tail);
+    }
     free(memtable->head);
     free(memtable);
 }
@@ -455,10 +458,10 @@ void memtable_publish(struct memtable *memtable, raft_index index)
     memtable_check(memtable);
 }
 
-void memtable_set_history(struct memtable *memtable, struct history_tail *tail)
+void memtable_add_history(struct memtable *memtable, struct history_tail *tail)
 {
     TL_ASSERT(!memtable->is_frozen);
-    TL_ASSERT(memtable->history == NULL);
+    tail->next = memtable->history;
     memtable->history = tail;
 }
 

@@ -2,7 +2,8 @@
  *
  * A flush writes the revisions of its memtable in segments of whole revisions. A segment is cut
  * into items of one page each. A larger value would need adjacent free pages, which LMDB finds only
- * slowly, and an item for each revision would cost as much as the rows themselves.
+ * slowly, and an item for each revision would cost as much as the rows themselves. A last segment
+ * of one item is extended, so that many flushes with few events do not leave many small items.
  *
  * Invariant: if a table has segments, they follow each other without a gap, and the last one ends
  * at the revision of the table.
@@ -64,10 +65,12 @@ static void take_bytes(struct place *place, uint8_t *out_bytes, size_t count)
     }
 }
 
-bool history_tail_write(const struct history_tail *tail, history_on_item on_item, void *context)
+bool history_tail_write(const struct history_trim *trim, history_on_item on_item, void *context)
 {
-    struct place place = {.tail = tail};
-    struct history_item item = {.first = tail->first};
+    const struct history_tail *tail = trim->tail;
+    struct place place = {.tail = tail,
+                          .rest = reader_make(bytes_make(trim->carried, trim->carried_bytes))};
+    struct history_item item = {.kind = tail->kind, .first = trim->written_first};
     for (; item.first <= tail->last; item.first = item.last + 1) {
         size_t left_bytes = measure_segment(place, &item.last);
         item.parts_count = (uint32_t)((TL_MAX(left_bytes, 1u) - 1) / HISTORY_PART_BYTES_MAX + 1);
@@ -94,18 +97,41 @@ struct history_trim history_trim_begin(const struct history_tail *tail)
     for (uint32_t i = 0; i < tail->slices_count; i++) bytes += tail->slices[i].events.count;
     bool has_gap = tail->first > tail->after + 1;
     return (struct history_trim){
+        .tail = tail,
         .bytes_left = has_gap ? 0 : tail->kept_bytes_max - TL_MIN(bytes, tail->kept_bytes_max),
         .first = tail->first,
+        .written_first = tail->first,
     };
 }
 
-bool history_trim_add(struct history_trim *trim, struct bytes env_key, size_t value_bytes)
+static bool parse_own_key(const struct history_trim *trim, struct bytes env_key,
+                          uint64_t *out_first, uint32_t *out_part)
+{
+    return history_key_parse(env_key, out_first, out_part) && env_key.data[0] == trim->tail->kind;
+}
+
+/* Lets the flush extend the table's last segment, if this item is the whole of that segment. */
+static void maybe_carry(struct history_trim *trim, struct bytes env_key, struct bytes value)
+{
+    struct history_item item;
+    if (history_item_decode(env_key, value, &item) != TL_OK) return;
+    if (item.parts_count > 1 || item.last != trim->tail->after) return;
+    if (!events_are_valid(item.bytes, item.first - 1, item.last)) return;
+    trim->written_first = item.first;
+    trim->carried_bytes = item.bytes.count;
+    memcpy(trim->carried, item.bytes.data, item.bytes.count);
+}
+
+bool history_trim_add(struct history_trim *trim, struct bytes env_key, struct bytes value)
 {
     uint64_t first;
     uint32_t part;
-    if (!history_key_parse(env_key, &first, &part) || value_bytes > trim->bytes_left) return false;
-    trim->bytes_left -= value_bytes;
-    if (part == 0) trim->first = first;
+    if (!parse_own_key(trim, env_key, &first, &part) || value.count > trim->bytes_left)
+        return false;
+    trim->bytes_left -= value.count;
+    if (part > 0) return true;
+    if (trim->first == trim->tail->first) maybe_carry(trim, env_key, value);
+    trim->first = first;
     return true;
 }
 
@@ -113,7 +139,7 @@ bool history_trim_drops(const struct history_trim *trim, struct bytes env_key)
 {
     uint64_t first;
     uint32_t part;
-    return history_key_parse(env_key, &first, &part) && first < trim->first;
+    return parse_own_key(trim, env_key, &first, &part) && first < trim->first;
 }
 
 /* ---- loading ---- */
@@ -150,9 +176,8 @@ static bool load_item(struct load *load, struct bytes env_key, struct bytes valu
     return true;
 }
 
-static bool load_items(struct load *load, struct table_reader *reader)
+static bool load_items(struct load *load, struct table_reader *reader, uint8_t kind)
 {
-    static const uint8_t kind = ENV_KEY_HISTORY;
     struct tl_fault fault;
     raft_index index;
     struct table_cursor cursor;
@@ -161,7 +186,7 @@ static bool load_items(struct load *load, struct table_reader *reader)
         return false;
     }
     bool is_valid = true;
-    while (is_valid && cursor.is_there) {
+    while (is_valid && cursor.is_there && cursor.env_key.data[0] == kind) {
         is_valid = load_item(load, cursor.env_key, cursor.value) &&
                    table_cursor_next(&cursor, &fault) == TL_OK;
     }
@@ -169,7 +194,7 @@ static bool load_items(struct load *load, struct table_reader *reader)
     return is_valid;
 }
 
-bool history_load(struct history *history, struct table *table)
+bool history_load(struct history *history, struct table *table, enum env_key_kind kind)
 {
     uint64_t revision = table_state(table)->revision;
     struct load load = {.history = history};
@@ -178,7 +203,8 @@ bool history_load(struct history *history, struct table *table)
     history_skip(history, 0);
     if (table_state(table)->formats >= FORMATS_WATCH) {
         load.events = buf_create(SEGMENT_BYTES_MAX);
-        is_valid = table_reader_create(table, &reader) == TL_OK && load_items(&load, reader);
+        is_valid = table_reader_create(table, &reader) == TL_OK &&
+                   load_items(&load, reader, (uint8_t)kind);
     }
     table_reader_destroy(reader);
     buf_release(load.events);

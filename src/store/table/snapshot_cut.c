@@ -176,7 +176,7 @@ static enum tl_err add_items(struct cut *cut)
     while (err == TL_OK && cursor.is_there) {
         /* History items come last. If this key is in fact damaged, the sums reveal the skipped
          * items. */
-        if (cursor.env_key.data[0] == ENV_KEY_HISTORY && cut->options->omits_history) break;
+        if (env_key_is_history(cursor.env_key) && cut->options->omits_history) break;
         if (cursor.env_key.data[0] != ENV_KEY_META) {
             err = add_item(cut, cursor.env_key, cursor.value);
         }

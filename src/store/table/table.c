@@ -625,20 +625,18 @@ static uint32_t flush_prefetch(const struct flush *flush, struct bytes env_key)
     return FLUSH_PREFETCH_KEYS;
 }
 
-/* Writes or deletes one key of the memtable; returns false after an error. Rows are written in key
- * order, so that the cursor mostly stays on its leaf instead of descending from the root. Deletions
- * use an internal cursor of LMDB, which adjusts flush->cursor.
+/* Writes an item, or deletes it if item.data is NULL; returns false after an error. Items are
+ * written in key order, so that the cursor mostly stays on its leaf instead of descending from the
+ * root. Deletions use an internal cursor of LMDB, which adjusts flush->cursor.
  *
  * The place of each key is checked first. A key that was damaged after apply had read it would
  * otherwise make LMDB store a row in the wrong place, where its correct checksums would hide that.
  */
-static bool flush_row(void *context, struct bytes env_key, const struct memtable_version *version)
+static bool flush_item(void *context, struct bytes env_key, struct bytes item)
 {
     struct flush *flush = context;
     TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* only put_state() writes the state row */
     TL_ASSERT(flush->err == TL_OK);             /* the first error ends the walk */
-    if (flush->keys_ahead == 0) flush->keys_ahead = flush_prefetch(flush, env_key);
-    flush->keys_ahead--;
     struct bytes old;
     struct neighbours neighbours;
     enum tl_err err = seek(flush->table, flush->cursor, env_key, &old, &neighbours, flush->fault);
@@ -647,9 +645,9 @@ static bool flush_row(void *context, struct bytes env_key, const struct memtable
         return false;
     }
     MDB_val key = val_of(env_key);
-    MDB_val value = val_of(version->value);
+    MDB_val value = val_of(item);
     int rc = MDB_SUCCESS;
-    if (version->value.data != NULL) {
+    if (item.data != NULL) {
         rc = mdb_cursor_put(flush->cursor, &key, &value, 0);
     } else if (err == TL_OK) { /* otherwise the key was put and deleted in this memtable */
         rc = mdb_del(flush->txn, flush->table->dbi, &key, NULL);
@@ -662,35 +660,35 @@ static bool flush_row(void *context, struct bytes env_key, const struct memtable
     return flush->err == TL_OK;
 }
 
-static bool flush_history_item(void *context, struct bytes env_key, struct bytes item)
+static bool flush_row(void *context, struct bytes env_key, const struct memtable_version *version)
 {
     struct flush *flush = context;
-    MDB_val key = val_of(env_key);
-    MDB_val value = val_of(item);
-    int rc = mdb_cursor_put(flush->cursor, &key, &value, MDB_APPEND);
-    if (rc == MDB_KEYEXIST) rc = MDB_CORRUPTED; /* the last key of the table is damaged */
-    if (rc != MDB_SUCCESS)
-        flush->err = table_fail(flush->table, rc, "writing events", flush->fault);
-    return rc == MDB_SUCCESS;
+    if (flush->keys_ahead == 0) flush->keys_ahead = flush_prefetch(flush, env_key);
+    flush->keys_ahead--;
+    return flush_item(flush, env_key, version->value);
 }
 
 /* Deletes the history items that exceed the size limit. Each key is checked before it is deleted,
  * because it may be the damaged key of another item. */
-static enum tl_err trim_history(const struct flush *flush, const struct history_tail *tail)
+static enum tl_err trim_history(const struct flush *flush, struct history_trim *trim)
 {
-    static const uint8_t kind = ENV_KEY_HISTORY;
+    const uint8_t kind = (uint8_t)trim->tail->kind;
+    const uint8_t next_kind = (uint8_t)(kind + 1);
     const struct table *table = flush->table;
-    struct history_trim trim = history_trim_begin(tail);
-    MDB_val key;
+    MDB_val key = val_of(bytes_make(&next_kind, 1));
     MDB_val value;
-    int rc = cursor_get(table, flush->cursor, &key, &value, MDB_LAST);
-    while (rc == MDB_SUCCESS && history_trim_add(&trim, bytes_of_val(&key), value.mv_size)) {
+    int rc = cursor_get(table, flush->cursor, &key, &value, MDB_SET_RANGE);
+    if (rc == MDB_SUCCESS || rc == MDB_NOTFOUND) {
+        rc =
+            cursor_get(table, flush->cursor, &key, &value, rc == MDB_SUCCESS ? MDB_PREV : MDB_LAST);
+    }
+    while (rc == MDB_SUCCESS && history_trim_add(trim, bytes_of_val(&key), bytes_of_val(&value))) {
         rc = cursor_get(table, flush->cursor, &key, &value, MDB_PREV);
     }
     while (rc == MDB_SUCCESS) {
         key = val_of(bytes_make(&kind, 1));
         rc = cursor_get(table, flush->cursor, &key, &value, MDB_SET_RANGE);
-        if (rc != MDB_SUCCESS || !history_trim_drops(&trim, bytes_of_val(&key))) break;
+        if (rc != MDB_SUCCESS || !history_trim_drops(trim, bytes_of_val(&key))) break;
         enum tl_err err = check_key(table, &key, &value, flush->fault);
         if (err != TL_OK) return err;
         rc = mdb_cursor_del(flush->cursor, 0);
@@ -699,11 +697,14 @@ static enum tl_err trim_history(const struct flush *flush, const struct history_
     return table_fail(table, rc, "deleting events", flush->fault);
 }
 
-static void flush_history(struct flush *flush, const struct history_tail *tail)
+static void flush_histories(struct flush *flush)
 {
-    if (tail == NULL || flush->err != TL_OK) return;
-    flush->err = trim_history(flush, tail);
-    if (flush->err == TL_OK) (void)history_tail_write(tail, flush_history_item, flush);
+    const struct history_tail *tail = memtable_history(flush->memtable);
+    for (; tail != NULL && flush->err == TL_OK; tail = tail->next) {
+        struct history_trim trim = history_trim_begin(tail);
+        flush->err = trim_history(flush, &trim);
+        if (flush->err == TL_OK) (void)history_tail_write(&trim, flush_item, flush);
+    }
 }
 
 /* Writes the rows, the events and the state. The cursor is closed on return, as it must be before
@@ -717,7 +718,7 @@ static enum tl_err flush_rows(struct flush *flush, MDB_stat *out_stat)
     int rc = mdb_cursor_open(flush->txn, table->dbi, &flush->cursor);
     if (rc == MDB_SUCCESS) {
         memtable_walk(memtable, bytes_make(NULL, 0), final->index, flush_row, flush);
-        flush_history(flush, memtable_history(memtable));
+        flush_histories(flush);
         mdb_cursor_close(flush->cursor);
         if (flush->err != TL_OK) return flush->err;
         rc = put_state(flush->txn, table->dbi, final, memtable_conf(memtable));

@@ -161,6 +161,7 @@ enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct
                                                : add_index_item(sums, env_key, value, out_reason);
         break;
     case ENV_KEY_HISTORY:
+    case ENV_KEY_DELETIONS:
         err = check_history_item(env_key, value, out_reason);
         break;
     default:

@@ -2,6 +2,9 @@
  *
  * Invariant: after undo_events() has succeeded, a key in the rest of the range is in the undo set
  * if and only if an event has changed it since the scan's revision.
+ *
+ * A scan of a single key reads no events if the key's row is old enough, and otherwise stops at the
+ * key's first event.
  */
 
 #include "trilith/store/revision_scan.h"
@@ -51,6 +54,11 @@ static enum tl_err undo_event(struct revision_scan *scan, const struct event *ev
     return TL_OK;
 }
 
+static bool is_single_undone(const struct revision_scan *scan)
+{
+    return scan->is_single && scan->undo != NULL;
+}
+
 /* Adds the events up to `applied` to the undo set. If the time is up, stops early, but only between
  * two revisions. */
 static enum tl_err undo_events(struct slice *slice, struct history *history, uint64_t applied)
@@ -72,7 +80,7 @@ static enum tl_err undo_events(struct slice *slice, struct history *history, uin
         revision = event.revision;
         if (revision == scan->revision + 1 && seen_count++ < scan->events_count) continue;
         enum tl_err err = undo_event(scan, &event);
-        if (err != TL_OK) return err;
+        if (err != TL_OK || is_single_undone(scan)) return err;
         is_time_up = is_time_up || scan->is_time_up(scan->context);
     }
     scan->undone_count = applied - scan->revision;
@@ -160,6 +168,17 @@ static enum tl_err read_rows(struct slice *slice, struct view_reader *reader,
     return err;
 }
 
+/* Returns whether the view has a row of the scan's single key that is not newer than the scan. */
+static bool is_single_unchanged(const struct revision_scan *scan, struct view_reader *reader)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct row_header header;
+    struct tl_fault fault; /* not reported, because read_single() repeats a failed lookup */
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, scan->start, space);
+    return view_get_header(reader, env_key, &header, &fault) == TL_OK &&
+           header.revision <= scan->revision;
+}
+
 enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *reader,
                               struct history *history, uint64_t applied, bool *out_is_done,
                               struct tl_fault *out_fault)
@@ -167,7 +186,9 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
     TL_ASSERT(scan->start.count >= 1 && scan->start.count <= KEY_BYTES_MAX);
     TL_ASSERT(scan->revision + scan->undone_count <= applied);
     struct slice slice = {.scan = scan};
-    enum tl_err err = undo_events(&slice, history, applied);
+    bool needs_events =
+        scan->revision < applied && !(scan->is_single && is_single_unchanged(scan, reader));
+    enum tl_err err = needs_events ? undo_events(&slice, history, applied) : TL_OK;
     if (err == TL_OK && !slice.is_cut) err = read_rows(&slice, reader, out_fault);
     *out_is_done = !slice.is_cut;
     if (!slice.is_damaged) return err;

@@ -50,6 +50,7 @@ struct restore {
     struct text needed_leases, sent_leases;
     uint64_t revision; /* the highest revision in any data group of any input */
     uint32_t targets_count;
+    uint64_t formats;                     /* the format version of the new cluster */
     bool keeps_records;                   /* true if the idempotency records are restored */
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
     /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. */
@@ -220,9 +221,10 @@ static bool begin(struct restore *restore, struct trilith_client *client)
     json_t *root = post_json(restore, client, "/v1/restore/begin", body);
     if (root == NULL) return false;
     unsigned long long count = cli_json_number(root, "groups");
+    restore->formats = cli_json_number(root, "format_version");
     /* A record does not name its key, so its tablet in another kind of cluster is unknown. */
-    restore->keeps_records = count == restore->heads[0].data_groups_count &&
-                             cli_json_number(root, "format_version") >= FORMATS_SESSIONS;
+    restore->keeps_records =
+        count == restore->heads[0].data_groups_count && restore->formats >= FORMATS_SESSIONS;
     json_decref(root);
     if (count != 1 && count != TABLETS_COUNT) {
         (void)fprintf(stderr,
@@ -252,16 +254,33 @@ static bool send_tokens(struct restore *restore, struct trilith_client *client)
     return true;
 }
 
+/* Returns the log time of the oldest state of a data group that is restored. Returns 0 if a group
+ * is missing, because then the backup does not bound the revisions of the old cluster. */
+static uint64_t oldest_state_time_us(const struct restore *restore)
+{
+    uint64_t time_us = UINT64_MAX;
+    for (raft_group group = 1; group <= restore->heads[0].data_groups_count; group++) {
+        const struct backup_sources *sources = &restore->merge.groups[group];
+        if (sources->count == 0) return 0;
+        time_us = TL_MIN(time_us, state_of(sources->inputs[0], group)->time_us);
+    }
+    return time_us;
+}
+
 static bool seal_and_end(struct restore *restore, struct trilith_client *client)
 {
+    char time[40] = "";
+    if (restore->formats >= FORMATS_SEAL_TIME) {
+        (void)snprintf(time, sizeof time, ",\"time_us\":%" PRIu64, oldest_state_time_us(restore));
+    }
     for (raft_group group = 1; group <= restore->targets_count; group++) {
         const struct target *target = &restore->targets[group - 1];
-        char path[PATH_BYTES], digest[HASH_TEXT_BYTES], body[160];
+        char path[PATH_BYTES], digest[HASH_TEXT_BYTES], body[200];
         hash_format(target->digest, digest);
         (void)snprintf(path, sizeof path, "/v1/restore/seal?group=%" PRIu32, group);
         (void)snprintf(body, sizeof body,
-                       "{\"rows\":%" PRIu64 ",\"digest\":\"%s\",\"revision\":%" PRIu64 "}",
-                       target->rows_count, digest, restore->revision);
+                       "{\"rows\":%" PRIu64 ",\"digest\":\"%s\",\"revision\":%" PRIu64 "%s}",
+                       target->rows_count, digest, restore->revision, time);
         json_t *sealed = post_json(restore, client, path, body);
         if (sealed == NULL) return false;
         json_decref(sealed);

@@ -399,7 +399,7 @@ Test(kv_records, a_loaded_record_is_repeated_and_its_age_counts_from_the_seal)
 {
     enable_sessions();
     do_in_session(1, 9, 4);
-    uint8_t key[ENV_KEY_BYTES_MAX], item[256], sealed[SEAL_BYTES];
+    uint8_t key[ENV_KEY_BYTES_MAX], item[256], sealed[SEAL_BYTES_MAX];
     struct bytes value = buf_bytes(stored_record(1));
     snapshot_item_write(item, record_env_key(1, key), value);
     struct command load = {
@@ -414,9 +414,9 @@ Test(kv_records, a_loaded_record_is_repeated_and_its_age_counts_from_the_seal)
     for (int i = 0; i < 2; i++) cr_assert_eq(kv_fixture_do(&fixture, &load).status, KV_CREATED);
     cr_assert_eq(records_count(), 1);
     fixture.time_us += 2 * RECORD_KEEP_US;
-    seal_encode(&(struct seal){.revision = 2}, sealed);
-    struct command seal = {
-        .type = COMMAND_SEAL, .condition_revision = 1, .value = bytes_make(sealed, sizeof sealed)};
+    struct command seal = {.type = COMMAND_SEAL,
+                           .condition_revision = 1,
+                           .value = seal_encode(&(struct seal){.revision = 2}, sealed)};
     cr_assert_eq(kv_fixture_do(&fixture, &seal).status, KV_CREATED);
     fixture.time_us += RECORD_KEEP_US - SECOND_US;
     do_keyed(2, 0);

@@ -122,11 +122,24 @@ static struct hash128 make_item(uint8_t out_item[ITEM_BYTES])
 
 static struct kv_result execute_seal(struct site *site, struct seal seal)
 {
-    uint8_t value[SEAL_BYTES];
-    seal_encode(&seal, value);
+    uint8_t value[SEAL_BYTES_MAX];
     return execute(site, &(struct command){.type = COMMAND_SEAL,
                                            .condition_revision = 1,
-                                           .value = bytes_make(value, sizeof value)});
+                                           .value = seal_encode(&seal, value)});
+}
+
+Test(node_restore, a_seal_adds_the_microseconds_since_the_backup_to_its_revision)
+{
+    for (int64_t age_us = -1000000; age_us <= 1000000; age_us += 2000000) {
+        struct cluster *cluster = cluster_create(1);
+        struct site *site = &cluster->sites[cluster_form(cluster)];
+        uint64_t time_us = node_applied_time_us(site->node, NODE_DATA_GROUP) - (uint64_t)age_us;
+        struct kv_result sealed =
+            execute_seal(site, (struct seal){.revision = 7, .time_us = time_us});
+        cr_assert_eq(sealed.status, KV_CREATED);
+        cr_assert_eq(sealed.group_revision, 8 + TL_MAX(sealed.time_us, time_us) - time_us);
+        cluster_destroy(cluster);
+    }
 }
 
 Test(node_restore, a_load_may_be_repeated_and_has_no_effect_after_the_seal)

@@ -1,6 +1,8 @@
-/* node: the limits of watches, which the simulator does not reach, and their end at a stop. */
+/* node: the limits of watches, which the simulator does not reach, their end at a stop, and
+ * resumption below the history. */
 
 #include <criterion/criterion.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "node_cluster.h"
@@ -110,4 +112,132 @@ Test(node_watch, a_stopping_node_ends_its_watches)
     cr_assert_eq(tally.err, TL_ERR_STOPPING);
     cr_assert_eq(watch_open(&watch, site, &tally), TL_ERR_STOPPING);
     cluster_destroy(cluster);
+}
+
+/* ---- resumption below the history ---- */
+
+#define RANGE_KEYS_COUNT 100u
+
+static struct cluster *old_cluster;
+static struct site *old_site;
+static uint64_t old_position; /* the revision at which the keys r00 ... r99 had been written */
+static struct node_watch old_watch;
+static struct tally old_tally;
+
+static uint64_t execute(enum command_type type, const char *key)
+{
+    const struct command command = {
+        .type = type, .key = bytes_of(key), .value_bytes_max = VALUE_BYTES_MAX};
+    struct effort effort;
+    cr_assert_eq(effort_start(&effort, old_site, command_encode(&command), CLUSTER_S), TL_OK);
+    cr_assert(cluster_run(old_cluster, CLUSTER_S, effort_is_over, &effort));
+    cr_assert_eq(effort.err, TL_OK);
+    return effort.result.group_revision;
+}
+
+/* Pushes all earlier events out of the history. */
+static void delete_other_keys(uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        (void)execute(COMMAND_PUT, "other");
+        (void)execute(COMMAND_DELETE, "other");
+    }
+}
+
+static void begin_old(void)
+{
+    old_cluster = cluster_create(1);
+    old_site = &old_cluster->sites[0];
+    old_site->options.history_bytes = 1;
+    old_site->options.limits_divisor = 1024; /* leaves space for about 1,000 deletions */
+    (void)cluster_form(old_cluster);
+    for (uint32_t i = 0; i < RANGE_KEYS_COUNT; i++) {
+        char key[8];
+        (void)snprintf(key, sizeof key, "r%02u", i);
+        old_position = execute(COMMAND_PUT, key);
+    }
+    old_tally = (struct tally){0};
+}
+
+static void end_old(void)
+{
+    cluster_destroy(old_cluster);
+}
+
+TestSuite(node_old_watch, .init = begin_old, .fini = end_old, .timeout = 600);
+
+static void open_old_watch(void)
+{
+    old_watch = (struct node_watch){.filter = {.start = bytes_of("r"), .end = bytes_of("s")},
+                                    .first_group = NODE_DATA_GROUP,
+                                    .groups_count = 1,
+                                    .on_events = on_events,
+                                    .on_end = on_end,
+                                    .context = &old_tally};
+    cr_assert_gt(history_first(node_history(old_site->node, NODE_DATA_GROUP)), old_position + 1);
+    cr_assert_eq(node_watch_open(old_site->node, &old_watch, &old_position), TL_OK);
+    (void)node_watch_resume(old_site->node, &old_watch);
+}
+
+static void expect_compacted(void)
+{
+    cluster_pass(old_cluster, CLUSTER_S);
+    cr_assert(old_tally.err == TL_ERR_COMPACTED && old_tally.events_count == 0);
+}
+
+static void restart_after_flush(void)
+{
+    cluster_pass(old_cluster, 60 * CLUSTER_S);
+    site_kill(old_site);
+    site_start(old_site);
+    cluster_pass(old_cluster, 2 * CLUSTER_S);
+}
+
+Test(node_old_watch, an_unchanged_range_resumes_after_a_restart)
+{
+    delete_other_keys(100);
+    restart_after_flush();
+    open_old_watch();
+    cluster_pass(old_cluster, CLUSTER_S);
+    (void)execute(COMMAND_PUT, "r50");
+    cr_assert(old_tally.ends_count == 0 && old_tally.events_count == 1);
+}
+
+Test(node_old_watch, a_newer_row_is_compacted)
+{
+    (void)execute(COMMAND_PUT, "r99");
+    delete_other_keys(10);
+    open_old_watch();
+    expect_compacted();
+}
+
+Test(node_old_watch, a_deletion_is_remembered_after_a_restart)
+{
+    (void)execute(COMMAND_DELETE, "r50");
+    delete_other_keys(100);
+    restart_after_flush();
+    open_old_watch();
+    expect_compacted();
+}
+
+Test(node_old_watch, a_position_below_the_known_deletions_is_compacted)
+{
+    (void)execute(COMMAND_DELETE, "r50");
+    delete_other_keys(1500);
+    open_old_watch();
+    expect_compacted();
+}
+
+Test(node_old_watch, a_newer_row_that_is_deleted_during_the_proof_is_compacted)
+{
+    (void)execute(COMMAND_PUT, "r99");
+    delete_other_keys(10);
+    old_site->is_cold = old_site->holds_prefetches = true;
+    open_old_watch();
+    cluster_pass(old_cluster, 100 * CLUSTER_MS);
+    cr_assert_eq(old_tally.ends_count, 0);
+    old_site->is_cold = false;
+    (void)execute(COMMAND_DELETE, "r99");
+    old_site->holds_prefetches = false;
+    expect_compacted();
 }

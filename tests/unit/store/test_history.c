@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "tmpdir.h"
+#include "src/store/table/table_internal.h"
 #include "trilith/store/table.h"
 #include "trilith/wire/formats.h"
 
@@ -163,7 +164,8 @@ static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t las
     struct memtable *memtable = memtable_create(state.index);
     struct history_tail *tail = history_tail_create(history, state.revision, revision, bytes_max);
     tail->kept_bytes_max = KEPT_BYTES;
-    memtable_set_history(memtable, tail);
+    tail->kind = ENV_KEY_HISTORY;
+    memtable_add_history(memtable, tail);
     state = (struct group_state){
         .index = state.index + 1, .revision = revision, .formats = FORMATS_WATCH};
     memtable_publish(memtable, state.index);
@@ -179,7 +181,7 @@ static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t las
     table_reader_destroy(reader);
 
     struct history *loaded = history_create(&pool, 0);
-    cr_assert(history_load(loaded, table));
+    cr_assert(history_load(loaded, table, ENV_KEY_HISTORY));
     uint64_t first = history_first(loaded);
     expect_revisions(loaded, first, last_with_events);
     history_destroy(loaded);
@@ -193,6 +195,22 @@ Test(history_table, a_table_keeps_the_newest_events_without_a_gap)
         uint64_t kept_count = last + 1 - flush_and_load(last, KEPT_BYTES, last);
         cr_assert(kept_count >= TL_MIN(last, 240u) && kept_count <= 262, "%d", (int)kept_count);
     }
+}
+
+Test(history_table, small_flushes_extend_the_last_segment)
+{
+    add_revisions(1, 2, 383);
+    for (uint64_t revision = 2; revision < 50; revision++) {
+        cr_assert_eq(flush_and_load(revision, KEPT_BYTES, 2), 1);
+    }
+    struct table_reader *reader;
+    raft_index index;
+    uint64_t items_count;
+    cr_assert_eq(table_reader_create(table, &reader), TL_OK);
+    cr_assert_eq(table_reader_begin(reader, &index, NULL), TL_OK);
+    cr_assert_eq(table_items_count(reader, &items_count, NULL), TL_OK);
+    cr_assert_eq(items_count, 1);
+    table_reader_destroy(reader);
 }
 
 Test(history_table, a_flush_that_leaves_out_revisions_deletes_all_older_ones)

@@ -185,6 +185,25 @@ Test(revision_scan, a_missing_event_is_compacted)
     revision_scan_deinit(&scan);
 }
 
+Test(revision_scan, a_single_key_needs_no_event_after_its_first)
+{
+    change(5, false, false);
+    change(6, false, false);
+    publish();
+    struct revision_scan changed = make_scan(5, 6);
+    struct revision_scan unchanged = make_scan(6, 7);
+    for (uint32_t i = 0; i < 1000; i++) {
+        change(5, false, false);
+        publish();
+    }
+    bool is_done; /* one slice ends after about eight steps */
+    cr_assert(run_slice(&changed, &is_done) == TL_OK && is_done);
+    cr_assert(run_slice(&unchanged, &is_done) == TL_OK && is_done);
+    cr_assert(seen.revisions[5] == changed.revision && seen.revisions[6] == changed.revision);
+    revision_scan_deinit(&changed);
+    revision_scan_deinit(&unchanged);
+}
+
 Test(revision_scan, a_dropped_previous_row_matters_only_within_the_range)
 {
     change(5, false, false);
