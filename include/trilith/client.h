@@ -464,8 +464,13 @@ struct trilith_lock {
 uint64_t trilith_lock_clock_ms(void);
 /* Acquires the lock. After TRILITH_OK, at least two thirds of the TTL were left when the last
  * response arrived. TRILITH_CONDITION_FAILED means that another client holds the lock, and that the
- * caller does not wait or was stopped. Waiters have no order. After TRILITH_UNKNOWN the key may
- * exist: the next call with this struct recognizes it, and otherwise it expires. */
+ * caller does not wait or was stopped. After TRILITH_UNKNOWN the key may exist: the next call with
+ * this struct recognizes it, and otherwise it expires.
+ *
+ * In a cluster with leases, waiters are served in the order of their arrival. Each has a key
+ * KEY~waiter~ID while it waits. A stopped call takes up to three more seconds to remove that key.
+ * After TRILITH_UNAVAILABLE or TRILITH_UNKNOWN, the caller keeps its place if it calls again at
+ * once with the same client. */
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
                                          bool waits, struct trilith_response *out_response);
 /* Renews the lock; call it after each third of the TTL. The call may block beyond the end of the

@@ -79,8 +79,8 @@ struct trilith_client {
     bool is_single_round;
     uint32_t lookup_s;   /* time for the first DNS lookup, in addition to the request's timeout */
     uint64_t attempt_ms; /* the timeout of one attempt; 0 if none */
-    bool (*is_stopped)(void *context); /* may be NULL */
-    void *stop_context;
+    struct client_stop stop;
+    struct client_queue queue;
     bool checks_cluster;
     char cluster_id[CLUSTER_ID_BYTES]; /* the expected cluster id; "" if not known yet */
     uint32_t trusted; /* index of the endpoint known to be in the cluster; ENDPOINTS_MAX if none */
@@ -267,13 +267,24 @@ static bool is_from_other_node(const struct trilith_client *client,
 void trilith_client_set_stop(struct trilith_client *client, bool (*is_stopped)(void *context),
                              void *context)
 {
-    client->is_stopped = is_stopped;
-    client->stop_context = context;
+    client->stop = (struct client_stop){is_stopped, context};
+}
+
+struct client_stop client_swap_stop(struct trilith_client *client, struct client_stop stop)
+{
+    struct client_stop previous = client->stop;
+    client->stop = stop;
+    return previous;
 }
 
 bool client_is_stopped(const struct trilith_client *client)
 {
-    return client->is_stopped != NULL && client->is_stopped(client->stop_context);
+    return client->stop.is_stopped != NULL && client->stop.is_stopped(client->stop.context);
+}
+
+struct client_queue *client_queue_of(struct trilith_client *client)
+{
+    return &client->queue;
 }
 
 /* Returns the number of attempts among which the time of a request is divided. */

@@ -46,6 +46,14 @@ enum trilith_status client_renew(struct trilith_client *client, const char *path
 enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,
                                 const char *message);
 
+/* The arguments of trilith_client_set_stop(). */
+struct client_stop {
+    bool (*is_stopped)(void *context); /* may be NULL */
+    void *context;
+};
+
+/* Replaces the client's stop function, and returns the previous one. */
+struct client_stop client_swap_stop(struct trilith_client *client, struct client_stop stop);
 bool client_is_stopped(const struct trilith_client *client);
 
 /* Limits the time of each later attempt, so that a hung node does not use up the time for renewing
@@ -82,6 +90,52 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
 enum trilith_status client_watch(struct trilith_client *client,
                                  const struct trilith_watch_options *options, uint32_t idle_ms,
                                  struct trilith_response *out_response);
+
+/* ---- client_queue.c ---- */
+
+#define CLIENT_KV_KEY_BYTES_MAX 480u
+
+struct client_kv_key {
+    char data[CLIENT_KV_KEY_BYTES_MAX + 1];
+    size_t bytes;
+};
+
+enum client_leases { CLIENT_LEASES_UNKNOWN, CLIENT_LEASES_PRESENT, CLIENT_LEASES_ABSENT };
+
+/* The client's state in the queue of the lock that it has last waited for or released. It outlives
+ * a call, so that a waiter keeps its place during an outage. All zeros is the initial state. */
+struct client_queue {
+    enum client_leases leases;   /* the cluster's support for leases */
+    struct client_kv_key prefix; /* the prefix of the entries, which begins with the lock's key */
+    uint64_t lease;              /* the lease of the client's entry; 0 if it is not waiting */
+    uint64_t revision;           /* the revision of that entry; 0 until it has been written */
+    /* Times on trilith_lock_clock_ms(). */
+    uint64_t renewal_ms;      /* the time of the lease's next renewal */
+    uint64_t handover_end_ms; /* the end of the period after a release in which the client yields */
+};
+
+struct client_queue *client_queue_of(struct trilith_client *client);
+/* Returns false if the lock cannot have a queue, because its key is too long or the cluster is
+ * known to have no leases. */
+bool client_queue_is_usable(struct trilith_client *client, const struct trilith_lock *lock);
+void client_queue_record_release(struct trilith_client *client, const struct trilith_lock *lock);
+/* Returns whether the client has to wait for its turn even if the lock is free: it still has an
+ * entry, or it has just released the lock and others are waiting. Only the latter needs a read. */
+bool client_queue_must_yield(struct trilith_client *client, const struct trilith_lock *lock);
+/* Joins the queue of a lock for which client_queue_is_usable() holds, or renews the client's entry
+ * if that is due. Returns TRILITH_NOT_FOUND if the entry is lost; the next call joins again. */
+enum trilith_status client_queue_stay(struct trilith_client *client,
+                                      const struct trilith_lock *lock,
+                                      struct trilith_response *out_response);
+/* Finds the entry before the one that client_queue_stay() has written. The key is empty if the
+ * client is the first waiter. Returns TRILITH_NOT_FOUND if the client's entry is lost. */
+enum trilith_status client_queue_find_predecessor(struct trilith_client *client,
+                                                  const struct trilith_lock *lock,
+                                                  struct client_kv_key *out_key,
+                                                  struct trilith_response *out_response);
+/* Removes the client's entry, if it has one, even if the client is stopped. If that fails or takes
+ * too long, the entry is left to expire. */
+void client_queue_leave(struct trilith_client *client, const struct trilith_lock *lock);
 
 /* ---- client_session.c ---- */
 

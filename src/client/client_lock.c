@@ -11,6 +11,9 @@
  *
  * Each acquisition uses a new value. Otherwise the client could adopt the key of its previous
  * acquisition, which a delayed release request might then delete.
+ *
+ * Waiters form a queue (client_queue.c) where that is possible. Only the first waiter watches the
+ * lock's key and sends the PUT. A waiter without a queue behaves like a first waiter.
  */
 
 #include <jansson.h>
@@ -88,6 +91,7 @@ enum trilith_status trilith_lock_release(struct trilith_client *client, struct t
                                          struct trilith_response *out_response)
 {
     enum trilith_status status = change(client, lock, true, out_response);
+    if (status == TRILITH_OK) client_queue_record_release(client, lock);
     lock->fence = 0;
     return status;
 }
@@ -143,6 +147,8 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
     if (status == TRILITH_CONDITION_FAILED && may_exist) {
         status = recognize(client, lock, out_response);
     }
+    /* Leaving takes time, so it precedes the check of the lock's age. */
+    if (status == TRILITH_OK) client_queue_leave(client, lock);
     for (uint32_t i = 0; status == TRILITH_OK && !is_fresh(lock); i++) {
         trilith_response_clear(out_response);
         status = i < LATE_RENEWALS_MAX
@@ -158,9 +164,26 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
 
 /* ---- waiting ---- */
 
+/* The reason why a watch has ended. */
+enum wake {
+    WAKE_UNSURE,  /* the watch is new or has failed, so a deletion may have been missed */
+    WAKE_DELETED, /* the watched key has been deleted */
+    WAKE_TIMER,   /* the key has not been deleted, but a renewal is due or the client is stopped */
+};
+
 struct waiter {
-    /* The position at which the watch on the lock's key resumes; "" before the first watch. */
+    struct trilith_client *client;
+    struct trilith_lock *lock;
+    bool may_exist; /* true if an earlier call may have created the lock's key */
+    bool is_queued; /* false if the waiter has no order */
+    /* The entry that the waiter watches; empty if it watches the lock's key. */
+    struct client_kv_key predecessor;
+    /* The position at which the next watch resumes, or "". Queues exist only without shards, where
+     * a position is valid for every key. */
     char position[TRILITH_POSITION_BYTES];
+    enum wake wake;
+    struct client_stop stop; /* the caller's stop function, during a watch */
+    uint64_t watch_end_ms;
 };
 
 static bool has_deletion(const struct trilith_watch_line *line)
@@ -177,34 +200,126 @@ static bool has_deletion(const struct trilith_watch_line *line)
     return is_found;
 }
 
-/* Watch callback: returns false, which ends the watch, when the lock's key is deleted. The first
- * line of a new watch ends it too, because the key may have been deleted before the watch began. */
+/* Watch callback: returns false, which ends the watch, when the key is deleted. The first line of a
+ * new watch ends it too, because the key may have been deleted before the watch began. */
 static bool on_line(void *context, const struct trilith_watch_line *line)
 {
     struct waiter *waiter = context;
     bool is_first = waiter->position[0] == '\0';
     (void)snprintf(waiter->position, sizeof waiter->position, "%s", line->position);
-    return !is_first && !(line->has_events && has_deletion(line));
+    if (!is_first)
+        waiter->wake = line->has_events && has_deletion(line) ? WAKE_DELETED : WAKE_TIMER;
+    return waiter->wake == WAKE_TIMER;
 }
 
-/* Waits until the lock may be free. Returns TRILITH_OK when it is time for another attempt. */
-static enum trilith_status wait_for_deletion(struct trilith_client *client,
-                                             const struct trilith_lock *lock, struct waiter *waiter,
+static bool is_watch_over(void *context)
+{
+    const struct waiter *waiter = context;
+    return trilith_lock_clock_ms() >= waiter->watch_end_ms ||
+           (waiter->stop.is_stopped != NULL && waiter->stop.is_stopped(waiter->stop.context));
+}
+
+/* Watches the predecessor or the lock's key until there is something to do, and sets
+ * waiter->wake. */
+static enum trilith_status wait_for_deletion(struct waiter *waiter,
                                              struct trilith_response *out_response)
 {
+    struct trilith_client *client = waiter->client;
     bool has_position = waiter->position[0] != '\0';
-    const struct trilith_watch_options options = {.key = lock->key,
-                                                  .key_bytes = lock->key_bytes,
-                                                  .since = has_position ? waiter->position : NULL,
-                                                  .keys_only = true,
-                                                  .on_line = on_line,
-                                                  .context = waiter};
+    bool is_first = waiter->predecessor.bytes == 0;
+    const struct trilith_watch_options options = {
+        .key = is_first ? waiter->lock->key : waiter->predecessor.data,
+        .key_bytes = is_first ? waiter->lock->key_bytes : waiter->predecessor.bytes,
+        .since = has_position ? waiter->position : NULL,
+        .keys_only = true,
+        .on_line = on_line,
+        .context = waiter};
+    waiter->wake = WAKE_UNSURE;
+    waiter->watch_end_ms = waiter->is_queued ? client_queue_of(client)->renewal_ms : UINT64_MAX;
+    waiter->stop = client_swap_stop(client, (struct client_stop){is_watch_over, waiter});
     enum trilith_status status = trilith_watch(client, &options, out_response);
-    if (status == TRILITH_OK || !has_position) return status;
+    (void)client_swap_stop(client, waiter->stop);
+    if (!has_position) return status;
     /* The watch may have failed because its resume position is too old, so start over without one.
      * Any other error will occur again in the next watch, and is returned then. */
-    waiter->position[0] = '\0';
+    if (status != TRILITH_OK) waiter->wake = WAKE_UNSURE;
+    if (waiter->wake == WAKE_UNSURE) waiter->position[0] = '\0';
     return TRILITH_OK;
+}
+
+/* Handles the result of a request for the queue. Returns TRILITH_OK if the waiter can proceed,
+ * which it does without order if the cluster has refused the request. Returns TRILITH_NOT_FOUND if
+ * the waiter has to join again, and TRILITH_UNAVAILABLE during an outage. */
+static enum trilith_status check_queue(struct waiter *waiter, enum trilith_status status)
+{
+    if (status == TRILITH_OK) return status;
+    /* The outcome that is unknown is that of the entry, and not that of the lock. */
+    if (status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN) return TRILITH_UNAVAILABLE;
+    waiter->predecessor.bytes = 0;
+    waiter->position[0] = '\0';
+    if (status == TRILITH_NOT_FOUND) return status;
+    client_queue_leave(waiter->client, waiter->lock);
+    waiter->is_queued = false;
+    return TRILITH_OK;
+}
+
+/* Returns whether a read finds the lock's key. Unlike a PUT that fails, a read is no log entry. */
+static bool is_held(const struct waiter *waiter)
+{
+    const struct trilith_lock *lock = waiter->lock;
+    struct trilith_response response;
+    client_limit_attempts(waiter->client, lock->ttl_s);
+    enum trilith_status status =
+        trilith_get(waiter->client, lock->key, lock->key_bytes, NULL, &response);
+    client_limit_attempts(waiter->client, 0);
+    trilith_response_clear(&response);
+    return status == TRILITH_OK;
+}
+
+/* Waits for one event. Returns TRILITH_OK if it is time to try to acquire the lock, and
+ * TRILITH_NOT_FOUND or TRILITH_CONDITION_FAILED if the waiter has to wait further. */
+static enum trilith_status wait_once(struct waiter *waiter, struct trilith_response *out_response)
+{
+    struct trilith_client *client = waiter->client;
+    enum trilith_status status;
+    if (waiter->is_queued) {
+        status = check_queue(waiter, client_queue_stay(client, waiter->lock, out_response));
+        if (status != TRILITH_OK) return status;
+        trilith_response_clear(out_response);
+    }
+    status = wait_for_deletion(waiter, out_response);
+    if (status != TRILITH_OK) return status == TRILITH_UNAVAILABLE ? status : TRILITH_ERROR;
+    if (waiter->wake == WAKE_TIMER || client_is_stopped(client)) return TRILITH_CONDITION_FAILED;
+    if (waiter->wake == WAKE_DELETED && waiter->predecessor.bytes == 0) return TRILITH_OK;
+    if (waiter->is_queued) {
+        trilith_response_clear(out_response);
+        status = check_queue(waiter, client_queue_find_predecessor(
+                                         client, waiter->lock, &waiter->predecessor, out_response));
+        if (status != TRILITH_OK) return status;
+        if (waiter->predecessor.bytes != 0) return TRILITH_CONDITION_FAILED;
+    }
+    return !waiter->may_exist && is_held(waiter) ? TRILITH_CONDITION_FAILED : TRILITH_OK;
+}
+
+/* Waits for the lock and acquires it. Returns TRILITH_CONDITION_FAILED if the client is stopped. */
+static enum trilith_status wait_for_lock(struct waiter *waiter, struct trilith_response *response)
+{
+    for (;;) {
+        trilith_response_clear(response);
+        enum trilith_status status = wait_once(waiter, response);
+        if (client_is_stopped(waiter->client)) return TRILITH_CONDITION_FAILED;
+        if (status == TRILITH_OK) {
+            trilith_response_clear(response);
+            status = try_once(waiter->client, waiter->lock, waiter->may_exist, response);
+            /* After a lock was acquired too late and lost, the waiter joins again at the end. */
+            if (waiter->is_queued && client_queue_of(waiter->client)->lease == 0) {
+                waiter->position[0] = '\0';
+            }
+            if (status != TRILITH_CONDITION_FAILED) return status;
+        } else if (status == TRILITH_UNAVAILABLE || status == TRILITH_ERROR) {
+            return status;
+        }
+    }
 }
 
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,
@@ -215,18 +330,22 @@ enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct t
     if (!may_exist && !make_value(lock)) {
         return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
     }
-    struct waiter waiter = {.position = ""};
-    for (;;) {
-        enum trilith_status status = try_once(client, lock, may_exist, out_response);
-        if (status == TRILITH_OK) lock->value[0] = '\0';
-        if (status != TRILITH_CONDITION_FAILED) return status;
-        if (!waits) break;
-        trilith_response_clear(out_response);
-        status = wait_for_deletion(client, lock, &waiter, out_response);
-        if (status != TRILITH_OK) return status;
-        if (client_is_stopped(client)) break;
-        trilith_response_clear(out_response);
+    *out_response = (struct trilith_response){.http_status = 0};
+    enum trilith_status status = waits && client_queue_must_yield(client, lock)
+                                     ? TRILITH_CONDITION_FAILED
+                                     : try_once(client, lock, may_exist, out_response);
+    if (status == TRILITH_CONDITION_FAILED && waits) {
+        struct waiter waiter = {.client = client,
+                                .lock = lock,
+                                .may_exist = may_exist,
+                                .is_queued = client_queue_is_usable(client, lock)};
+        status = wait_for_lock(&waiter, out_response);
     }
+    if (status == TRILITH_OK) lock->value[0] = '\0';
+    /* During an outage the entry is kept for the caller's next call. */
+    bool is_outage = status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN;
+    if (!is_outage || client_is_stopped(client)) client_queue_leave(client, lock);
+    if (status != TRILITH_CONDITION_FAILED) return status;
     trilith_response_clear(out_response);
     return client_fail(out_response, TRILITH_CONDITION_FAILED, "another client holds the lock");
 }

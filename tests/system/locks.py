@@ -234,6 +234,10 @@ def check_rights(c):
         print(c.run("token", "add", "shop", "--write", "shop/"), file=file)
     shop = ("--token-file", path)
     c.run(*shop, "lock", "shop/lock", "--", "true")
+    c.run("put", "shop/lock", "")
+    waiter = enqueue(c, "shop/lock", *shop)
+    c.run("del", "shop/lock")
+    waiter.end(0)
     lease = c.run("lease", "grant", "--ttl", "60")
     for words in (["watch"], ["del", "--all"], ["lock", "other", "--", "true"], ["lease", "keep", lease]):
         c.run(*shop, *words, code=1, message="forbidden")
@@ -261,6 +265,7 @@ def test_shards(_):
         assert len(events_of(c.run("watch", "--since", since, "--limit", "3").splitlines())) == 3
         assert c.run("del", "--prefix", "a/") == "1"
         c.run("lease", "grant", "--ttl", "5", code=1, message="sharded")
+        check_without_queue(c, "a/lock")
 
 
 # ---- one holder ----
@@ -345,6 +350,131 @@ def test_holder(_):
     with Setting(1) as c:
         for check in (check_command, check_deaths, check_stops, check_terminal):
             check(c)
+
+
+# ---- the queue of waiters ----
+
+def queue_of(c, key):
+    """Returns the entries of a lock's queue in their order."""
+    rows = c.nodes[0].rows(f"{key}~waiter~")
+    return sorted((row for row in rows if row["key"] == f"{key}~waiter~{row.get('lease')}"), key=lambda row: row["revision"])
+
+
+def pids_in_queue(c, key):
+    return [int(row["value"].split()[1]) for row in queue_of(c, key)]
+
+
+def enqueue(c, key, *options, ttl=600):
+    """Starts a waiter that prints its fencing token, and returns when it is in the queue."""
+    waiter = c.start(*options, "lock", key, "--ttl", str(ttl), "--", "printenv", "TRILITH_FENCE")
+    wait_for(lambda: waiter.process.pid in pids_in_queue(c, key), 20, "the waiter's entry")
+    return waiter
+
+
+def expect_order(c, key, waiters):
+    for waiter in waiters:
+        waiter.end(0)
+    fences = [int(waiter.lines[0]) for waiter in waiters]
+    assert fences == sorted(fences) and not queue_of(c, key), fences
+
+
+def log_length(c):
+    return c.nodes[0].request("GET", "/v1/log?limit=1").json()["last"]
+
+
+def check_hundred_waiters(c):
+    first = log_length(c)
+    c.run("lock", "many", "--", "true")
+    assert "grant" not in c.run("-o", "table", "log", "show")
+    c.run("put", "many", "a holder that knows nothing of queues")
+    waiters = [enqueue(c, "many") for _ in range(100)]
+    assert not any(waiter.lines for waiter in waiters)
+    c.run("del", "many")
+    expect_order(c, "many", waiters)
+    count = log_length(c) - first
+    print(f"100 waiters: {count} log entries", flush=True)
+    assert count <= 800                   # Each needs six, and a renewal for each 30 s that it waits.
+
+
+def check_departures(c):
+    c.run("put", "d", "")
+    killed, quitter, paused, patient, revoked, last = (enqueue(c, "d", ttl=ttl) for ttl in (3, 600, 3, 9, 600, 600))
+    place = next(row for row in queue_of(c, "d") if f" {patient.process.pid} " in row["value"])
+    c.run("put", "d-clock", "", "--ttl", "9")    # The patient waiter outlives this key only by renewals.
+    quitter.process.terminate()
+    quitter.end(128 + signal.SIGTERM)
+    assert quitter.process.pid not in pids_in_queue(c, "d")
+    c.run("lock", "d", "--ttl", "600", "--timeout", "1", "--", "true", code=4)
+    assert set(pids_in_queue(c, "d")) <= {waiter.process.pid for waiter in (killed, paused, patient, revoked, last)}
+    killed.process.kill()
+    paused.process.send_signal(signal.SIGSTOP)
+    wait_for(lambda: len(queue_of(c, "d")) == 3 and c.nodes[0].get("d-clock").status == 404, 20, "two entries to expire")
+    assert queue_of(c, "d")[0]["key"] == place["key"]
+    paused.process.send_signal(signal.SIGCONT)
+    wait_for(lambda: len(queue_of(c, "d")) == 4, 20, "the paused waiter to join again")
+    c.run("lease", "revoke", queue_of(c, "d")[1]["lease"])
+    c.run("del", "d")
+    expect_order(c, "d", [patient, last, paused])
+    expect_order(c, "d", [last, revoked])
+
+
+def check_other_keys(c):
+    """Neither the keys of users nor the entries of other locks are taken for entries."""
+    lease = c.run("lease", "grant", "--ttl", "600")
+    c.run("put", "o~waiter~0", "")
+    c.run("put", "o~waiter~1", "", "--lease", lease)
+    keys = ("o/b", "o~waiter~", "o~waiter~2", "o")
+    for key in keys:
+        c.run("put", key, "")
+    waiters = [enqueue(c, key) for key in keys]
+    for key, waiter in reversed(list(zip(keys, waiters))):
+        c.run("del", key)
+        waiter.end(0)
+
+
+def check_loop(c):
+    """A client that releases the lock and wants it again does not overtake a waiter, however slow that is."""
+    shell = c.start("shell", stdin=subprocess.PIPE)
+    again = "lock 'loop' --ttl 600 -- printenv TRILITH_FENCE"
+    print(f"{again}; until [ -e {c.dir}/go ]; do sleep 0.05; done\n{again}", file=shell.process.stdin, flush=True)
+    shell.line(0)
+    waiter = enqueue(c, "loop")
+    waiter.process.send_signal(signal.SIGSTOP)
+    open(f"{c.dir}/go", "w").close()
+    shell.until(lambda: pids_in_queue(c, "loop") == [waiter.process.pid, shell.process.pid], "the shell to queue")
+    waiter.process.send_signal(signal.SIGCONT)
+    assert int(waiter.line(0)) < int(shell.line(1))
+
+
+def check_restart(c):
+    c.run("put", "r", "")
+    waiters = [enqueue(c, "r") for _ in range(4)]
+    c.nodes[0].kill()
+    c.restart(c.nodes[0])
+    c.run("del", "r")
+    expect_order(c, "r", waiters)
+
+
+def check_without_queue(c, key):
+    c.run("put", key, "")
+    waiter = c.start("lock", key, "--", "true")
+    c.run("lock", key, "--timeout", "1", "--", "true", code=4, message="holds the lock")
+    assert waiter.process.poll() is None
+    c.run("del", key)
+    waiter.end(0)
+    assert not waiter.errors, waiter.errors
+
+
+def test_queue(_):
+    with Setting(1) as c:
+        for check in (check_hundred_waiters, check_other_keys, check_loop, check_restart):
+            check(c)
+
+
+def test_queue_departures(_):
+    with Setting(1) as c:
+        check_departures(c)
+        check_without_queue(c, "k" * 480)
 
 
 # ---- failures ----

@@ -81,7 +81,7 @@ Test(client, endpoints_without_a_port_are_refused)
 
 /* A server that accepts one connection for each of its answers, in order. NULL: the answer is lost,
  * and the connection is closed after the request. The server records the requests. */
-#define RESPONSES_MAX 5u
+#define RESPONSES_MAX 13u
 struct server {
     int listener;
     char endpoint[64];
@@ -814,26 +814,64 @@ Test(client, dangerous_arguments_are_refused_before_anything_is_sent)
     trilith_client_destroy(client);
 }
 
-Test(client, waiter_tries_again_when_its_watch_is_open_and_after_a_delete, .timeout = 600)
+Test(client, waiter_without_leases_checks_the_key_and_tries_after_a_delete, .timeout = 600)
 {
     static struct scene scene = {
         .servers = {
-            {.responses = {RESPONSE("412", ""), RESPONSE("200", QUIET("4")), RESPONSE("412", ""),
+            {.responses = {RESPONSE("412", ""), RESPONSE("501", ERROR("sharded")),
+                           RESPONSE("200", QUIET("4")), RESPONSE("200", ""),
                            RESPONSE("200", QUIET("4") EVENT("5", "put") EVENT("6", "delete")),
                            REVISION("201", "7", "")},
-             .responses_count = 5}}};
+             .responses_count = 6}}};
     struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
     scene_begin(&scene, 1, 60000);
     cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response), TRILITH_OK);
     scene_end(&scene);
     cr_assert_eq(lock.fence, 7);
-    expect_request(&scene.servers[0], 3, "since=4 ");
-    expect_request(&scene.servers[0], 4, "PUT /v1/kv/k?ttl=600 ");
-    expect_request(&scene.servers[0], 4, "If-None-Match: *");
+    expect_request(&scene.servers[0], 3, "GET /v1/kv/k ");
+    expect_request(&scene.servers[0], 4, "since=4 ");
+    expect_request(&scene.servers[0], 5, "PUT /v1/kv/k?ttl=600 ");
+    expect_request(&scene.servers[0], 5, "If-None-Match: *");
     char keys[2][64];
-    idempotency_key_of(scene.servers[0].requests[2], keys[0]);
-    idempotency_key_of(scene.servers[0].requests[4], keys[1]);
+    idempotency_key_of(scene.servers[0].requests[0], keys[0]);
+    idempotency_key_of(scene.servers[0].requests[5], keys[1]);
     cr_assert_str_neq(keys[0], keys[1]);
+}
+
+#define LEASE RESPONSE("200", "{\"lease\":\"8\",\"ttl\":600}")
+#define ENTRY(lease, revision) \
+    "{\"key\":\"k~waiter~" lease "\",\"lease\":\"" lease "\",\"revision\":" revision "}"
+#define PAGE(items, next) RESPONSE("200", "{\"count\":1,\"items\":[" items "],\"next\":" next "}")
+
+/* The response to the entry's PUT is lost. The predecessor leaves before a new watch is open. */
+Test(client, waiter_keeps_its_place_after_an_outage_and_after_compacted, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {RESPONSE("412", ""), LEASE, NULL, REVISION("412", "4", ""),
+                                   RESPONSE("200", QUIET("5")),
+                                   PAGE(ENTRY("5", "5") "," ENTRY("6", "3"), "\"k~waiter~6\""),
+                                   PAGE(ENTRY("7", "2") "," ENTRY("8", "4"), "null"),
+                                   RESPONSE("410", ERROR("compacted")),
+                                   PAGE(ENTRY("6", "3") "," ENTRY("8", "4"), "null"),
+                                   RESPONSE("200", QUIET("20")),
+                                   PAGE(ENTRY("5", "5") "," ENTRY("8", "4"), "null"),
+                                   REVISION("201", "21", ""), LEASE},
+                     .responses_count = 13}}};
+    struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
+    scene_begin(&scene, 1, 60000);
+    trilith_client_set_single_attempt(scene.client);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response),
+                 TRILITH_UNAVAILABLE);
+    trilith_response_clear(&scene.response);
+    cr_assert_eq(trilith_lock_acquire(scene.client, &lock, true, &scene.response), TRILITH_OK);
+    cr_assert_eq(lock.fence, 21);
+    expect_request(&scene.servers[0], 1, "POST /v1/leases?ttl=60 ");
+    expect_request(&scene.servers[0], 3, "PUT /v1/kv/k~waiter~8?lease=8 ");
+    expect_request(&scene.servers[0], 6, "after=k~waiter~6&");
+    expect_request(&scene.servers[0], 7, "key=k~waiter~6&keys_only=1&since=5 ");
+    expect_request(&scene.servers[0], 9, "key=k~waiter~6&keys_only=1 ");
+    expect_request(&scene.servers[0], 12, "DELETE /v1/leases/8 ");
+    scene_end(&scene);
 }
 
 Test(client, lock_that_is_granted_late_is_not_trusted, .timeout = 600)
