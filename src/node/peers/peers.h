@@ -138,7 +138,7 @@ enum tl_err node_space_lack(struct node *node, raft_id id);
 /* Checks like node_space_lack() whether a member has space for new data, but also counts the
  * reusable pages in the member's LMDB table for this group. */
 enum tl_err node_group_space_lack(const struct node_group *group, raft_id id);
-/* Returns TL_OK if this leader and a quorum have enough space for a write, and otherwise
+/* Returns TL_OK if the group's leader and a quorum have enough space for a write, and otherwise
  * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. may_grow is true if the write may add data. */
 enum tl_err node_group_space(const struct node_group *group, bool may_grow);
 bool node_command_is_placement(raft_group group, const struct command *command);

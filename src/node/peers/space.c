@@ -109,8 +109,9 @@ enum tl_err node_group_quorum_space(const struct node_group *group, bool may_gro
 
 enum tl_err node_group_space(const struct node_group *group, bool may_grow)
 {
-    TL_ASSERT(raft_role_of(group->raft) == RAFT_LEADER);
-    enum tl_err err = lack_in_group(group, group->node->self, may_grow);
+    bool is_leader = raft_role_of(group->raft) == RAFT_LEADER;
+    enum tl_err err =
+        lack_in_group(group, is_leader ? group->node->self : group->leader.id, may_grow);
     return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
 }
 

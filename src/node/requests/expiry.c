@@ -26,12 +26,25 @@ static bool is_restoring(const struct node_group *group)
            (state->rows_count > 0 && state->revision == node_unwritten_revision(group->node));
 }
 
-/* Returns true if the clock that expires keys and leases should advance. The clock stops without a
- * quorum, because clients cannot renew their leases then. */
+/* Returns true if the leader refuses renewals, as far as this replica knows. A follower must know
+ * that too, because its clock counts if it becomes the leader. */
+static bool refuses_renewals(const struct node_group *group)
+{
+    if (node_group_is_damaged_at(group, group->leader.id)) return true;
+    if (raft_role_of(group->raft) == RAFT_LEADER &&
+        (group->apply.is_stalled || group->node->digests.is_diverged)) {
+        return true;
+    }
+    return raft_newest_conf(group->raft)->voters_count > 0 &&
+           node_group_space(group, false) != TL_OK;
+}
+
+/* Returns true if the clock that expires keys and leases should advance. The clock stops whenever
+ * clients cannot renew their leases. */
 static bool is_running(const struct node_group *group)
 {
     return group->state.group.deadlines_count > 0 && !is_restoring(group) &&
-           raft_hears_quorum(group->raft);
+           raft_hears_quorum(group->raft) && !refuses_renewals(group);
 }
 
 /* Advances the lease clock by at most one election timeout, so that a long pause of the process
@@ -83,8 +96,7 @@ uint64_t node_lease_time_us(const struct node *node, raft_group id)
 
 static bool may_tick(const struct node_group *group)
 {
-    if (!is_running(group) || !node_group_may_stamp(group)) return false;
-    return !group->repair.is_damaged && !group->node->digests.is_diverged;
+    return node_group_may_stamp(group) && is_running(group) && !group->repair.is_damaged;
 }
 
 /* Returns the lease clock time at which the leader should next propose a tick, the command that
@@ -124,8 +136,6 @@ void node_group_expire(struct node_group *group)
         expiry->record_us = now_us + FIRST_TICK_US;
     }
     if (group->state.group.index < expiry->tick_index || now_us < tick_due_us(group)) return;
-    expiry->is_blocked = true;
-    if (group->apply.is_stalled || node_group_space(group, false) != TL_OK) return;
     propose_tick(group);
     expiry->is_blocked = group->state.group.index >= expiry->tick_index;
 }

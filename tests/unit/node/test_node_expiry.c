@@ -106,3 +106,33 @@ Test(node_expiry, renewals_have_request_slots_of_their_own)
     cluster_destroy(cluster);
     free(efforts);
 }
+
+Test(node_expiry, nothing_expires_because_the_disks_were_full)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    uint32_t leader = cluster_form(cluster);
+    put_expiring(&cluster->sites[leader], 4);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = 1;
+    cluster_pass(cluster, 8 * CLUSTER_S);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = 0;
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_not_null(site_get(&cluster->sites[leader], "a"));
+    site_kill(&cluster->sites[leader]);
+    struct site *next = &cluster->sites[cluster_await_leader(cluster)];
+    cluster_pass(cluster, 500 * CLUSTER_MS);
+    cr_assert_not_null(site_get(next, "a"));
+    cluster_pass(cluster, 4 * CLUSTER_S);
+    cr_assert_null(site_get(next, "a"));
+    cluster_destroy(cluster);
+}
+
+Test(node_expiry, a_follower_does_not_count_the_time_in_which_the_disks_were_full)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    put_expiring(&cluster->sites[cluster_form(cluster)], 4);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = 1;
+    cluster_pass(cluster, 8 * CLUSTER_S);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++)
+        cr_assert_lt(node_lease_time_us(cluster->sites[i].node, NODE_DATA_GROUP), 2000000);
+    cluster_destroy(cluster);
+}
