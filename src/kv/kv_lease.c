@@ -195,6 +195,28 @@ static void renew(struct kv_apply *apply, const struct kv_lease *old, struct kv_
     result->number = (int64_t)lease.ttl_s;
 }
 
+/* Renews each lease of a list that exists and that the caller may use. */
+static enum tl_err renew_list(struct kv_apply *apply, const struct command *command,
+                              struct kv_result *result)
+{
+    buf_release(*apply->results);
+    struct buf *ttls = *apply->results = buf_create(command->value.count);
+    struct command single = *command;
+    for (uint32_t i = 0; i < renew_count(command); i++) {
+        single.lease = renew_lease(command, i);
+        struct kv_lease old;
+        struct kv_result renewed = {.status = KV_REPLACED};
+        enum tl_err err = use_lease(apply, &single, &old, &renewed.status);
+        if (err != TL_OK) return err;
+        if (renewed.status == KV_REPLACED) renew(apply, &old, &renewed);
+        if (renewed.status == KV_NOT_OWNER) renewed.number = RENEW_NOT_OWNER;
+        write_u64(ttls, (uint64_t)renewed.number);
+    }
+    result->results = buf_bytes(ttls);
+    result->results_buf = ttls;
+    return TL_OK;
+}
+
 static enum tl_err revoke(struct kv_apply *apply, const struct kv_lease *old,
                           struct kv_result *result)
 {
@@ -216,6 +238,7 @@ enum tl_err kv_lease_do(struct kv_apply *apply, const struct command *command,
     if (command->type == COMMAND_GRANT) return grant(apply, command, result);
     struct kv_lease old;
     result->status = KV_REPLACED;
+    if (command->lease == 0) return renew_list(apply, command, result);
     enum tl_err err = use_lease(apply, command, &old, &result->status);
     if (err != TL_OK || result->status != KV_REPLACED) return err;
     if (command->type == COMMAND_REVOKE) return revoke(apply, &old, result);

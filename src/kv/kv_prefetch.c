@@ -52,6 +52,9 @@ static enum reads reads_of(const struct buf *entry)
     case COMMAND_REVOKE:
     case COMMAND_DELETE_RANGE:
         return READS_RANGES;
+    case COMMAND_RENEW:
+        if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
+        return renew_count(&command) <= SMALL_TXN_KEYS_MAX ? READS_FEW_KEYS : READS_MANY_KEYS;
     case COMMAND_TXN:
         if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
         return reads_of_txn(command.value);
@@ -164,6 +167,9 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
     } else if (command.type == COMMAND_REVOKE) {
         prefetch_add_lease(prefetch, command.lease, bytes_make(NULL, 0), KV_DELETION_KEYS_MAX + 2,
                            true);
+    } else if (command.type == COMMAND_RENEW) {
+        for (uint32_t i = 0; i < renew_count(&command); i++)
+            add_op(prefetch, &(struct txn_op){.lease = renew_lease(&command, i)});
     } else if (command.type == COMMAND_LOAD) {
         add_load(prefetch, command.value);
     } else {

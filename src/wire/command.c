@@ -8,6 +8,7 @@
 
 #define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
 #define FLAGS_AT 3u
+#define VALUE_BYTES_AT 8u
 #define RECORDS_MAX_AT 16u
 #define BY_AT 32u
 #define COMMAND_FORMAT 1u
@@ -45,8 +46,23 @@ static bool is_for_key(const struct command *command)
            command->type == COMMAND_TOUCH;
 }
 
+static bool is_renew_list(const struct command *command)
+{
+    return command->type == COMMAND_RENEW && command->value.count > 0;
+}
+
+/* Returns whether the bytes can have one number for each lease of a COMMAND_RENEW. */
+static bool fits_renew_list(struct bytes list)
+{
+    return list.count % sizeof(uint64_t) == 0 && list.count <= RENEW_LEASES_MAX * sizeof(uint64_t);
+}
+
 static bool lengths_are_valid(const struct command *command)
 {
+    if (is_renew_list(command)) {
+        return command->key.count == 0 && command->content_type.count == 0 &&
+               fits_renew_list(command->value) && !command->has_idempotency_key;
+    }
     if (command->type >= COMMAND_TOUCH) {
         bool is_range = command->type == COMMAND_DELETE_RANGE;
         size_t key_bytes_max = is_range || is_for_key(command) ? KEY_BYTES_MAX : 0;
@@ -103,6 +119,7 @@ static bool timing_is_valid(const struct command *command)
     case COMMAND_GRANT:
         return command->is_timed && has_ttl && (is_extended_grant || !has_lease);
     case COMMAND_RENEW:
+        return command->is_timed && !has_ttl && has_lease != is_renew_list(command);
     case COMMAND_REVOKE:
         return command->is_timed && !has_ttl && has_lease;
     case COMMAND_TICK:
@@ -123,6 +140,14 @@ static bool txn_is_valid(const struct command *command)
     return traits.is_timed == command->is_timed && (command->is_extended || !traits.is_extended);
 }
 
+static bool leases_ascend(const struct command *command)
+{
+    for (uint32_t i = 0; i < renew_count(command); i++) {
+        if (renew_lease(command, i) <= (i > 0 ? renew_lease(command, i - 1) : 0)) return false;
+    }
+    return true;
+}
+
 /* Returns whether the value is one that the state machine can apply. */
 static bool body_is_valid(const struct command *command)
 {
@@ -131,6 +156,8 @@ static bool body_is_valid(const struct command *command)
     switch (command->type) {
     case COMMAND_TXN:
         return txn_is_valid(command);
+    case COMMAND_RENEW:
+        return leases_ascend(command);
     case COMMAND_MARK:
         return command->value.count == 0 && command->by >= 1 && command->by <= FORMATS_NEWEST;
     case COMMAND_LOAD:
@@ -292,6 +319,7 @@ uint32_t command_required_formats(const struct command *command)
     if (command->sequence != 0 || command->has_records) return FORMATS_SESSIONS;
     if (command->type == COMMAND_SEAL && command->value.count == SEAL_BYTES_MAX)
         return FORMATS_SEAL_TIME;
+    if (is_renew_list(command)) return FORMATS_RENEW_LIST;
     if (command->is_extended) return FORMATS_ETCD;
     return command->type == COMMAND_DELETE_RANGE || command->is_timed ? FORMATS_WATCH : 0;
 }
@@ -307,6 +335,8 @@ uint32_t command_formats(struct bytes payload)
     if ((payload.data[FLAGS_AT] & (FLAG_SEQUENCE | FLAG_RECORDS)) != 0) return FORMATS_SESSIONS;
     if (type == COMMAND_SEAL && payload.count == HEAD_BYTES + SEAL_BYTES_MAX)
         return FORMATS_SEAL_TIME;
+    if (type == COMMAND_RENEW && get_u32(payload.data + VALUE_BYTES_AT) > 0)
+        return FORMATS_RENEW_LIST;
     if ((payload.data[FLAGS_AT] & FLAG_EXTENDED) != 0) return FORMATS_ETCD;
     if (type == COMMAND_DELETE_RANGE || (payload.data[FLAGS_AT] & FLAG_TIMED) != 0) {
         return FORMATS_WATCH;
@@ -357,6 +387,7 @@ bool kv_result_is_valid(const struct kv_result *result)
         return false;
     }
     if (result->status == KV_TXN) return txn_results_are_valid(result->results);
+    if (result->status == KV_REPLACED) return fits_renew_list(result->results);
     return result->results.count <= (result->status == KV_DELETED ? KEY_BYTES_MAX : 0);
 }
 

@@ -17,6 +17,9 @@
 #define TXN_BYTES_MAX (1024u * 1024u)
 #define TXN_EXTENDED_BYTES_MAX (2u * 1024u * 1024u)
 
+#define RENEW_LEASES_MAX 256u /* the most leases that one COMMAND_RENEW lists */
+#define RENEW_NOT_OWNER (-1)  /* the result for a listed lease of another access token */
+
 /* These numbers are stored, and must not change. */
 enum command_type {
     COMMAND_PUT = 1,
@@ -42,7 +45,9 @@ enum command_type {
     COMMAND_TOUCH = 11, /* new ttl_s or lease for an existing key, without a new revision */
     /* creation of a lease with ttl_s; if is_extended, `lease` may give its id */
     COMMAND_GRANT = 12,
-    COMMAND_RENEW = 13,  /* restart of the time to live of `lease` */
+    /* Restart of the time to live of `lease`. If that is 0, `value` has the ascending ids of up to
+     * RENEW_LEASES_MAX leases as u64, which needs FORMATS_RENEW_LIST. */
+    COMMAND_RENEW = 13,
     COMMAND_REVOKE = 14, /* deletion of `lease` and its keys */
     COMMAND_TICK = 15,   /* deletion of the keys and leases whose deadlines have passed */
     /* Deletion of a limited number of keys from the start of [key, value). An empty bound means no
@@ -108,6 +113,18 @@ void command_set_stamp(struct buf *entry, uint64_t stamp_us);
 uint8_t command_type_of(struct bytes payload);
 /* Returns whether an entry from command_encode() is a COMMAND_TOUCH or COMMAND_RENEW. */
 bool command_is_renewal(const struct buf *entry);
+
+/* Returns how many leases a COMMAND_RENEW names, and the id of one of them. */
+static inline uint32_t renew_count(const struct command *command)
+{
+    return command->lease != 0 ? 1 : (uint32_t)(command->value.count / sizeof(uint64_t));
+}
+
+static inline uint64_t renew_lease(const struct command *command, uint32_t i)
+{
+    return command->lease != 0 ? command->lease
+                               : get_u64(command->value.data + i * sizeof(uint64_t));
+}
 
 /* Decodes a command from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
@@ -190,7 +207,8 @@ struct kv_result {
     raft_index index;
     /* Borrowed. For a transaction, the results of its operations (txn.h); empty for a retry if they
      * were too large for the idempotency record. For DELETE_RANGE, the first remaining key of the
-     * range, if any. */
+     * range, if any. For a RENEW of a list, an i64 for each lease: its TTL, 0 if it does not exist,
+     * or RENEW_NOT_OWNER. */
     struct bytes results;
     /* The buf that contains `results`, or NULL. To keep the results, a caller acquires this buf, or
      * copies them if it is NULL. */

@@ -5,7 +5,7 @@
 #include "call.h"
 
 #define TTL_S_MIN 2
-#define RENEWALS_MAX 64u  /* the most concurrent renewals of one stream */
+#define BATCHES_MAX 64u   /* the most concurrent batches of renewals of one stream */
 #define SLICE_ITEMS 2048u /* the most items that a listing examines in one turn */
 #define ROWS_BYTES 512u   /* the initial capacity of call->rows */
 
@@ -108,88 +108,142 @@ void serve_revoke(struct etcd_call *call)
     }
 }
 
-/* ---- LeaseKeepAlive: the renewals run concurrently, and their responses are sent in order ---- */
+/* ---- LeaseKeepAlive: batches run concurrently, and their responses are sent in order ---- */
 
 struct renewal {
-    struct node_write write; /* the write, whose context is the etcd_call */
-    h2o_linklist_t link;
-    int64_t id;
-    bool is_done;
-    int64_t ttl_s; /* 0 if the lease does not exist */
-    uint64_t revision;
+    uint64_t id;
+    uint32_t place; /* the lease's position in the command; undefined for the id 0 */
+    int64_t ttl_s;  /* 0 if the lease does not exist, or RENEW_NOT_OWNER */
 };
 
-struct renewals {
+/* The requests that were waiting on a stream, which one log entry renews. */
+struct batch {
+    struct node_write write; /* the write, whose context is the etcd_call */
+    h2o_linklist_t link;
+    bool is_done;
+    uint64_t revision;
+    uint32_t leases_count; /* the number of different leases */
+    uint32_t count;
+    struct renewal renewals[];
+};
+
+struct batches {
     struct call_stream stream;
     h2o_linklist_t all;
     uint32_t count;
     size_t held_bytes;
 };
 
-static void destroy_renewal(struct etcd_call *call, struct renewal *renewal)
+static size_t batch_bytes(uint32_t count)
 {
-    struct renewals *renewals = call->state;
-    if (!renewal->is_done) node_write_cancel(call->exchange->server->node, &renewal->write);
-    h2o_linklist_unlink(&renewal->link);
-    free(renewal);
-    (void)call_hold(call, &renewals->held_bytes, --renewals->count * sizeof *renewal);
+    return sizeof(struct batch) + count * sizeof(struct renewal);
 }
 
-static struct renewal *first_renewal(const struct renewals *renewals)
+/* Removes the batch from the stream. The caller frees it. */
+static void remove_batch(struct etcd_call *call, struct batch *batch)
 {
-    return renewals->count > 0 ? TL_CONTAINER_OF(renewals->all.next, struct renewal, link) : NULL;
+    struct batches *batches = call->state;
+    if (!batch->is_done) node_write_cancel(call->exchange->server->node, &batch->write);
+    h2o_linklist_unlink(&batch->link);
+    batches->count--;
+    (void)call_hold(call, &batches->held_bytes, batches->held_bytes - batch_bytes(batch->count));
+}
+
+static struct batch *first_batch(const struct batches *batches)
+{
+    return batches->count > 0 ? TL_CONTAINER_OF(batches->all.next, struct batch, link) : NULL;
 }
 
 static void on_stop(struct etcd_call *call)
 {
-    for (struct renewal *renewal; (renewal = first_renewal(call->state)) != NULL;)
-        destroy_renewal(call, renewal);
+    for (struct batch *batch; (batch = first_batch(call->state)) != NULL; free(batch))
+        remove_batch(call, batch);
 }
 
 static void send_renewed(struct etcd_call *call)
 {
-    for (struct renewal *renewal;
-         (renewal = first_renewal(call->state)) != NULL && renewal->is_done;) {
-        Etcd__LeaseResponse response = ETCD__LEASE_RESPONSE__INIT;
-        response.header = call_header(call, renewal->revision);
-        response.id = renewal->id;
-        response.ttl = renewal->ttl_s;
-        destroy_renewal(call, renewal);
-        call_stream_send(call, &response);
+    for (struct batch *batch; (batch = first_batch(call->state)) != NULL && batch->is_done;) {
+        remove_batch(call, batch);
+        for (uint32_t i = 0; i < batch->count; i++) {
+            Etcd__LeaseResponse response = ETCD__LEASE_RESPONSE__INIT;
+            response.header = call_header(call, batch->revision);
+            response.id = (int64_t)batch->renewals[i].id;
+            response.ttl = batch->renewals[i].ttl_s;
+            if (response.ttl == RENEW_NOT_OWNER) call_stream_end(call, ETCD_DENIED);
+            call_stream_send(call, &response);
+        }
+        free(batch);
     }
+}
+
+static int64_t ttl_in(const struct kv_result *result, uint32_t place)
+{
+    if (result->results.count > 0)
+        return (int64_t)get_u64(result->results.data + place * sizeof(uint64_t));
+    if (result->status == KV_NOT_OWNER) return RENEW_NOT_OWNER;
+    return result->status == KV_REPLACED ? result->number : 0;
 }
 
 static void proceed(struct etcd_call *call);
 
-/* Handles the result of a renewal. A renewal is safe to retry, so any error of the node tells the
+/* Handles the result of a batch. A renewal is safe to retry, so any error of the node tells the
  * client to try another node. */
 static void on_renewed(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
-    struct renewal *renewal = TL_CONTAINER_OF(write, struct renewal, write);
+    struct batch *batch = TL_CONTAINER_OF(write, struct batch, write);
     struct etcd_call *call = write->context;
-    renewal->is_done = true;
-    if (err != TL_OK || result->status == KV_NOT_OWNER) {
-        call_stream_end(call, err != TL_OK ? ETCD_NOT_EXECUTED : ETCD_DENIED);
+    batch->is_done = true;
+    size_t results_bytes = batch->leases_count > 1 ? batch->leases_count * sizeof(uint64_t) : 0;
+    if (err != TL_OK || result->results.count != results_bytes) {
+        call_stream_end(call, ETCD_NOT_EXECUTED);
         return;
     }
-    renewal->ttl_s = result->status == KV_REPLACED ? result->number : 0;
-    renewal->revision = result->group_revision;
+    for (uint32_t i = 0; i < batch->count; i++) {
+        struct renewal *renewal = &batch->renewals[i];
+        if (renewal->id != 0) renewal->ttl_s = ttl_in(result, renewal->place);
+    }
+    batch->revision = result->group_revision;
     proceed(call);
 }
 
-static void start_renewal(struct etcd_call *call, struct renewal *renewal)
+static int compare_renewals(const void *a, const void *b)
+{
+    uint64_t first = (*(struct renewal *const *)a)->id;
+    uint64_t second = (*(struct renewal *const *)b)->id;
+    return (first > second) - (first < second);
+}
+
+/* Writes the ascending ids of the batch's leases to out_list, and sets the places in that list. */
+static void list_leases(struct batch *batch, uint8_t *out_list)
+{
+    struct renewal *sorted[RENEW_LEASES_MAX];
+    for (uint32_t i = 0; i < batch->count; i++) sorted[i] = &batch->renewals[i];
+    qsort(sorted, batch->count, sizeof sorted[0], compare_renewals);
+    for (uint32_t i = 0; i < batch->count; i++) {
+        if (sorted[i]->id != (i > 0 ? sorted[i - 1]->id : 0))
+            put_u64(out_list + batch->leases_count++ * sizeof(uint64_t), sorted[i]->id);
+        sorted[i]->place = batch->leases_count - 1;
+    }
+}
+
+static void start_batch(struct etcd_call *call, struct batch *batch)
 {
     struct exchange *exchange = call->exchange;
     struct http_server *server = exchange->server;
+    uint8_t list[RENEW_LEASES_MAX * sizeof(uint64_t)];
+    list_leases(batch, list);
+    if (batch->leases_count == 0) return;
+    bool is_list = batch->leases_count > 1;
     const struct command command = {
         .type = COMMAND_RENEW,
         .origin = node_self(server->node),
+        .value = bytes_make(list, is_list ? batch->leases_count * sizeof(uint64_t) : 0),
         .is_timed = true,
-        .lease = (uint64_t)renewal->id,
+        .lease = is_list ? 0 : get_u64(list),
         .caller = exchange_caller_name(exchange),
         .is_admin = exchange_is_admin(exchange),
     };
-    renewal->write = (struct node_write){
+    batch->write = (struct node_write){
         .group = NODE_DATA_GROUP,
         .entry = command_encode(&command),
         .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
@@ -197,50 +251,65 @@ static void start_renewal(struct etcd_call *call, struct renewal *renewal)
         .on_done = on_renewed,
         .context = call,
     };
-    if (node_write(server->node, &renewal->write) == TL_OK) {
-        renewal->is_done = false;
+    if (node_write(server->node, &batch->write) == TL_OK) {
+        batch->is_done = false;
         pump_wake(server->pump);
     } else {
-        buf_release(renewal->write.entry);
+        buf_release(batch->write.entry);
         call_stream_end(call, ETCD_NOT_EXECUTED);
     }
 }
 
-static void add_renewal(struct etcd_call *call, int64_t id)
+static void add_batch(struct etcd_call *call, const uint64_t *ids, uint32_t count)
 {
-    struct renewals *renewals = call->state;
+    struct batches *batches = call->state;
     enum refusal refusal = exchange_check_again(call->exchange, NULL);
     if (node_formats(call->exchange->server->node) < FORMATS_WATCH) refusal = REFUSAL_NOT_ENABLED;
     if (refusal != REFUSAL_NONE) {
         call_stream_fail(call, failure_of_refusal(refusal));
         return;
     }
-    if (!call_hold(call, &renewals->held_bytes, (renewals->count + 1) * sizeof(struct renewal))) {
+    if (!call_hold(call, &batches->held_bytes, batches->held_bytes + batch_bytes(count))) {
         call_stream_end(call, ETCD_NOT_EXECUTED);
         return;
     }
-    struct renewal *renewal = malloc(sizeof *renewal);
-    TL_ASSERT(renewal != NULL);
-    *renewal = (struct renewal){.id = id, .is_done = true, .revision = call_revision(call)};
-    h2o_linklist_insert(&renewals->all, &renewal->link);
-    renewals->count++;
-    if (id != 0) start_renewal(call, renewal);
+    struct batch *batch = malloc(batch_bytes(count));
+    TL_ASSERT(batch != NULL);
+    *batch = (struct batch){.is_done = true, .revision = call_revision(call), .count = count};
+    for (uint32_t i = 0; i < count; i++) batch->renewals[i] = (struct renewal){.id = ids[i]};
+    h2o_linklist_insert(&batches->all, &batch->link);
+    batches->count++;
+    start_batch(call, batch);
+}
+
+/* Takes as many waiting requests as one command can renew. Returns their number, or 0 if the stream
+ * has ended. */
+static uint32_t take_ids(struct etcd_call *call, uint64_t out_ids[RENEW_LEASES_MAX])
+{
+    bool has_lists = node_formats(call->exchange->server->node) >= FORMATS_RENEW_LIST;
+    h2o_mem_pool_t pool;
+    h2o_mem_init_pool(&pool);
+    uint32_t count = 0;
+    while (count < (has_lists ? RENEW_LEASES_MAX : 1)) {
+        const Etcd__LeaseId *request = call_stream_take(call, &pool);
+        if (request != NULL) out_ids[count++] = (uint64_t)request->id;
+        h2o_mem_clear_pool(&pool);
+        if (request == NULL) break;
+    }
+    return call->stream->is_stopped ? 0 : count;
 }
 
 static void proceed(struct etcd_call *call)
 {
-    struct renewals *renewals = call->state;
-    h2o_mem_pool_t pool;
-    h2o_mem_init_pool(&pool);
+    struct batches *batches = call->state;
     for (;;) {
         send_renewed(call);
-        const Etcd__LeaseId *request =
-            renewals->count < RENEWALS_MAX ? call_stream_take(call, &pool) : NULL;
-        if (request != NULL) add_renewal(call, request->id);
-        h2o_mem_clear_pool(&pool);
-        if (request == NULL) break;
+        uint64_t ids[RENEW_LEASES_MAX];
+        uint32_t count = batches->count < BATCHES_MAX ? take_ids(call, ids) : 0;
+        if (count == 0) break;
+        add_batch(call, ids, count);
     }
-    if (renewals->stream.has_input_ended && renewals->count == 0) call_stream_end(call, ETCD_OK);
+    if (batches->stream.has_input_ended && batches->count == 0) call_stream_end(call, ETCD_OK);
 }
 
 static void respond_renewed(struct etcd_call *call, uint64_t revision, int64_t ttl_s)
@@ -287,11 +356,11 @@ void serve_keep_alive(struct etcd_call *call)
         renew_once(call);
         return;
     }
-    struct renewals *renewals = exchange_alloc(call->exchange, sizeof *renewals);
-    *renewals = (struct renewals){.stream = {.proceed = proceed, .on_stop = on_stop}};
-    h2o_linklist_init_anchor(&renewals->all);
-    call->state = renewals;
-    call_stream_begin(call, &renewals->stream);
+    struct batches *batches = exchange_alloc(call->exchange, sizeof *batches);
+    *batches = (struct batches){.stream = {.proceed = proceed, .on_stop = on_stop}};
+    h2o_linklist_init_anchor(&batches->all);
+    call->state = batches;
+    call_stream_begin(call, &batches->stream);
 }
 
 /* ---- LeaseTimeToLive and LeaseLeases: lists that are read in slices ---- */

@@ -136,6 +136,14 @@ static bool visit_txn(struct taint *taint, struct bytes encoded, bool is_skipped
     return is_unknown;
 }
 
+static bool visit_renewed(struct taint *taint, const struct command *command, bool is_skipped)
+{
+    bool is_unknown = false;
+    for (uint32_t i = 0; i < renew_count(command); i++)
+        is_unknown |= visit_lease(taint, renew_lease(command, i), is_skipped);
+    return is_unknown;
+}
+
 static bool visit_command(struct taint *taint, const struct command *command,
                           const struct buf *entry, bool is_skipped)
 {
@@ -148,7 +156,7 @@ static bool visit_command(struct taint *taint, const struct command *command,
     case COMMAND_GRANT:
         return visit_lease(taint, command->lease != 0 ? command->lease : new_lease, is_skipped);
     case COMMAND_RENEW:
-        return visit_lease(taint, command->lease, is_skipped);
+        return visit_renewed(taint, command, is_skipped);
     case COMMAND_REVOKE:
         return visit_lease(taint, command->lease, is_skipped) || taint->table->has_lost_expiry;
     case COMMAND_TICK:

@@ -145,6 +145,52 @@ Test(kv_lease, the_keys_of_a_lease_expire_together_unless_it_is_renewed)
     cr_assert_eq(put("a", 0, id).status, KV_NO_LEASE);
 }
 
+Test(kv_lease, a_list_renews_each_lease_that_the_caller_may_use)
+{
+    static const char *const owners[] = {"shop", NULL, "bank", "shop"};
+    static const int64_t ttls[] = {2, 0, RENEW_NOT_OWNER, 5};
+    uint8_t list[4 * sizeof(uint64_t)];
+    for (uint64_t i = 0; i < 4; i++) {
+        put_u64(list + i * sizeof(uint64_t), i + 1);
+        if (owners[i] == NULL) continue;
+        run((struct command){.type = COMMAND_GRANT,
+                             .is_extended = true,
+                             .lease = i + 1,
+                             .ttl_s = i + 2,
+                             .caller = bytes_of(owners[i])});
+    }
+    struct kv_result result = run((struct command){.type = COMMAND_RENEW,
+                                                   .value = bytes_make(list, sizeof list),
+                                                   .is_timed = true,
+                                                   .stamp_us = 10 * SECOND_US,
+                                                   .caller = bytes_of("shop")});
+    cr_assert(kv_result_is_valid(&result) && result.results.count == sizeof list);
+    for (uint32_t i = 0; i < 4; i++)
+        cr_assert_eq((int64_t)get_u64(result.results.data + i * sizeof(uint64_t)), ttls[i]);
+    tick(12 * SECOND_US - 1);
+    cr_assert_eq(fixture.state.group.leases_count, 2);
+    tick(12 * SECOND_US);
+    cr_assert_eq(fixture.state.group.leases_count, 1);
+}
+
+Test(kv_lease, a_list_of_leases_must_ascend_and_needs_its_format)
+{
+    static const uint64_t lists[][2] = {{1, 2}, {2, 1}, {1, 1}, {0, 1}};
+    for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
+        uint8_t list[2 * sizeof(uint64_t)];
+        put_u64(list, lists[i][0]);
+        put_u64(list + sizeof(uint64_t), lists[i][1]);
+        struct command command = {
+            .type = COMMAND_RENEW, .value = bytes_make(list, sizeof list), .is_timed = true};
+        struct buf *entry = command_encode(&command);
+        cr_assert_eq(command_required_formats(&command), FORMATS_RENEW_LIST);
+        cr_assert_eq(entry_formats(entry), FORMATS_RENEW_LIST);
+        cr_assert_eq(command_decode(entry_payload(entry), &command),
+                     i == 0 ? TL_OK : TL_ERR_INVALID);
+        buf_release(entry);
+    }
+}
+
 Test(kv_lease, a_lease_belongs_to_the_token_that_granted_it)
 {
     struct command command = {.type = COMMAND_GRANT, .ttl_s = 9, .caller = bytes_of("shop")};
