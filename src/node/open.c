@@ -83,7 +83,8 @@ static enum tl_err delete_leftovers(struct node *node, struct tl_fault *out_faul
     return err;
 }
 
-static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
+static enum tl_err open_stores(struct node *node, raft_index out_stopped[NODE_GROUPS_MAX],
+                               struct tl_fault *out_fault)
 {
     TL_ASSERT(node->store.data_dir == NULL);
     TL_ASSERT(node->store.log == NULL);
@@ -103,6 +104,8 @@ static enum tl_err open_stores(struct node *node, struct tl_fault *out_fault)
     if (err != TL_ERR_NOT_FOUND) return err;
     node->store.id = *data_dir_store_id(node->store.data_dir);
     node->self = store_id_raft(&node->store.id);
+    /* data_dir_sub() flushes the directory, so the deleted file cannot return after a crash. */
+    data_dir_take_stopped(node->store.data_dir, out_stopped, NODE_GROUPS_MAX);
     char dir[512];
     err = data_dir_sub(node->store.data_dir, "log", dir, sizeof dir, out_fault);
     if (err != TL_OK) return err;
@@ -290,8 +293,10 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
         TL_ASSERT(node->bootstrap.view_count < TL_COUNT_OF(node->bootstrap.view));
         node->bootstrap.view[node->bootstrap.view_count++].member = *options->join;
     }
-    enum tl_err err = open_stores(node, out_fault);
+    raft_index stopped[NODE_GROUPS_MAX];
+    enum tl_err err = open_stores(node, stopped, out_fault);
     if (err == TL_OK) err = recover(node, out_fault);
+    if (err == TL_OK) node_reads_resume(node, stopped);
     if (err == TL_OK) err = node_scrub_open(node, out_fault);
     if (err == TL_OK && node->groups_count == 0) {
         err = node_bootstrap_init(node, options->bootstrap_refusal, out_fault);
@@ -331,6 +336,7 @@ static void free_jobs(struct node *node)
 void node_close(struct node *node)
 {
     if (node == NULL) return;
+    if (node->flush.has_drain_index && !node->is_failed) node_reads_record_stop(node);
     node->is_failed = true; /* so that nothing is sent while the requests are ended */
     node_writes_close(node);
     node_forwards_close(node);

@@ -20,6 +20,7 @@
 #define NAME_DIVERGED "diverged"
 #define NAME_REFUSED "refused"
 #define NAME_SCRUBBED "scrubbed"
+#define NAME_STOPPED "stopped"
 #define MARK_BYTES_MAX 64u
 #define MEMBER_LINE_BYTES_MAX (2u * ADDRESS_BYTES_MAX + 1u)
 #define FILE_MODE 0600
@@ -215,6 +216,38 @@ bool data_dir_has_set_aside(const struct data_dir *dir)
     char path[PATH_MAX];
     return find_mark(dir, NAME_ASIDE, path, NULL) != TL_ERR_NOT_FOUND ||
            find_mark(dir, NAME_ASIDE_PART, path, NULL) != TL_ERR_NOT_FOUND;
+}
+
+/* ---- stopped ---- */
+
+void data_dir_set_stopped(const struct data_dir *dir, const raft_index *indexes, uint32_t count)
+{
+    char path[PATH_MAX];
+    if (mark_path(dir, NAME_STOPPED, path) != TL_OK) return;
+    int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, FILE_MODE);
+    if (fd < 0) return;
+    for (uint32_t i = 0; i < count; i++) {
+        uint8_t bytes[sizeof(uint64_t)];
+        put_u64(bytes, indexes[i]);
+        if (write(fd, bytes, sizeof bytes) != (ssize_t)sizeof bytes) break;
+    }
+    (void)close(fd);
+}
+
+void data_dir_take_stopped(const struct data_dir *dir, raft_index *out_indexes, uint32_t count)
+{
+    char path[PATH_MAX];
+    memset(out_indexes, 0, count * sizeof *out_indexes);
+    if (mark_path(dir, NAME_STOPPED, path) != TL_OK) return;
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    bool is_deleted = unlink(path) == 0;
+    if (fd < 0) return;
+    for (uint32_t i = 0; i < count && is_deleted; i++) {
+        uint8_t bytes[sizeof(uint64_t)];
+        if (read(fd, bytes, sizeof bytes) != (ssize_t)sizeof bytes) break;
+        out_indexes[i] = get_u64(bytes);
+    }
+    (void)close(fd);
 }
 
 /* ---- scrubbed ---- */

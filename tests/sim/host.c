@@ -608,6 +608,8 @@ void host_start(struct sim *sim, struct sim_node *node)
     node->flush = NULL;
     node->snapshots_count = 0;
     node->replayed_count = 0;
+    for (raft_group g = 1; g < SIM_GROUPS_MAX && node->has_crashed; g++)
+        node->read_floors[g] = TL_MAX(node->read_floors[g], sim->acked_index[g]);
     sim->result->counters.starts++;
     sim_trace(sim, "n%u starts", node->number);
     struct tl_fault fault = {0};
@@ -724,6 +726,7 @@ static void end_process(struct sim *sim, struct sim_node *node)
     if (node->is_crashing) node->disk->is_cut_off = true;
     destroy_readers(node);
     node_close(TL_TAKE(&node->node));
+    node->has_crashed = node->is_crashing;
     node->is_crashing = false;
     node->is_draining = false;
     node->incarnation++;

@@ -119,6 +119,19 @@ void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us)
     dir->disk->scrubbed_us = time_us;
 }
 
+void data_dir_set_stopped(const struct data_dir *dir, const raft_index *indexes, uint32_t count)
+{
+    if (dir->disk->is_cut_off) return;
+    memcpy(dir->disk->stopped, indexes, TL_MIN(count, MEM_DISK_GROUPS_MAX) * sizeof *indexes);
+}
+
+void data_dir_take_stopped(const struct data_dir *dir, raft_index *out_indexes, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++)
+        out_indexes[i] = i < MEM_DISK_GROUPS_MAX ? dir->disk->stopped[i] : 0;
+    memset(dir->disk->stopped, 0, sizeof dir->disk->stopped);
+}
+
 enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
                               raft_index *out_index, struct tl_fault *out_fault)
 {

@@ -84,6 +84,7 @@ struct mem_disk {
     char address[ADDRESS_BYTES_MAX];
     bool is_refused;
     uint64_t scrubbed_us;
+    raft_index stopped[MEM_DISK_GROUPS_MAX]; /* the file `stopped` */
     bool is_diverged;
     raft_group diverged_group;
     raft_index diverged_index;

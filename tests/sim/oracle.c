@@ -955,9 +955,7 @@ static void judge_read(struct sim *sim, const struct judgement *judgement)
         return;
     }
     if (applied < judgement->floor) {
-        sim_fail(sim,
-                 "[18] the linearizable read %" PRIu64 " is of %" PRIu64 ", but %" PRIu64
-                 " was acknowledged before it was asked",
+        sim_fail(sim, "[18] the read %" PRIu64 " is of %" PRIu64 ", but must include %" PRIu64,
                  judgement->attempt, applied, judgement->floor);
     }
     if (judgement->causal_token_us > 0 &&

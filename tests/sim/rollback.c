@@ -159,6 +159,8 @@ void rollback_inject(struct sim *sim, struct sim_node *node)
     if (!is_of_disk || prng_chance(&sim->fault_random, 200000)) {
         if (!node->disk->has_identity || mem_disks_are_full()) return;
         node->copy = mem_disk_copy(node->disk);
+        /* The copy of a stopped node would serve local reads until it is refused. */
+        memset(node->copy->stopped, 0, sizeof node->copy->stopped);
         sim_trace(sim, "the disk of n%u is copied", node->number);
         return;
     }

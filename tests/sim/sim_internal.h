@@ -284,6 +284,7 @@ struct sim_node {
     uint64_t paused_until_ns;
     bool is_crashing; /* its node is being destroyed: callbacks have no effect */
     bool is_draining;
+    bool has_crashed;     /* true if its last process ended without a clean stop */
     bool is_wanted;       /* true if it must be a member at the end */
     bool is_founder;      /* true if started with the view, not through a member */
     bool is_off;          /* true if it must not be started: removed, or not needed yet */
@@ -296,6 +297,9 @@ struct sim_node {
     uint64_t heard_ns[SIM_STORES_MAX]; /* the time of each store's last Raft frame */
     uint64_t turn_ns;                  /* the time of its last observed turn */
     uint64_t frame_ns;                 /* the time of its last received frame of any kind */
+    /* The lowest index at which it may serve a read: it has served that index, or the index was
+     * acknowledged before a restart after a crash. */
+    raft_index read_floors[SIM_GROUPS_MAX];
 
     /* The remaining fields describe the current incarnation. */
     /* NULL while the process is down. */
@@ -378,7 +382,7 @@ struct client {
     uint8_t read_keys[SIM_READ_KEYS_MAX];
     struct sim_scan scan;
     struct buf *txn;  /* the transaction that the command's value points to, or NULL */
-    raft_index floor; /* the lowest index allowed for a linearizable response */
+    raft_index floor; /* the lowest index allowed for the response */
     uint64_t causal_token_us;
     bool is_causal;   /* true if the operation uses the older causal APIs */
     uint64_t seen_us; /* the newest time in their responses, sent with each request */

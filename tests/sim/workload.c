@@ -591,6 +591,9 @@ static void read_now(struct request *request)
 static void read_soon(struct request *request)
 {
     struct sim *sim = request->sim;
+    raft_index *floor = &sim->nodes[request->node].read_floors[request->judgement.group];
+    request->judgement.floor = TL_MAX(request->judgement.floor, *floor);
+    *floor = TL_MAX(*floor, request->read.read_index);
     if (sim->swarm.reads_are_inline) {
         read_now(request);
         return;

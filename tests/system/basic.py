@@ -702,6 +702,7 @@ def foreign_cluster(cluster):
         wait_for(lambda: "event=other_cluster" in goes.log_text(), 30, "the new cluster to be called", goes)
         name = 'trilith_peer_connections_refused_total{reason="foreign_cluster"}'
         wait_for(lambda: goes.metrics()[name] > 0, 20, "the refusal to be counted")
+        wait_for(lambda: goes.get("theirs?consistency=local").status != 503, 10, "the new replica to catch up", goes)
         assert goes.get("theirs?consistency=local").status == 404 and goes.put("mine", "x").status == 503
         assert stays.request("GET", "/v1/kv/theirs?consistency=local").body == b"x"
         assert stays.status()["has_quorum"] is False

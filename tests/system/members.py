@@ -300,9 +300,9 @@ def old_copy():
 
 
 def local_rows(cluster, node):
-    code, out, err = trilith(cluster, "-e", node.address, "-o", "json", "--consistency", "local", "scan")
+    code, out, err = trilith(cluster, "-e", node.address, "export", "--consistency", "local", "-")
     assert code == 0, err
-    return {row["key"]: row["value"] for row in map(json.loads, out.splitlines())}
+    return {row["key"]: row["value"] for row in map(json.loads, out.splitlines()[:-1])}
 
 
 def tentative_rows(node):

@@ -110,6 +110,9 @@ struct node_read {
      * serves such a read when there is no quorum. */
     bool may_be_tentative;
     bool accepts_damage; /* true for fetches, which a damaged replica serves as a last resort */
+    /* True for a local read that saves the data of a group without a quorum. A replica that has not
+     * caught up serves it, after replaying the entries that it knows to be committed. */
+    bool accepts_rollback;
     uint64_t seen_us;
     void (*on_ready)(struct node_read *read, enum tl_err err);
     void *context;
@@ -129,7 +132,8 @@ struct node_read {
  * causal read whose token is applied, except just after the table was replaced. on_ready gets the
  * errors of a write, except TL_ERR_UNKNOWN and TL_ERR_REPLACED. TL_ERR_AHEAD means that a read
  * round that began after the request has shown that no entry has the token's time. TL_ERR_DAMAGED
- * means that this replica is damaged; use node_fetch(). */
+ * means that this replica is damaged; use node_fetch(). A local read returns TL_ERR_STARTING until
+ * the replica has caught up once, or has the state with which the node stopped cleanly. */
 TL_MUST_CHECK enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready);
 void node_read_cancel(struct node *node, struct node_read *read);
 /* Returns whether a read that was ready in an earlier turn may still be served, because the node
@@ -178,6 +182,14 @@ struct history *node_history(const struct node *node, raft_group group);
 /* Returns how stale a local read may be, in ms. That is the time since this replica was last known
  * to be caught up with a leader. */
 uint64_t node_age_ms(const struct node *node, raft_group group);
+
+enum node_lag {
+    NODE_LAG_SMALL,   /* the replica follows its leader, and will soon apply a new entry */
+    NODE_LAG_UNKNOWN, /* only a linearizable read can show that */
+    NODE_LAG_LARGE,   /* the replica is missing, has never caught up, or is receiving a snapshot */
+};
+/* Returns how far the group's replica on this node is behind its leader. */
+enum node_lag node_lag(const struct node *node, raft_group group);
 
 /* ---- prefetches ---- */
 

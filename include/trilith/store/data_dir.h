@@ -97,6 +97,13 @@ uint64_t data_dir_scrubbed_us(const struct data_dir *dir);
 /* Records the end of a scrub, without a flush. After a failure the next scrub only begins early. */
 void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us);
 
+/* Writes the file `stopped`, which has a log index for each of `count` groups. The file is not
+ * flushed, and a failure is ignored. */
+void data_dir_set_stopped(const struct data_dir *dir, const raft_index *indexes, uint32_t count);
+/* Reads and deletes the file `stopped`. Yields 0 for each group that the file lacks, and for all if
+ * it cannot be deleted. The deletion is durable after the next data_dir_sub(). */
+void data_dir_take_stopped(const struct data_dir *dir, raft_index *out_indexes, uint32_t count);
+
 /* Creates the marker file `diverged`, which records that this replica's state differs from that of
  * most other replicas. No node serves clients from the directory until it gets a new identity. The
  * marker is durable on return. */

@@ -346,6 +346,7 @@ void faults_serve(struct exchange *exchange)
 static void print_rows(struct exchange *exchange)
 {
     exchange->options.consistency = NODE_LOCAL;
+    exchange->options.accepts_rollback = true;
     scan_serve(exchange);
 }
 

@@ -295,6 +295,7 @@ struct http_protocol {
 struct request_options {
     enum node_consistency consistency;
     bool has_consistency;
+    bool accepts_rollback; /* the field of struct node_read */
     bool has_token;
     uint64_t causal_token_us;
     enum command_condition condition;

@@ -191,6 +191,7 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view)
         .group = exchange->group,
         .consistency = exchange->options.consistency,
         .causal_token_us = exchange->options.causal_token_us,
+        .accepts_rollback = exchange->options.accepts_rollback,
         .is_patient = exchange->is_patient,
         .may_be_tentative = exchange->is_causal,
         .seen_us = exchange->seen_time_us,

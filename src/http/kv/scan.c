@@ -94,7 +94,18 @@ static const struct failure *take_params(struct exchange *exchange,
     return NULL;
 }
 
-/* Restricts the scan to one group. Without the parameter, exchange->group is unchanged. */
+/* Returns whether this node has a replica of the exchange's group that has received its data. */
+static bool is_filled_here(const struct exchange *exchange)
+{
+    struct http_server *server = exchange->server;
+    if (node_views(server->node, exchange->group) == NULL) return false;
+    struct node_group_status status;
+    node_get_group_status(server->node, exchange->group, &status);
+    return status.is_filled;
+}
+
+/* Restricts the scan to one group. Without the parameter, exchange->group is unchanged. A local
+ * scan of one group is how `trilith export` reads a survivor, which can never catch up. */
 static const struct failure *take_group(struct exchange *exchange, const struct query_param *param)
 {
     uint64_t group = 0;
@@ -105,6 +116,8 @@ static const struct failure *take_group(struct exchange *exchange, const struct 
     }
     if (group < NODE_DATA_GROUP || group > last) return failure_of_refusal(REFUSAL_GROUP);
     exchange->group = (raft_group)group;
+    if (exchange->options.consistency == NODE_LOCAL && is_filled_here(exchange))
+        exchange->options.accepts_rollback = true;
     return NULL;
 }
 
@@ -466,11 +479,8 @@ static bool is_read_here(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
     if (!http_is_sharded(server)) return !node_defers_reads(server->node, exchange->group);
-    if (exchange->group == GROUP_NONE || exchange->options.consistency != NODE_LOCAL) return false;
-    if (node_views(server->node, exchange->group) == NULL) return false;
-    struct node_group_status status;
-    node_get_group_status(server->node, exchange->group, &status);
-    return status.is_filled;
+    return exchange->group != GROUP_NONE && exchange->options.consistency == NODE_LOCAL &&
+           is_filled_here(exchange);
 }
 
 void scan_serve(struct exchange *exchange)

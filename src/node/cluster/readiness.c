@@ -80,7 +80,8 @@ static void survey_group(const struct node_group *group, const struct placement_
     wanted->all |= bit;
     if (is_own) wanted->own |= bit;
     if (!is_here || !counts_for_quorum(group)) readiness->not_voting |= bit;
-    if (has_leader && (!is_here || node_group_age_ms(group) > CAUGHT_UP_AGE_MS)) {
+    if (has_leader && (!is_here || !node_group_has_caught_up(group) ||
+                       node_group_age_ms(group) > CAUGHT_UP_AGE_MS)) {
         readiness->catching_up |= bit;
     }
 }

@@ -731,6 +731,11 @@ struct group_reads {
     /* the highest applied index of a peer that has served a read in place of this replica, while
      * this replica was damaged or rewound */
     raft_index fetched_index;
+    /* true once the replica has caught up in this process, or has the state with which the previous
+     * process stopped; it serves no read before */
+    bool has_caught_up;
+    uint64_t first_round;   /* the read round by which the replica catches up; 0 until it begins */
+    raft_index first_index; /* the read index of first_round; 0 until it is confirmed */
 };
 
 struct node_group {

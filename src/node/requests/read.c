@@ -8,6 +8,11 @@
  *                 entry reaches the newest timestamp that the client has seen.
  *   local         The read is served at once, and may be stale.
  *
+ * After a crash a replica lacks entries that it had applied, and a new replica is empty. So a
+ * replica of a data group serves no read until it has caught up once: it has applied the read index
+ * of a round that this process began. Until then a local read is refused, and a causal read waits
+ * like a linearizable one. After a clean stop the table has the earlier state, and serves at once.
+ *
  * A repair or defragmentation replaces the table by an older copy. Reads of all three kinds then
  * wait until the replica has caught up with the reads that this node has already served.
  *
@@ -25,6 +30,8 @@
 
 #include "../host/list.h"
 #include "requests.h"
+
+#define RECENT_AGE_MS 250u /* the age up to which a replica is taken to follow its leader */
 
 enum read_state {
     READ_IDLE = 0,
@@ -132,10 +139,78 @@ bool node_read_is_valid(const struct node *node, const struct node_read *read)
            group->state.group.index >= read->read_index && !node_group_lags_reads(group);
 }
 
+/* ---- catching up once ---- */
+
+bool node_group_has_caught_up(const struct node_group *group)
+{
+    return group->id == 0 || group->reads.has_caught_up;
+}
+
+static void note_catching_up(struct node_group *group)
+{
+    struct group_reads *reads = &group->reads;
+    if (reads->first_round == 0 || reads->first_round > group->core.reads_ready_round) return;
+    if (reads->first_index == 0) reads->first_index = group->core.read_index;
+    if (group->state.group.index >= reads->first_index) reads->has_caught_up = true;
+}
+
+void node_reads_record_stop(const struct node *node)
+{
+    raft_index indexes[NODE_GROUPS_MAX] = {0};
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        const struct node_group *group = node->groups[i];
+        raft_index served = TL_MAX(group->flush.drain_index, group->reads.fetched_index);
+        if (group->reads.has_caught_up && !node_group_is_rewound(group) &&
+            group->flush.durable_index >= served) {
+            indexes[group->id] = group->flush.durable_index;
+        }
+    }
+    data_dir_set_stopped(node->store.data_dir, indexes, NODE_GROUPS_MAX);
+}
+
+void node_reads_resume(struct node *node, const raft_index stopped[NODE_GROUPS_MAX])
+{
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        struct node_group *group = node->groups[i];
+        group->reads.has_caught_up = stopped[group->id] != 0 && !group->repair.is_damaged &&
+                                     stopped[group->id] == group->state.group.index;
+    }
+}
+
+enum node_lag node_lag(const struct node *node, raft_group id)
+{
+    const struct node_group *group = node_find_group(node, id);
+    if (group == NULL || !node_group_has_caught_up(group)) return NODE_LAG_LARGE;
+    struct raft_status status;
+    raft_get_status(group->raft, &status);
+    if (status.leader_commit <= status.last && !node_group_lags_reads(group) &&
+        node_group_age_ms(group) <= RECENT_AGE_MS) {
+        return NODE_LAG_SMALL;
+    }
+    for (uint32_t i = 0; i < SNAPSHOT_RECEIVING_MAX; i++) {
+        const struct node_receiving *receiving = &node->snapshots.receivings[i];
+        if (receiving->state == RECEIVING_STAGING && receiving->group == id &&
+            receiving->peer != node->self) {
+            return NODE_LAG_LARGE;
+        }
+    }
+    return NODE_LAG_UNKNOWN;
+}
+
+/* ---- reads ---- */
+
+/* Returns whether the read needs no read index. */
 static bool is_covered(const struct node_group *group, const struct node_read *read)
 {
     if (read->consistency == NODE_LOCAL) return true;
-    return read->consistency == NODE_CAUSAL && group->state.group.time_us >= read->causal_token_us;
+    return read->consistency == NODE_CAUSAL && node_group_has_caught_up(group) &&
+           group->state.group.time_us >= read->causal_token_us;
+}
+
+static bool may_serve_locally(const struct node_group *group, const struct node_read *read)
+{
+    return node_group_has_caught_up(group) ||
+           (read->accepts_rollback && group->state.group.index >= group->apply.replay_target);
 }
 
 enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_ready)
@@ -152,6 +227,8 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     struct node_group *group = node_find_group(node, read->group);
     TL_ASSERT(group != NULL || read->consistency == NODE_LOCAL);
     if (group != NULL && !may_serve(group, read)) return TL_ERR_DAMAGED;
+    if (group != NULL && read->consistency == NODE_LOCAL && !may_serve_locally(group, read))
+        return TL_ERR_STARTING;
     if (group == NULL || (is_covered(group, read) && !node_group_lags_reads(group))) {
         count_read(node, read->consistency);
         histogram_add(&node->metrics.read_us, 0);
@@ -198,6 +275,8 @@ static void begin_list(struct node_group *group, struct read_list *list, uint64_
 void node_group_begin_reads(struct node_group *group)
 {
     uint64_t round = 0;
+    if (!node_group_has_caught_up(group) && group->reads.first_round == 0)
+        group->reads.first_round = raft_read(group->raft);
     begin_list(group, &group->reads.linearizable, &round);
     begin_list(group, &group->reads.causal, &round);
 }
@@ -233,6 +312,7 @@ static void ready_list(struct node_group *group, struct read_list *list)
 
 void node_group_ready_reads(struct node_group *group)
 {
+    note_catching_up(group);
     if (node_group_lags_reads(group)) return;
     ready_list(group, &group->reads.linearizable);
     ready_list(group, &group->reads.causal);

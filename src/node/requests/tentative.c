@@ -70,6 +70,7 @@ uint64_t node_group_alone_ns(const struct node_group *group)
     if (!node->options.has_tentative_writes || group->raft == NULL) return NODE_NEVER;
     if (group->replica.is_muted || !is_own(group) || !node_group_votes(group)) return NODE_NEVER;
     if (group->repair.is_damaged || node_group_lags_reads(group)) return NODE_NEVER;
+    if (!node_group_has_caught_up(group)) return NODE_NEVER;
     /* The replica is stale: this node once accepted a write without a quorum, the group has since
      * committed that write, and this replica has not applied it yet. */
     if (group->state.group.index < node->outbox.executed[group->id]) return NODE_NEVER;

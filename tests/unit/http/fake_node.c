@@ -632,6 +632,11 @@ bool node_serves(const struct node *node, raft_group group)
     return node_views((struct node *)node, group) != NULL && !fake.is_damaged;
 }
 
+enum node_lag node_lag(const struct node *node, raft_group group)
+{
+    return node_serves(node, group) ? NODE_LAG_SMALL : NODE_LAG_LARGE;
+}
+
 void node_report_read_error(struct node *node, raft_group group, enum tl_err err,
                             const struct tl_fault *fault)
 {

@@ -242,3 +242,86 @@ Test(node_read, can_be_canceled_at_any_time)
     cr_assert_eq(status.requests_waiting_count, 0);
     cluster_destroy(cluster);
 }
+
+/* ---- a replica that is not up to date ---- */
+
+static enum tl_err read_locally(struct site *site)
+{
+    struct glance glance;
+    enum tl_err err = glance_start(&glance, site, NODE_LOCAL, 0, CLUSTER_S);
+    cr_assert(err != TL_OK || glance.is_ready_at_once);
+    return err;
+}
+
+static bool is_drained(void *site)
+{
+    return node_is_drained(((struct site *)site)->node);
+}
+
+static void restart(struct site *site, bool is_clean)
+{
+    if (is_clean) {
+        node_drain(site->node);
+        cr_assert(cluster_run(site->cluster, 5 * CLUSTER_S, is_drained, site));
+    }
+    site_kill(site);
+    site_start(site);
+}
+
+/* Returns a follower that has applied a = 1, and is cut off from the others. */
+static struct site *isolate_follower(struct cluster *cluster)
+{
+    uint32_t leader = cluster_form(cluster);
+    struct site *site = &cluster->sites[(leader + 1) % CLUSTER_NODES];
+    cr_assert_eq(site_put(&cluster->sites[leader], "a", "1", NULL), TL_OK);
+    cluster_pass(cluster, 200 * CLUSTER_MS);
+    cluster_isolate(cluster, site->place);
+    return site;
+}
+
+Test(node_read, after_a_crash_none_is_served_until_the_replica_has_caught_up)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    struct site *site = isolate_follower(cluster);
+    restart(site, false);
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(read_locally(site), TL_ERR_STARTING);
+    struct glance glance;
+    cr_assert_eq(glance_start(&glance, site, NODE_CAUSAL, 0, 5 * CLUSTER_S), TL_OK);
+    expect_ready(cluster, &glance, TL_ERR_NO_QUORUM);
+    restart(site, true);
+    cr_assert_eq(read_locally(site), TL_ERR_STARTING, "a clean stop adds no data");
+    cluster_heal(cluster);
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, cluster_is_ready, cluster));
+    cluster_isolate(cluster, site->place);
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(read_locally(site), TL_OK);
+    cr_assert_str_eq(site_get(site, "a"), "1");
+    cluster_destroy(cluster);
+}
+
+Test(node_read, after_a_clean_stop_a_local_one_is_served_alone)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    struct site *site = isolate_follower(cluster);
+    for (uint32_t i = 0; i < 2; i++) {
+        restart(site, true);
+        cr_assert_eq(read_locally(site), TL_OK);
+        cr_assert_str_eq(site_get(site, "a"), "1");
+    }
+    restart(site, false);
+    cr_assert_eq(read_locally(site), TL_ERR_STARTING, "a clean stop counts for one start");
+    cluster_destroy(cluster);
+}
+
+Test(node_read, a_stop_whose_flush_is_incomplete_is_not_clean)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    struct site *site = isolate_follower(cluster);
+    site->holds_flush = true;
+    node_drain(site->node);
+    cr_assert_not(cluster_run(cluster, CLUSTER_S, is_drained, site));
+    restart(site, false);
+    cr_assert_eq(read_locally(site), TL_ERR_STARTING);
+    cluster_destroy(cluster);
+}
