@@ -121,7 +121,8 @@ struct etcd_call {
     struct reads *reads;
     struct call_stream *stream;
     void (*on_written)(struct etcd_call *call, const struct kv_result *result);
-    void *state; /* the handler's own state */
+    void (*start_write)(struct etcd_call *call); /* the step after reads_admit_write() */
+    void *state;                                 /* the handler's own state */
 };
 
 /* Allocates a message with default values in the call's pool. */
@@ -227,6 +228,10 @@ void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t
  * not called. */
 typedef void (*reads_on_done)(struct etcd_call *call, uint64_t revision);
 void reads_run(struct etcd_call *call, bool is_serializable, reads_on_done on_done);
+/* Calls start_write, or refuses the call. If the response has rows (has_reads), this node must
+ * apply the write itself, so the write starts only when the replica follows its leader. */
+void reads_admit_write(struct etcd_call *call, bool has_reads,
+                       void (*start_write)(struct etcd_call *call));
 /* Executes the reads at `revision`, once this node has applied the write that returned `result`. */
 void reads_run_after(struct etcd_call *call, const struct kv_result *result, uint64_t revision,
                      reads_on_done on_done);

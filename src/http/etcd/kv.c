@@ -72,16 +72,9 @@ static void on_put(struct etcd_call *call, const struct kv_result *result)
     reads_run_after(call, result, result->group_revision - 1, respond_state);
 }
 
-void serve_put(struct etcd_call *call)
+static void start_put(struct etcd_call *call)
 {
     const Etcd__PutRequest *request = call->request;
-    enum etcd_status status = put_check(request);
-    if (status != ETCD_OK) {
-        call_fail(call, status);
-        return;
-    }
-    call->exchange->key = bytes_of_field(request->key);
-    if (!exchange_authorize_key(call->exchange, RIGHT_WRITE)) return;
     if (request->ignore_value || request->ignore_lease) {
         txn_put(call);
         return;
@@ -94,6 +87,19 @@ void serve_put(struct etcd_call *call)
         .lease = (uint64_t)request->lease,
     };
     call_write(call, &command, on_put);
+}
+
+void serve_put(struct etcd_call *call)
+{
+    const Etcd__PutRequest *request = call->request;
+    enum etcd_status status = put_check(request);
+    if (status != ETCD_OK) {
+        call_fail(call, status);
+        return;
+    }
+    call->exchange->key = bytes_of_field(request->key);
+    if (exchange_authorize_key(call->exchange, RIGHT_WRITE))
+        reads_admit_write(call, request->prev_kv, start_put);
 }
 
 /* ---- DeleteRange: one log entry per step, each with its own timeout ---- */
@@ -144,6 +150,11 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
     reads_run_after(call, result, result->group_revision - 1, start_step);
 }
 
+static void start_deletion(struct etcd_call *call)
+{
+    start_step(call, 0);
+}
+
 void serve_delete(struct etcd_call *call)
 {
     const Etcd__DeleteRequest *request = call->request;
@@ -157,7 +168,8 @@ void serve_delete(struct etcd_call *call)
         .rest = key_range_make(call->exchange->pool, request->key, request->range_end),
     };
     call->state = deletion;
-    if (call_authorize(call, RIGHT_WRITE, deletion->rest)) start_step(call, 0);
+    if (call_authorize(call, RIGHT_WRITE, deletion->rest))
+        reads_admit_write(call, request->prev_kv, start_deletion);
 }
 
 /* ---- Compact ---- */

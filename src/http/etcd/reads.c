@@ -427,13 +427,27 @@ void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t
                                   .field = is_put ? FIELD_PREV_KV : FIELD_PREV_KVS});
 }
 
-/* Runs the reads once this node has applied the entry with the given time. */
-static void view_after(struct exchange *exchange, uint64_t time_us)
+/* Calls `next` once this node has applied the entry with the given time. */
+static void view_after(struct exchange *exchange, uint64_t time_us, exchange_on_view next)
 {
     bool is_applied = node_applied_time_us(exchange->server->node, NODE_DATA_GROUP) >= time_us;
     exchange->options.consistency = is_applied ? NODE_LOCAL : NODE_CAUSAL;
     exchange->options.causal_token_us = is_applied ? 0 : time_us;
-    exchange_view(exchange, on_view);
+    exchange_view(exchange, next);
+}
+
+/* Runs serializable reads. Without a leader the replica cannot get the writes that they have waited
+ * for, so these and later reads do without them. */
+static void on_serializable_view(struct exchange *exchange, enum tl_err err,
+                                 struct view_reader *reader)
+{
+    if (err != TL_ERR_NO_LEADER && err != TL_ERR_NO_QUORUM) {
+        on_view(exchange, err, reader);
+        return;
+    }
+    uint64_t *missed_us = &exchange->server->missed_time_us;
+    *missed_us = TL_MAX(*missed_us, exchange->options.causal_token_us);
+    view_after(exchange, 0, on_view);
 }
 
 /* A follower usually responds to a write before it applies the write, whereas etcd applies it
@@ -443,9 +457,39 @@ void reads_run(struct etcd_call *call, bool is_serializable, reads_on_done on_do
     call->reads->revision = 0;
     call->reads->on_done = on_done;
     if (is_serializable) {
-        view_after(call->exchange, call->exchange->server->written_time_us);
+        const struct http_server *server = call->exchange->server;
+        bool is_missed = server->written_time_us <= server->missed_time_us;
+        view_after(call->exchange, is_missed ? 0 : server->written_time_us, on_serializable_view);
     } else {
         exchange_view(call->exchange, on_view);
+    }
+}
+
+static void on_caught_up(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    (void)reader;
+    if (err != TL_OK) {
+        call_fail_with(exchange->etcd_call, err);
+        return;
+    }
+    exchange->deadline_ns = 0; /* the write gets a timeout of its own */
+    exchange->etcd_call->start_write(exchange->etcd_call);
+}
+
+void reads_admit_write(struct etcd_call *call, bool has_reads,
+                       void (*start_write)(struct etcd_call *call))
+{
+    switch (has_reads ? node_lag(call->exchange->server->node, NODE_DATA_GROUP) : NODE_LAG_SMALL) {
+    case NODE_LAG_SMALL:
+        start_write(call);
+        break;
+    case NODE_LAG_UNKNOWN:
+        call->start_write = start_write;
+        exchange_view(call->exchange, on_caught_up);
+        break;
+    case NODE_LAG_LARGE:
+        call_fail(call, ETCD_NOT_EXECUTED);
+        break;
     }
 }
 
@@ -458,7 +502,7 @@ void reads_run_after(struct etcd_call *call, const struct kv_result *result, uin
     if (call->reads->count > 0) {
         /* Wait for a quorum, because an error would leave the outcome of the write unknown. */
         call->exchange->is_patient = true;
-        view_after(call->exchange, result->time_us);
+        view_after(call->exchange, result->time_us, on_view);
     } else {
         on_done(call, revision);
     }

@@ -51,6 +51,7 @@ static bool is_get(const Etcd__RequestOp *op)
 /* A summary of the operations in all branches, including nested ones. */
 struct survey {
     bool has_writes;
+    bool has_reads;       /* true if the response may have rows */
     int64_t revision_min; /* the lowest revision that a get names; 0 if none does */
     int64_t revision_max;
 };
@@ -79,10 +80,13 @@ static enum etcd_status check_op(const Etcd__RequestOp *op, struct survey *surve
     survey->has_writes |= !is_get(op);
     switch (op->is_case) {
     case ETCD__REQUEST_OP__IS_REQUEST_RANGE:
+        survey->has_reads = true;
         break;
     case ETCD__REQUEST_OP__IS_REQUEST_PUT:
+        survey->has_reads |= op->request_put->prev_kv != 0;
         return put_check(op->request_put);
     case ETCD__REQUEST_OP__IS_REQUEST_DELETE_RANGE:
+        survey->has_reads |= op->request_delete_range->prev_kv != 0;
         return op->request_delete_range->key.len > 0 ? ETCD_OK : ETCD_NO_KEY;
     default:
         return ETCD_KEY_NOT_FOUND;
@@ -448,7 +452,7 @@ void serve_txn(struct etcd_call *call)
         reads_begin(call, 0);
         reads_run(call, false, on_revision);
     } else {
-        start_write(call);
+        reads_admit_write(call, transaction->survey.has_reads, start_write);
     }
 }
 

@@ -205,7 +205,9 @@ struct http_server {
     bool is_sharded;
     uint64_t cluster_number;  /* the first 8 bytes of the cluster's id */
     uint64_t written_time_us; /* the latest log time of a client's write to NODE_DATA_GROUP */
-    uv_prepare_t turn_watch;  /* the callback before each poll that resumes paused exchanges */
+    /* the latest written_time_us for which a serializable read has waited in vain */
+    uint64_t missed_time_us;
+    uv_prepare_t turn_watch; /* the callback before each poll that resumes paused exchanges */
     uv_idle_t busy;    /* an idle handle that keeps the loop from sleeping while it is active */
     size_t turn_bytes; /* the part of HTTP_TURN_BYTES that this turn has used */
     h2o_linklist_t paused_small; /* paused exchanges with priority; see exchange_pause() */
