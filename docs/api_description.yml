@@ -3135,6 +3135,8 @@ components:
         value: {type: string}
         encoding: {type: string, enum: [base64]}
         comparison: {type: string, enum: ['>', '<', '!='], description: Absent for equality}
+        end: {type: string, description: Only for a range from `key` on; empty for no bound}
+        end_encoding: {type: string, enum: [base64]}
     LogTxnOperation:
       type: object
       required: [op]

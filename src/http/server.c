@@ -162,6 +162,8 @@ enum tl_err http_server_open(const struct http_server_options *options, struct u
     TL_ASSERT(options->request_timeout_ns > 0);
     TL_ASSERT(options->value_bytes_max > 0);
     TL_ASSERT(options->value_bytes_max <= VALUE_BYTES_MAX);
+    TL_ASSERT(options->request_bytes_max <= VALUE_BYTES_MAX);
+    TL_ASSERT(options->txn_ops_max <= TXN_COMPOUND_LIST_MAX);
     TL_ASSERT(options->connections_max > 0);
     TL_ASSERT(options->held_bytes_max > 0);
     struct http_server *server = calloc(1, sizeof *server);

@@ -40,16 +40,6 @@ struct range_walk {
     enum tl_err err;
 };
 
-static bool is_added_earlier(const struct kv_range *range, struct bytes key)
-{
-    for (uint32_t i = 0; i < range->earlier_count; i++) {
-        const struct txn_op *op = &range->earlier[i];
-        if (op->type == COMMAND_DELETE_RANGE && bytes_are_within(key, op->key, op->value))
-            return true;
-    }
-    return false;
-}
-
 static bool on_item(void *context, struct bytes env_key, struct bytes value)
 {
     struct range_walk *walk = context;
@@ -59,7 +49,6 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     if (range->end.count > 0 && bytes_compare(key, range->end) >= 0) return false;
     /* Skip deleted items, and the lease's own item, which precedes its keys. */
     if (value.data == NULL || key.count == 0) return true;
-    if (is_added_earlier(range, key)) return true;
     bool is_added;
     walk->err = kv_deletion_add(walk->apply, walk->deletion, key, range->is_expired, &is_added);
     if (!is_added) walk->next = key;

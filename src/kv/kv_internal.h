@@ -175,10 +175,6 @@ struct kv_range {
     struct bytes start;
     struct bytes end; /* empty if there is no upper bound */
     bool is_expired;
-    /* The earlier operations of the transaction. Keys in the ranges that they delete are skipped,
-     * because the deletion already contains them. */
-    const struct txn_op *earlier;
-    uint32_t earlier_count;
 };
 /* Adds the rows of the range to the deletion. Sets *out_next to the first key that did not fit, or
  * to an empty key. */

@@ -2,23 +2,12 @@
 
 #include "trilith/kv/kv_prefetch.h"
 
-#include <stdlib.h>
-
 #include "kv_internal.h"
 #include "trilith/wire/restore.h"
 #include "trilith/wire/snapshot_chunk.h"
 
 #define SMALL_TXN_KEYS_MAX 8u
 #define QUEUE_STEP 64u /* the least number of queue items that are added at once */
-
-static struct txn *decode_txn(struct bytes source)
-{
-    struct txn *txn = malloc(sizeof *txn);
-    TL_ASSERT(txn != NULL);
-    enum tl_err err = txn_decode(source, txn);
-    TL_ASSERT(err == TL_OK); /* command_decode() has checked the transaction */
-    return txn;
-}
 
 /* What a command reads. */
 enum reads {
@@ -27,20 +16,14 @@ enum reads {
     READS_RANGES, /* items that depend on what the entries before it delete */
 };
 
-static enum reads reads_of_txn(struct bytes source)
+static enum reads reads_of_txn(const struct command *command)
 {
-    struct txn *txn = decode_txn(source);
-    uint32_t ops_count = TL_MAX(txn->ops_count[TXN_THEN], txn->ops_count[TXN_ELSE]);
-    bool is_small = txn->conditions_count + ops_count <= SMALL_TXN_KEYS_MAX;
-    enum reads reads = is_small ? READS_FEW_KEYS : READS_MANY_KEYS;
-    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
-        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
-            enum command_type type = txn->ops[branch][i].type;
-            if (type == COMMAND_DELETE_RANGE || type == COMMAND_TXN) reads = READS_RANGES;
-        }
-    }
-    free(txn);
-    return reads;
+    struct txn *txn = txn_of_command(command);
+    const struct txn_traits traits = txn_traits(txn);
+    txn_destroy(txn);
+    if (traits.has_ranges) return READS_RANGES;
+    bool is_small = traits.conditions_count + traits.steps_max <= SMALL_TXN_KEYS_MAX;
+    return is_small ? READS_FEW_KEYS : READS_MANY_KEYS;
 }
 
 static enum reads reads_of(const struct buf *entry)
@@ -57,7 +40,7 @@ static enum reads reads_of(const struct buf *entry)
         return renew_count(&command) <= SMALL_TXN_KEYS_MAX ? READS_FEW_KEYS : READS_MANY_KEYS;
     case COMMAND_TXN:
         if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
-        return reads_of_txn(command.value);
+        return reads_of_txn(&command);
     default:
         return READS_FEW_KEYS; /* the many keys of a load are neighbours */
     }
@@ -100,15 +83,16 @@ static void add_records(struct prefetch *prefetch, const struct kv_state *state,
     add_numbered(prefetch, ENV_KEY_QUEUE, first, *queue_position);
 }
 
-static void add_txn(struct prefetch *prefetch, struct bytes source);
-
 static void add_op(struct prefetch *prefetch, const struct txn_op *op)
 {
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     if (op->lease != 0)
         prefetch_add_key(prefetch, lease_key_make(op->lease, bytes_make(NULL, 0), buffer));
     if (op->type == COMMAND_TXN) {
-        add_txn(prefetch, op->value);
+        for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+            for (uint32_t i = 0; i < op->nested->ops_count[branch]; i++)
+                add_op(prefetch, &op->nested->ops[branch][i]);
+        }
     } else if (op->type == COMMAND_DELETE_RANGE) {
         prefetch_add_rows(prefetch, (struct prefetch_range){.start = op->key,
                                                             .end = op->value,
@@ -119,20 +103,38 @@ static void add_op(struct prefetch *prefetch, const struct txn_op *op)
     }
 }
 
-/* Adds the keys of both branches of a transaction. */
-static void add_txn(struct prefetch *prefetch, struct bytes source)
+/* Adds the keys and ranges that the conditions of all levels compare. */
+static void add_conditions(struct prefetch *prefetch, const struct txn *txn)
 {
-    struct txn *txn = decode_txn(source);
-    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
-        for (uint32_t i = 0; i < txn->ops_count[branch]; i++)
-            add_op(prefetch, &txn->ops[branch][i]);
-    }
-    /* These come last, so that their values do not use up the limit of the operations. */
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
         const struct txn_condition *condition = &txn->conditions[i];
-        prefetch_add_condition(prefetch, condition->key, condition->type == TXN_IF_VALUE);
+        bool compares_value = condition->type == TXN_IF_VALUE;
+        if (!condition->is_range) {
+            prefetch_add_condition(prefetch, condition->key, compares_value);
+            continue;
+        }
+        prefetch_add_rows(prefetch, (struct prefetch_range){.start = condition->key,
+                                                            .end = condition->end,
+                                                            .items_max = TXN_COMPARED_ROWS_MAX + 1,
+                                                            .bytes_max = TXN_COMPARED_BYTES_MAX,
+                                                            .has_no_values = !compares_value});
     }
-    free(txn);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            const struct txn_op *op = &txn->ops[branch][i];
+            if (op->type == COMMAND_TXN) add_conditions(prefetch, op->nested);
+        }
+    }
+}
+
+/* Adds the keys of all branches of a transaction. */
+static void add_txn(struct prefetch *prefetch, const struct command *command)
+{
+    struct txn *txn = txn_of_command(command);
+    add_op(prefetch, &(struct txn_op){.type = COMMAND_TXN, .nested = txn});
+    /* These come last, so that their values do not use up the limit of the operations. */
+    add_conditions(prefetch, txn);
+    txn_destroy(txn);
 }
 
 static void add_load(struct prefetch *prefetch, struct bytes items)
@@ -170,6 +172,8 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
     } else if (command.type == COMMAND_RENEW) {
         for (uint32_t i = 0; i < renew_count(&command); i++)
             add_op(prefetch, &(struct txn_op){.lease = renew_lease(&command, i)});
+    } else if (command.type == COMMAND_TXN) {
+        add_txn(prefetch, &command);
     } else if (command.type == COMMAND_LOAD) {
         add_load(prefetch, command.value);
     } else {

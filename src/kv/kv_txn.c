@@ -3,9 +3,8 @@
  * There are three passes: the conditions, a plan of every operation of the branch, the writes. All
  * rows are read before the first is written, so conditions and gets see the state before the
  * transaction, and an operation that fails (such as an increment of a non-integer) has no effect. A
- * branch writes a key at most once, so no write has to see another one. A nested transaction is the
- * only operation of its branch, so the conditions of all levels select one list of plain
- * operations.
+ * branch and its nested transactions write a key at most once, so no write has to see another one.
+ * The conditions of all levels select one list of steps.
  *
  * Invariants:
  *   X1  a branch is executed only if all of its steps succeed in the plan
@@ -16,29 +15,46 @@
 
 #include <stdlib.h>
 
-/* The plan of an operation. */
+_Static_assert(TXN_COMPOUND_LIST_MAX *(EVENT_HEAD_BYTES + KEY_BYTES_MAX + ROW_HEADER_BYTES +
+                                       CONTENT_TYPE_BYTES_MAX) <=
+                   EVENT_REVISION_BYTES_MAX - TXN_EFFECT_BYTES_MAX - EVENT_PREVIOUS_BYTES_MAX,
+               "the events of any transaction fit into one revision");
+
+/* The plan of an operation. The steps of a nested transaction follow its own step. */
 struct step {
+    const struct txn_op *op;
     struct kv_row old;
     struct kv_value value;  /* the new value, for a write that is not a delete */
     uint32_t deleted_first; /* for a DELETE_RANGE, the index of its first row in plan.deletion */
     struct txn_result result;
 };
 
+/* The keys in [start, end). An empty end is no bound. */
+struct span {
+    struct bytes start;
+    struct bytes end;
+};
+
 /* The plan of a transaction. */
 struct plan {
-    uint32_t depth; /* the number of transactions whose conditions were checked */
-    enum txn_branch branches[TXN_DEPTH_MAX];
-    const struct txn_op *ops; /* the operations of the innermost chosen branch */
-    uint32_t ops_count;
+    struct kv_apply *apply;
+    const struct command *command;
+    uint32_t compared_ranges_count;
+    uint32_t compared_rows_count;
+    size_t compared_bytes;
+    enum txn_branch branch; /* the branch of the outermost transaction */
+    struct step *steps;     /* owned */
+    uint32_t steps_count;
     size_t effect_bytes;          /* bytes that the operations write and return */
     struct kv_deletion *deletion; /* owned; NULL if no operation deletes a range */
-    struct step steps[TXN_LIST_MAX];
+    struct span *deleted;         /* owned; the union of these ranges so far, in key order */
+    uint32_t deleted_count;
 };
 
 /* Converts an operation of a transaction to a stand-alone command. */
 static struct command step_command(const struct command *command, const struct txn_op *op)
 {
-    TL_ASSERT(op->type != COMMAND_TXN); /* choose_ops() has resolved it */
+    TL_ASSERT(op->type != COMMAND_TXN);
     return (struct command){
         .type = op->type,
         .value_is_json = op->value_is_json,
@@ -57,86 +73,97 @@ static struct command step_command(const struct command *command, const struct t
 
 /* ---- conditions ---- */
 
-/* Returns the number that a condition of this type compares. The header of an absent row is
- * zero. */
-static uint64_t number_of(const struct kv_row *row, enum txn_condition_type type)
+/* Returns whether the conditions have exceeded a limit. Older formats have no such limits. */
+static bool has_compared_too_much(const struct plan *plan)
 {
-    switch (type) {
-    case TXN_IF_REVISION:
-        return row->header.revision;
-    case TXN_IF_VERSION:
-        return row->header.version;
-    case TXN_IF_CREATE_REVISION:
-        return row->header.create_revision;
-    case TXN_IF_LEASE:
-        return row->header.expiry.lease;
-    case TXN_IF_EXISTS:
-    case TXN_IF_VALUE:
-        break;
-    }
-    TL_ASSERT(type == TXN_IF_EXISTS);
-    return row->exists;
+    return plan->command->is_compound && (plan->compared_ranges_count > TXN_COMPARED_RANGES_MAX ||
+                                          plan->compared_rows_count > TXN_COMPARED_ROWS_MAX ||
+                                          plan->compared_bytes > TXN_COMPARED_BYTES_MAX);
 }
 
-static enum tl_err condition_holds(struct kv_apply *apply, const struct txn_condition *condition,
-                                   bool *out_holds)
+static enum tl_err compare_key(struct plan *plan, const struct txn_condition *condition,
+                               struct bytes key, bool *out_holds)
 {
     struct kv_row row;
+    struct bytes value = bytes_make(NULL, 0);
     *out_holds = false;
-    enum tl_err err = kv_row_read(apply, condition->key, &row);
+    enum tl_err err = kv_row_read(plan->apply, key, &row);
     if (err != TL_OK) return err;
-    if (condition->type != TXN_IF_VALUE) {
-        int64_t left = (int64_t)number_of(&row, condition->type);
-        int64_t right = (int64_t)condition->number;
-        *out_holds = txn_comparison_holds(condition->comparison, (left > right) - (left < right));
-        return TL_OK;
-    }
-    bool has_other_length = row.header.value_bytes != condition->value.count;
-    if (!row.exists || (condition->comparison == TXN_EQUAL && has_other_length)) return TL_OK;
-    struct bytes value;
-    err = kv_row_value(apply, &row, &value);
-    if (err != TL_OK) return err;
-    *out_holds =
-        txn_comparison_holds(condition->comparison, bytes_compare(value, condition->value));
-    return TL_OK;
-}
-
-static enum tl_err choose_branch(struct kv_apply *apply, const struct txn *txn,
-                                 enum txn_branch *out_branch)
-{
-    TL_ASSERT(txn->conditions_count <= TXN_LIST_MAX);
-    *out_branch = TXN_THEN;
-    for (uint32_t i = 0; i < txn->conditions_count; i++) {
-        bool holds;
-        enum tl_err err = condition_holds(apply, &txn->conditions[i], &holds);
-        if (err != TL_OK) {
-            return err;
-        }
-        if (!holds) {
-            *out_branch = TXN_ELSE;
-            return TL_OK;
-        }
-    }
-    return TL_OK;
-}
-
-/* Follows the conditions to a branch without a nested transaction. plan->ops then points into
- * *txn. */
-static enum tl_err choose_ops(struct kv_apply *apply, struct bytes encoded, struct txn *txn,
-                              struct plan *plan)
-{
-    for (;; encoded = plan->ops[0].value) {
-        if (txn_decode(encoded, txn) != TL_OK) {
-            return kv_apply_corrupt(apply, "a log entry's transaction does not decode");
-        }
-        TL_ASSERT(plan->depth < TXN_DEPTH_MAX); /* txn_decode() has checked the outermost one */
-        enum txn_branch *branch = &plan->branches[plan->depth++];
-        enum tl_err err = choose_branch(apply, txn, branch);
+    const struct row_header *header = row.exists ? &row.header : NULL;
+    if (txn_condition_needs_value(condition, header)) {
+        plan->compared_bytes += row.header.value_bytes;
+        if (has_compared_too_much(plan)) return TL_OK;
+        err = kv_row_value(plan->apply, &row, &value);
         if (err != TL_OK) return err;
-        plan->ops = txn->ops[*branch];
-        plan->ops_count = txn->ops_count[*branch];
-        if (plan->ops_count == 0 || plan->ops[0].type != COMMAND_TXN) return TL_OK;
     }
+    *out_holds = txn_condition_holds(condition, header, value);
+    return TL_OK;
+}
+
+struct comparison_walk {
+    struct plan *plan;
+    const struct txn_condition *condition;
+    bool holds;
+    enum tl_err err;
+};
+
+static bool on_compared_item(void *context, struct bytes env_key, struct bytes value)
+{
+    struct comparison_walk *walk = context;
+    const struct txn_condition *condition = walk->condition;
+    struct bytes key = bytes_skip(env_key, 1);
+    if (env_key.data[0] != ENV_KEY_ROW || !bytes_are_within(key, condition->key, condition->end))
+        return false;
+    if (value.data == NULL) return true; /* a deleted item */
+    walk->plan->compared_rows_count++;
+    if (has_compared_too_much(walk->plan)) return false;
+    walk->err = compare_key(walk->plan, condition, key, &walk->holds);
+    return walk->holds;
+}
+
+/* Compares the keys of a range, up to the first key that fails. */
+static enum tl_err compare_range(struct plan *plan, const struct txn_condition *condition,
+                                 bool *out_holds)
+{
+    struct comparison_walk walk = {
+        .plan = plan,
+        .condition = condition,
+        .holds = txn_condition_holds(condition, NULL, bytes_make(NULL, 0)),
+    };
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    plan->compared_ranges_count++;
+    plan->apply->cost_bytes += KV_ROW_COST_BYTES;
+    enum tl_err err =
+        kv_table_walk(plan->apply->table, env_key_make(ENV_KEY_ROW, condition->key, buffer),
+                      on_compared_item, &walk);
+    *out_holds = walk.holds;
+    return err != TL_OK ? err : walk.err;
+}
+
+/* Adds the steps of the branch that the conditions select. The steps are incomplete if the
+ * conditions exceed a limit. */
+static enum tl_err choose_steps(struct plan *plan, const struct txn *txn,
+                                enum txn_branch *out_branch)
+{
+    enum tl_err err = TL_OK;
+    bool holds = true;
+    for (uint32_t i = 0; i < txn->conditions_count && holds; i++) {
+        const struct txn_condition *condition = &txn->conditions[i];
+        err = condition->is_range ? compare_range(plan, condition, &holds)
+                                  : compare_key(plan, condition, condition->key, &holds);
+        if (err != TL_OK || has_compared_too_much(plan)) return err;
+    }
+    enum txn_branch branch = *out_branch = holds ? TXN_THEN : TXN_ELSE;
+    for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+        struct step *step = &plan->steps[plan->steps_count++];
+        step->op = &txn->ops[branch][i];
+        if (step->op->type != COMMAND_TXN) continue;
+        enum txn_branch nested = TXN_THEN;
+        err = choose_steps(plan, step->op->nested, &nested);
+        if (err != TL_OK || has_compared_too_much(plan)) return err;
+        step->result = (struct txn_result){.status = KV_TXN, .number = nested};
+    }
+    return TL_OK;
 }
 
 /* ---- the plan ---- */
@@ -159,25 +186,80 @@ static enum tl_err plan_get(struct kv_apply *apply, struct step *step, size_t *e
     return kv_row_value(apply, &step->old, &step->result.value);
 }
 
-/* Plans a range deletion. The watch events of the deleted keys count as written bytes, which keeps
- * the size of a revision within EVENT_REVISION_BYTES_MAX. */
-static enum tl_err plan_delete_range(struct kv_apply *apply, struct plan *plan, uint32_t position)
+/* Returns whether a span that ends at `end` leaves out keys below `key`. */
+static bool ends_before(struct bytes end, struct bytes key)
+{
+    return end.count > 0 && bytes_compare(end, key) < 0;
+}
+
+/* Returns the index of the first span of plan->deleted that reaches up to the key. */
+static uint32_t find_deleted(const struct plan *plan, struct bytes key)
+{
+    uint32_t low = 0;
+    for (uint32_t high = plan->deleted_count; low < high;) {
+        uint32_t middle = (low + high) / 2;
+        if (ends_before(plan->deleted[middle].end, key)) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+/* Adds the rows of a span to the deletion. Fails the step if they do not fit. */
+static enum tl_err add_deleted_rows(struct plan *plan, struct step *step, struct span span)
 {
     static const uint8_t kind = ENV_KEY_ROW;
-    struct step *step = &plan->steps[position];
-    if (plan->deletion == NULL) plan->deletion = kv_deletion_create();
-    struct kv_deletion *deletion = plan->deletion;
     const struct kv_range range = {
-        .prefix = bytes_make(&kind, 1),
-        .start = plan->ops[position].key,
-        .end = plan->ops[position].value,
-        .earlier = plan->ops,
-        .earlier_count = position,
-    };
-    step->deleted_first = deletion->count;
+        .prefix = bytes_make(&kind, 1), .start = span.start, .end = span.end};
     struct bytes next;
-    enum tl_err err = kv_deletion_add_range(apply, deletion, &range, &next);
-    step->result.status = next.count == 0 ? KV_DELETED : KV_TXN_TOO_LARGE;
+    enum tl_err err = kv_deletion_add_range(plan->apply, plan->deletion, &range, &next);
+    if (next.count > 0) step->result.status = KV_TXN_TOO_LARGE;
+    return err;
+}
+
+/* Adds the rows of the step's range that no earlier step deletes, and merges the range into
+ * plan->deleted. Only the gaps between earlier ranges are walked, so no key is visited twice. */
+static enum tl_err add_deleted_span(struct plan *plan, struct step *step)
+{
+    const struct span own = {step->op->key, step->op->value};
+    if (!bytes_are_within(own.start, own.start, own.end)) return TL_OK;
+    struct span merged = own;
+    struct bytes rest = own.start; /* the start of the next gap; empty if there is none */
+    uint32_t first = find_deleted(plan, own.start), end = first;
+    for (; end < plan->deleted_count && !ends_before(own.end, plan->deleted[end].start); end++) {
+        const struct span *earlier = &plan->deleted[end];
+        if (bytes_compare(rest, earlier->start) < 0) {
+            enum tl_err err = add_deleted_rows(plan, step, (struct span){rest, earlier->start});
+            if (err != TL_OK) return err;
+        } else {
+            merged.start = earlier->start;
+        }
+        rest = earlier->end;
+    }
+    bool has_rest = rest.count > 0 && bytes_are_within(rest, rest, own.end);
+    if (!has_rest) merged.end = rest;
+    memmove(&plan->deleted[first + 1], &plan->deleted[end],
+            (plan->deleted_count - end) * sizeof merged);
+    plan->deleted[first] = merged;
+    plan->deleted_count = plan->deleted_count + 1 - (end - first);
+    return has_rest ? add_deleted_rows(plan, step, (struct span){rest, own.end}) : TL_OK;
+}
+
+/* Plans a range deletion. The watch events of the deleted keys count as written bytes, which keeps
+ * the size of a revision within EVENT_REVISION_BYTES_MAX. */
+static enum tl_err plan_delete_range(struct plan *plan, struct step *step)
+{
+    if (plan->deletion == NULL) {
+        plan->deletion = kv_deletion_create();
+        plan->deleted = malloc(plan->steps_count * sizeof plan->deleted[0]);
+        TL_ASSERT(plan->deleted != NULL);
+    }
+    const struct kv_deletion *deletion = plan->deletion;
+    step->deleted_first = deletion->count;
+    step->result.status = KV_DELETED;
+    enum tl_err err = add_deleted_span(plan, step);
     step->result.number = deletion->count - step->deleted_first;
     for (uint32_t i = step->deleted_first; i < deletion->count; i++) {
         plan->effect_bytes += EVENT_HEAD_BYTES + deletion->rows[i].key.count;
@@ -205,17 +287,16 @@ static enum tl_err plan_write(struct kv_apply *apply, const struct command *comm
 }
 
 /* Reads the rows of an operation and computes the new value. */
-static enum tl_err plan_step(struct kv_apply *apply, const struct command *command,
-                             struct plan *plan, uint32_t position)
+static enum tl_err plan_step(struct plan *plan, struct step *step)
 {
-    const struct txn_op *op = &plan->ops[position];
-    struct step *step = &plan->steps[position];
+    struct kv_apply *apply = plan->apply;
+    const struct txn_op *op = step->op;
     step->result = (struct txn_result){.status = KV_NOT_FOUND};
-    if (op->type == COMMAND_DELETE_RANGE) return plan_delete_range(apply, plan, position);
+    if (op->type == COMMAND_DELETE_RANGE) return plan_delete_range(plan, step);
     enum tl_err err = kv_row_read(apply, op->key, &step->old);
     if (err != TL_OK || op->type == COMMAND_DELETE) return err;
     if (op->type == COMMAND_GET) return plan_get(apply, step, &plan->effect_bytes);
-    err = plan_write(apply, command, op, step);
+    err = plan_write(apply, plan->command, op, step);
     if (err != TL_OK) return err;
     if (step->result.status == KV_CREATED || step->result.status == KV_REPLACED) {
         plan->effect_bytes += kv_value_bytes(&step->value);
@@ -230,21 +311,22 @@ static bool step_succeeds(const struct step *step)
            status == KV_FOUND || status == KV_DELETED;
 }
 
-/* Plans the whole branch. Sets result->status to KV_TXN if all operations succeed. Otherwise sets
- * it to the status of the first failed operation, and result->number to that operation's index. */
-static enum tl_err plan_branch(struct kv_apply *apply, const struct command *command,
-                               struct plan *plan, struct kv_result *result)
+/* Plans all steps. Sets result->status to KV_TXN if all operations succeed. Otherwise sets it to
+ * the status of the first failed operation, and result->number to the number of operations before
+ * it, not counting nested transactions. */
+static enum tl_err plan_steps(struct plan *plan, struct kv_result *result)
 {
-    const struct step *steps = plan->steps;
-    TL_ASSERT(plan->ops_count <= TL_COUNT_OF(plan->steps));
-    for (uint32_t i = 0; i < plan->ops_count; i++) {
-        enum tl_err err = plan_step(apply, command, plan, i);
+    uint32_t position = 0;
+    for (uint32_t i = 0; i < plan->steps_count; i++) {
+        struct step *step = &plan->steps[i];
+        if (step->op->type == COMMAND_TXN) continue;
+        enum tl_err err = plan_step(plan, step);
         if (err != TL_OK) {
             return err;
         }
-        result->number = i;
-        result->status = steps[i].result.status;
-        if (!step_succeeds(&steps[i])) {
+        result->number = position++;
+        result->status = step->result.status;
+        if (!step_succeeds(step)) {
             return TL_OK;
         }
         if (plan->effect_bytes > TXN_EFFECT_BYTES_MAX) {
@@ -260,17 +342,17 @@ static enum tl_err plan_branch(struct kv_apply *apply, const struct command *com
 
 /* ---- the writes ---- */
 
-static enum tl_err do_step(struct kv_apply *apply, const struct command *command, struct plan *plan,
-                           uint32_t position)
+static enum tl_err do_step(const struct plan *plan, struct step *step)
 {
-    const struct txn_op *op = &plan->ops[position];
-    struct step *step = &plan->steps[position];
+    struct kv_apply *apply = plan->apply;
+    const struct txn_op *op = step->op;
+    if (op->type == COMMAND_TXN) return TL_OK;
     TL_ASSERT(step_succeeds(step)); /* X1 */
     if (op->type == COMMAND_DELETE_RANGE) {
         return kv_deletion_execute_part(apply, plan->deletion, step->deleted_first,
                                         (uint32_t)step->result.number);
     }
-    const struct command single = step_command(command, op);
+    const struct command single = step_command(plan->command, op);
     struct kv_result result = {.status = step->result.status};
     enum tl_err err = TL_OK;
     if (op->type == COMMAND_GET) {
@@ -291,16 +373,12 @@ static enum tl_err do_step(struct kv_apply *apply, const struct command *command
 static struct bytes encode_results(struct kv_apply *apply, const struct plan *plan)
 {
     TL_ASSERT(apply->needs_results); /* otherwise plan_get() has read no values */
-    size_t total = (plan->depth - 1) * TXN_RESULT_HEAD_BYTES;
-    for (uint32_t i = 0; i < plan->ops_count; i++)
+    size_t total = 0;
+    for (uint32_t i = 0; i < plan->steps_count; i++)
         total += txn_result_bytes(&plan->steps[i].result);
     buf_release(*apply->results);
     *apply->results = buf_create(total);
-    for (uint32_t i = 1; i < plan->depth; i++) {
-        const struct txn_result nested = {.status = KV_TXN, .number = plan->branches[i]};
-        txn_result_encode(&nested, *apply->results);
-    }
-    for (uint32_t i = 0; i < plan->ops_count; i++) {
+    for (uint32_t i = 0; i < plan->steps_count; i++) {
         txn_result_encode(&plan->steps[i].result, *apply->results);
     }
     TL_ASSERT((*apply->results)->count == total);
@@ -308,16 +386,19 @@ static struct bytes encode_results(struct kv_apply *apply, const struct plan *pl
     return buf_bytes(*apply->results);
 }
 
-static enum tl_err execute(struct kv_apply *apply, const struct command *command, struct plan *plan,
-                           struct kv_result *result)
+static enum tl_err execute(struct plan *plan, struct kv_result *result)
 {
-    enum tl_err err = plan_branch(apply, command, plan, result);
+    struct kv_apply *apply = plan->apply;
+    if (has_compared_too_much(plan)) {
+        result->status = KV_TXN_TOO_LARGE;
+        result->number = TXN_FAILED_IN_CONDITIONS;
+        return TL_OK;
+    }
+    enum tl_err err = plan_steps(plan, result);
     if (err != TL_OK) return err;
-    TL_ASSERT(result->status == KV_TXN ||
-              result->number < (int64_t)plan->ops_count); /* the failed operation */
-    if (plan->branches[0] == TXN_ELSE) result->flags |= KV_RESULT_ELSE;
-    for (uint32_t i = 0; i < plan->ops_count && result->status == KV_TXN; i++) {
-        err = do_step(apply, command, plan, i);
+    if (plan->branch == TXN_ELSE) result->flags |= KV_RESULT_ELSE;
+    for (uint32_t i = 0; i < plan->steps_count && result->status == KV_TXN; i++) {
+        err = do_step(plan, &plan->steps[i]);
         if (err != TL_OK) return err;
     }
     if (result->status == KV_TXN && apply->needs_results) {
@@ -325,7 +406,6 @@ static enum tl_err execute(struct kv_apply *apply, const struct command *command
         result->results_buf = *apply->results;
     }
     kv_apply_check(apply);
-    result->revision = apply->group.revision;
     return TL_OK;
 }
 
@@ -333,13 +413,16 @@ enum tl_err kv_txn_do(struct kv_apply *apply, const struct command *command,
                       struct kv_result *result)
 {
     TL_ASSERT(command->type == COMMAND_TXN);
-    struct txn txn;
-    struct plan plan; /* most of its steps are never used, so it is not zeroed */
-    plan.depth = 0;
-    plan.effect_bytes = 0;
-    plan.deletion = NULL;
-    enum tl_err err = choose_ops(apply, command->value, &txn, &plan);
-    if (err == TL_OK) err = execute(apply, command, &plan, result);
+    struct txn *txn = txn_of_command(command);
+    struct plan plan = {.apply = apply, .command = command};
+    plan.steps = malloc(TL_MAX(txn_traits(txn).steps_max, 1u) * sizeof plan.steps[0]);
+    TL_ASSERT(plan.steps != NULL);
+    enum tl_err err = choose_steps(&plan, txn, &plan.branch);
+    if (err == TL_OK) err = execute(&plan, result);
+    result->revision = apply->group.revision;
+    free(plan.deleted);
     free(plan.deletion);
+    free(plan.steps);
+    txn_destroy(txn);
     return err;
 }

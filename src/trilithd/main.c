@@ -447,6 +447,8 @@ static enum tl_err open_http(struct program *program, struct tl_fault *out_fault
                                                .progress_interval_ns =
                                                    options->progress_interval_ns,
                                                .value_bytes_max = options->value_bytes_max,
+                                               .request_bytes_max = options->request_bytes_max,
+                                               .txn_ops_max = options->txn_ops_max,
                                                .idempotency_records = options->idempotency_records,
                                                .connections_max = connections_max(options),
                                                .held_bytes_max = options->client_memory_bytes,

@@ -6,6 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "trilith/wire/txn.h"
 #include "trilith/base/duration.h"
 #include "trilith/base/log.h"
 
@@ -675,11 +676,24 @@ static enum tl_err get_maps(struct settings *settings, struct options *options)
     return err;
 }
 
+/* A request of etcd's API becomes one log entry, and may consist of a single value. */
+static enum tl_err get_etcd_limits(struct settings *settings, struct options *options)
+{
+    uint64_t bytes = 0;
+    enum tl_err err = get_size(settings, SETTING_MAX_REQUEST_SIZE, OPTIONS_REQUEST_BYTES_DEFAULT,
+                               1024, OPTIONS_VALUE_BYTES_MAX, &bytes);
+    if (err != TL_OK) return err;
+    options->request_bytes_max = (uint32_t)bytes;
+    return get_count(settings, SETTING_MAX_TXN_OPS, TXN_LIST_MAX, 1, TXN_COMPOUND_LIST_MAX,
+                     &options->txn_ops_max);
+}
+
 static enum tl_err get_limits(struct settings *settings, struct options *options)
 {
     uint64_t value_bytes_max = 0;
     enum tl_err err = get_maps(settings, options);
     if (err == TL_OK) err = get_memory(settings, options);
+    if (err == TL_OK) err = get_etcd_limits(settings, options);
     if (err == TL_OK) {
         err = get_size(settings, SETTING_MAX_VALUE_SIZE, MIB, 1, OPTIONS_VALUE_BYTES_MAX,
                        &value_bytes_max);

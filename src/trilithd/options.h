@@ -16,6 +16,7 @@
 #define OPTIONS_MESSAGE_BYTES 512u
 #define OPTIONS_PATH_BYTES 1024u
 #define OPTIONS_VALUE_BYTES_MAX (2u * 1024u * 1024u)
+#define OPTIONS_REQUEST_BYTES_DEFAULT (1536u * 1024u)
 #define OPTIONS_ALIASES_MAX 16u
 /* The memory size that the defaults assume. With less memory they are reduced. */
 #define OPTIONS_MEMORY_AMPLE_BYTES ((uint64_t)2 << 30)
@@ -80,6 +81,8 @@ struct options {
     uint64_t start_timeout_ns;
     uint64_t election_timeout_ns;
     uint32_t value_bytes_max;
+    uint32_t request_bytes_max;
+    uint32_t txn_ops_max;
     uint32_t idempotency_records;
     uint64_t client_memory_bytes;
     uint64_t history_bytes;

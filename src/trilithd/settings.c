@@ -152,6 +152,16 @@ static const struct {
                                 "SIZE",
                                 {NULL, NULL},
                                 "Maximum size of a value, at most 2MiB (1MiB)"},
+    [SETTING_MAX_REQUEST_SIZE] =
+        {"max-request-size",
+         "SIZE",
+         {NULL, NULL},
+         "Maximum size of a request of etcd's API, from 1KiB to 2MiB (1536KiB)"},
+    [SETTING_MAX_TXN_OPS] = {"max-txn-ops",
+                             "N",
+                             {NULL, NULL},
+                             "Maximum number of comparisons, and of operations in a branch, in a "
+                             "transaction of etcd's API, at most 1024 (128)"},
     [SETTING_CLIENT_MEMORY] = {"client-memory",
                                "SIZE",
                                {NULL, NULL},

@@ -25,7 +25,8 @@
 #define FLAG_EXTENDED 8u
 #define FLAG_SEQUENCE 16u
 #define FLAG_RECORDS 32u
-#define FLAGS_ALL 63u
+#define FLAG_COMPOUND 64u
+#define FLAGS_ALL 127u
 
 _Static_assert(TXN_EXTENDED_BYTES_MAX <= VALUE_BYTES_MAX, "no other limit for a transaction");
 _Static_assert(HEAD_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + VALUE_BYTES_MAX <=
@@ -88,6 +89,8 @@ static bool lengths_are_valid(const struct command *command)
 
 static bool enums_are_valid(const struct command *command)
 {
+    if (command->is_compound && (command->type != COMMAND_TXN || !command->is_extended))
+        return false;
     if (is_for_key(command)) return command->condition <= CONDITION_ABSENT;
     enum command_type last = command->is_extended ? COMMAND_COMPACT : COMMAND_DELETE_RANGE;
     return command->type >= COMMAND_TXN && command->type <= last && command->type != COMMAND_GET &&
@@ -134,10 +137,12 @@ static bool timing_is_valid(const struct command *command)
 
 static bool txn_is_valid(const struct command *command)
 {
-    struct txn txn;
+    struct txn *txn;
     if (txn_decode(command->value, &txn) != TL_OK) return false;
-    const struct txn_traits traits = txn_traits(&txn);
-    return traits.is_timed == command->is_timed && (command->is_extended || !traits.is_extended);
+    const struct txn_traits traits = txn_traits(txn);
+    txn_destroy(txn);
+    return traits.is_timed == command->is_timed && (command->is_extended || !traits.is_extended) &&
+           (command->is_compound || !traits.is_compound);
 }
 
 static bool leases_ascend(const struct command *command)
@@ -212,6 +217,7 @@ struct buf *command_encode(const struct command *command)
                               (command->has_idempotency_key ? FLAG_KEYED : 0) |
                               (command->is_timed ? FLAG_TIMED : 0) |
                               (command->is_extended ? FLAG_EXTENDED : 0) |
+                              (command->is_compound ? FLAG_COMPOUND : 0) |
                               (command->sequence != 0 ? FLAG_SEQUENCE : 0) |
                               (command->has_records ? FLAG_RECORDS : 0)));
     write_u16(entry, (uint16_t)command->key.count);
@@ -289,6 +295,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     command.has_idempotency_key = (flags & FLAG_KEYED) != 0;
     command.is_timed = (flags & FLAG_TIMED) != 0;
     command.is_extended = (flags & FLAG_EXTENDED) != 0;
+    command.is_compound = (flags & FLAG_COMPOUND) != 0;
     command.has_records = (flags & FLAG_RECORDS) != 0;
     if (command.is_timed) read_timing(&reader, &command);
     if (command.has_idempotency_key) {
@@ -320,6 +327,7 @@ uint32_t command_required_formats(const struct command *command)
     if (command->type == COMMAND_SEAL && command->value.count == SEAL_BYTES_MAX)
         return FORMATS_SEAL_TIME;
     if (is_renew_list(command)) return FORMATS_RENEW_LIST;
+    if (command->is_compound) return FORMATS_COMPOUND;
     if (command->is_extended) return FORMATS_ETCD;
     return command->type == COMMAND_DELETE_RANGE || command->is_timed ? FORMATS_WATCH : 0;
 }
@@ -337,6 +345,7 @@ uint32_t command_formats(struct bytes payload)
         return FORMATS_SEAL_TIME;
     if (type == COMMAND_RENEW && get_u32(payload.data + VALUE_BYTES_AT) > 0)
         return FORMATS_RENEW_LIST;
+    if ((payload.data[FLAGS_AT] & FLAG_COMPOUND) != 0) return FORMATS_COMPOUND;
     if ((payload.data[FLAGS_AT] & FLAG_EXTENDED) != 0) return FORMATS_ETCD;
     if (type == COMMAND_DELETE_RANGE || (payload.data[FLAGS_AT] & FLAG_TIMED) != 0) {
         return FORMATS_WATCH;

@@ -19,7 +19,7 @@ static void try_message(const ProtobufCMessageDescriptor *type, enum encoding en
     h2o_mem_init_pool(&pool);
     struct message_arena arena = {.pool = &pool};
     const ProtobufCMessage *message = message_decode(type, encoding, source, &arena);
-    TL_ASSERT(arena.bytes <= MESSAGE_BYTES_MAX && arena.blocks_count <= MESSAGE_BLOCKS_MAX);
+    TL_ASSERT(arena.bytes <= MESSAGE_BYTES_MAX && arena.blocks_count <= MESSAGE_BLOCKS_MIN);
     if (message != NULL) {
         struct bytes encoded = encode(&pool, encoding, message);
         arena = (struct message_arena){.pool = &pool};

@@ -89,9 +89,10 @@ static void try_command(struct bytes source)
 
 static void try_txn(struct bytes source)
 {
-    struct txn txn;
+    struct txn *txn;
     if (txn_decode(source, &txn) == TL_OK) {
-        struct buf *buf = txn_encode(&txn);
+        struct buf *buf = txn_encode(txn);
+        txn_destroy(txn);
         TL_ASSERT(buf != NULL);
         expect_same(source, buf_bytes(buf));
         buf_release(buf);

@@ -187,12 +187,16 @@ static void check_expiries(struct sim *sim, raft_group group, raft_term term, ui
     }
 }
 
-static void count_command(struct sim *sim, enum command_type type, const struct kv_result *result)
+static void count_command(struct sim *sim, const struct command *command,
+                          const struct kv_result *result)
 {
+    enum command_type type = command->type;
     struct sim_counters *counters = &sim->result->counters;
     if ((result->flags & KV_RESULT_REPLAYED) != 0) return;
     counters->touches += type == COMMAND_TOUCH && result->status == KV_REPLACED;
     counters->ranges_deleted += type == COMMAND_DELETE_RANGE && result->status == KV_DELETED;
+    counters->compound_txns += command->is_compound && result->status == KV_TXN;
+    counters->compactions += type == COMMAND_COMPACT && result->status == KV_REPLACED;
     counters->leases_granted += type == COMMAND_GRANT && result->status == KV_CREATED;
     counters->leases_renewed += type == COMMAND_RENEW && result->status == KV_REPLACED;
     counters->leases_revoked += type == COMMAND_REVOKE && result->status == KV_DELETED;
@@ -210,7 +214,7 @@ void expiry_on_committed(struct sim *sim, raft_group group, const struct buf *en
     raft_index index = entry_index(entry);
     raft_term term = entry_term(entry);
     const struct model_step *step = model_step(&sim->models[group], index);
-    count_command(sim, command.type, &step->result);
+    count_command(sim, &command, &step->result);
     if (step->deadlines_count == 0) expiry->steady_term = 0; /* the lease clock stops */
     if (!command.is_timed) return;
     sim_trace(sim, "g%" PRIu32 " entry %" PRIu64 " of type %d has the stamp %" PRIu64, group, index,

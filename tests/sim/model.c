@@ -174,6 +174,8 @@ struct change {
     bool is_change;
     struct buf *value; /* the new one; NULL: the key is deleted */
     bool is_expired;
+    bool keeps_value; /* the flags of a put in a transaction */
+    bool keeps_expiry;
 };
 
 static bool condition_holds(struct change *change)
@@ -231,7 +233,12 @@ static void change_make(const struct model *model, struct change *change)
     if (!condition_holds(change)) return;
     switch (change->command->type) {
     case COMMAND_PUT:
-        change->value = buf_copy(change->command->value);
+        if ((change->keeps_value || change->keeps_expiry) && change->old == NULL) {
+            change->result.status = KV_CONDITION_FAILED;
+            return;
+        }
+        change->value = change->keeps_value ? buf_acquire(change->old->value)
+                                            : buf_copy(change->command->value);
         change->is_change = true;
         break;
     case COMMAND_DELETE:
@@ -272,7 +279,8 @@ static void set_expiry(const struct model *model, const struct change *change,
         version->header.expiry.deadline_us = deadline_after(model, command->ttl_s);
         version->ttl_index = version->index;
         version->ttl_s = command->ttl_s;
-    } else if (command->lease == 0 && command->type != COMMAND_PUT && change->old != NULL) {
+    } else if (change->keeps_expiry ||
+               (command->lease == 0 && command->type != COMMAND_PUT && change->old != NULL)) {
         version->header.expiry = change->old->header.expiry;
         version->ttl_index = change->old->ttl_index;
         version->ttl_s = change->old->ttl_s;
@@ -325,7 +333,7 @@ static void change_keep(struct model *model, struct change *change, raft_index i
     const struct command *command = change->command;
     model->revision = revision;
     struct model_version version = {.index = index, .value = change->value, .content_type = ""};
-    if (command->type != COMMAND_PUT && change->old != NULL) {
+    if ((command->type != COMMAND_PUT || change->keeps_value) && change->old != NULL) {
         version.content_type = change->old->content_type;
     }
     if (command->type == COMMAND_INCR && change->old == NULL) version.content_type = "text/plain";
@@ -393,15 +401,25 @@ static struct kv_result deletion_end(const struct model *model, const struct del
         .status = KV_DELETED, .revision = model->revision, .number = deletion->count};
 }
 
+static bool key_exists_in(const struct model_key *key, struct bytes start, struct bytes end)
+{
+    return key_now(key) != NULL && bytes_compare(buf_bytes(key->key), start) >= 0 &&
+           (end.count == 0 || bytes_compare(buf_bytes(key->key), end) < 0);
+}
+
+static void deletion_add_range(struct model *model, struct deletion *deletion, struct bytes start,
+                               struct bytes end)
+{
+    for (size_t i = 0; i < model->keys_count; i++) {
+        if (key_exists_in(&model->keys[i], start, end))
+            deletion_add(model, deletion, &model->keys[i], false);
+    }
+}
+
 static struct kv_result run_delete_range(struct model *model, const struct command *command)
 {
     struct deletion deletion = deletion_begin(model);
-    for (size_t i = 0; i < model->keys_count; i++) {
-        struct bytes key = buf_bytes(model->keys[i].key);
-        if (key_now(&model->keys[i]) == NULL || bytes_compare(key, command->key) < 0) continue;
-        if (command->value.count > 0 && bytes_compare(key, command->value) >= 0) continue;
-        deletion_add(model, &deletion, &model->keys[i], false);
-    }
+    deletion_add_range(model, &deletion, command->key, command->value);
     return deletion_end(model, &deletion);
 }
 
@@ -526,6 +544,16 @@ static struct kv_result run_mark(struct model *model, const struct command *comm
     return (struct kv_result){.status = KV_CREATED};
 }
 
+static struct kv_result run_compact(struct model *model, const struct command *command)
+{
+    uint64_t revision = (uint64_t)command->by;
+    bool is_repeated = model->compacted_revision != 0 && revision <= model->compacted_revision;
+    if (is_repeated || revision > model->revision)
+        return (struct kv_result){.status = KV_CONDITION_FAILED};
+    model->compacted_revision = revision;
+    return (struct kv_result){.status = KV_REPLACED};
+}
+
 /* ---- transactions ---- */
 
 /* The key before entry `index`; NULL: absent. */
@@ -536,24 +564,79 @@ static const struct model_version *find_before(const struct model *model, struct
     return version != NULL && version->exists ? version : NULL;
 }
 
-static bool txn_condition_holds(const struct model *model, const struct txn_condition *condition,
-                                raft_index index)
+/* Returns whether a key satisfies the condition. `version` is NULL for an absent key. */
+static bool version_satisfies(const struct model_version *version,
+                              const struct txn_condition *condition)
 {
-    const struct model_version *version = find_before(model, condition->key, index);
-    if (condition->type == TXN_IF_EXISTS) return (version != NULL) == (condition->number != 0);
+    const struct row_header header = version != NULL ? version->header : (struct row_header){0};
+    const uint64_t numbers[] = {[TXN_IF_REVISION] = header.revision,
+                                [TXN_IF_VERSION] = header.version,
+                                [TXN_IF_EXISTS] = version != NULL,
+                                [TXN_IF_CREATE_REVISION] = header.create_revision,
+                                [TXN_IF_LEASE] = header.expiry.lease};
+    int64_t left = (int64_t)numbers[condition->type], right = (int64_t)condition->number;
     if (condition->type == TXN_IF_VALUE) {
-        return version != NULL && bytes_equal(buf_bytes(version->value), condition->value);
+        if (version == NULL) return false;
+        left = bytes_compare(buf_bytes(version->value), condition->value);
     }
-    if (version == NULL) return condition->number == 0;
-    return condition->number == (condition->type == TXN_IF_REVISION ? version->header.revision
-                                                                    : version->header.version);
+    const bool outcomes[] = {[TXN_EQUAL] = left == right,
+                             [TXN_GREATER] = (left > right),
+                             [TXN_LESS] = (left < right),
+                             [TXN_NOT_EQUAL] = left != right};
+    return outcomes[condition->comparison];
 }
 
-/* What one operation makes of the state before the transaction. */
-static struct change op_change(const struct model *model, const struct command *single,
-                               raft_index index)
+/* A run has too few keys and conditions to reach the limits of comparisons. */
+static bool model_satisfies(const struct model *model, const struct txn_condition *condition,
+                            raft_index index)
 {
-    struct change change = {.command = single};
+    if (!condition->is_range)
+        return version_satisfies(find_before(model, condition->key, index), condition);
+    bool is_empty = true;
+    for (size_t i = 0; i < model->keys_count; i++) {
+        if (!key_exists_in(&model->keys[i], condition->key, condition->end)) continue;
+        if (!version_satisfies(key_now(&model->keys[i]), condition)) return false;
+        is_empty = false;
+    }
+    return !is_empty || version_satisfies(NULL, condition);
+}
+
+/* The operations that a transaction executes. Those of a nested transaction follow it. */
+struct path {
+    uint32_t count;
+    const struct txn_op *ops[TXN_COMPOUND_LIST_MAX];
+    enum txn_branch branches[TXN_COMPOUND_LIST_MAX]; /* the branch of each nested transaction */
+};
+
+static enum txn_branch find_path(const struct model *model, const struct txn *txn, raft_index index,
+                                 struct path *path)
+{
+    enum txn_branch branch = TXN_THEN;
+    for (uint32_t i = 0; i < txn->conditions_count; i++) {
+        if (!model_satisfies(model, &txn->conditions[i], index)) branch = TXN_ELSE;
+    }
+    for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+        uint32_t at = path->count++;
+        path->ops[at] = &txn->ops[branch][i];
+        if (path->ops[at]->type == COMMAND_TXN)
+            path->branches[at] = find_path(model, path->ops[at]->nested, index, path);
+    }
+    return branch;
+}
+
+/* Returns what an operation on one key makes of the state before the transaction. The change points
+ * to *single, which begins as a copy of the transaction's command. */
+static struct change op_change(const struct model *model, const struct txn_op *op,
+                               struct command *single, raft_index index)
+{
+    single->type = op->type;
+    single->key = op->key;
+    single->value = op->value;
+    single->by = op->by;
+    single->ttl_s = op->ttl_s;
+    single->lease = op->lease;
+    struct change change = {
+        .command = single, .keeps_value = op->keeps_value, .keeps_expiry = op->keeps_expiry};
     change.old = find_before(model, single->key, index);
     if (single->type != COMMAND_GET) {
         change_make(model, &change);
@@ -580,69 +663,58 @@ static void encode_op_result(const struct change *change, struct buf *buf)
     txn_result_encode(&result, buf);
 }
 
-/* Keeps all changes, or none when one of them does not go. */
-static void keep_changes(struct model *model, struct change *changes, uint32_t changes_count,
-                         struct model_step *step, struct kv_result *result, raft_index index)
+/* Returns the status and position of the first operation that fails, or the status KV_TXN. */
+static struct kv_result try_path(const struct model *model, struct command single,
+                                 const struct path *path, raft_index index)
 {
-    result->status = KV_TXN;
-    for (uint32_t i = 0; i < changes_count && result->status == KV_TXN; i++) {
-        enum kv_status status = changes[i].result.status;
-        if (status <= KV_NOT_FOUND || status == KV_FOUND) continue;
-        result->status = status;
-        result->number = i;
+    int64_t position = -1;
+    for (uint32_t i = 0; i < path->count; i++) {
+        if (path->ops[i]->type == COMMAND_TXN) continue;
+        position++;
+        if (path->ops[i]->type == COMMAND_DELETE_RANGE) continue;
+        struct change change = op_change(model, path->ops[i], &single, index);
+        buf_release(change.value);
+        if (change.result.status > KV_NOT_FOUND && change.result.status != KV_FOUND)
+            return (struct kv_result){.status = change.result.status, .number = position};
     }
-    if (result->status != KV_TXN) {
-        for (uint32_t i = 0; i < changes_count; i++) buf_release(changes[i].value);
-        return;
-    }
+    return (struct kv_result){.status = KV_TXN};
+}
+
+static void keep_path(struct model *model, struct command single, const struct path *path,
+                      raft_index index, struct model_step *step)
+{
     step->results = buf_create(MODEL_RESULTS_BYTES_MAX);
     uint64_t revision = model->revision + 1;
-    /* Results first: a version that is added may move the old one that a get has found. */
-    for (uint32_t i = 0; i < changes_count; i++) {
-        struct change shown = changes[i];
-        if (shown.is_change) {
-            bool exists = shown.value != NULL;
-            uint64_t version = shown.old != NULL ? shown.old->header.version + 1 : 1;
-            shown.result.revision = revision;
-            shown.result.version = exists ? version : 0;
+    for (uint32_t i = 0; i < path->count; i++) {
+        const struct txn_op *op = path->ops[i];
+        struct change change = {.result = {.status = KV_TXN, .number = path->branches[i]}};
+        if (op->type == COMMAND_DELETE_RANGE) {
+            struct deletion deletion = {.index = index, .revision = revision};
+            deletion_add_range(model, &deletion, op->key, op->value);
+            change.result = (struct kv_result){.status = KV_DELETED, .number = deletion.count};
+        } else if (op->type != COMMAND_TXN) {
+            change = op_change(model, op, &single, index);
+            if (change.is_change) change_keep(model, &change, index, step->time_us, revision);
         }
-        encode_op_result(&shown, step->results);
+        encode_op_result(&change, step->results);
     }
-    for (uint32_t i = 0; i < changes_count; i++) {
-        if (changes[i].is_change) {
-            change_keep(model, &changes[i], index, step->time_us, revision);
-        }
-    }
-    result->results = buf_bytes(step->results);
 }
 
 static struct kv_result run_txn(struct model *model, const struct command *command,
                                 raft_index index, struct model_step *step)
 {
-    static struct txn txn;
-    static struct command singles[TXN_LIST_MAX];
-    static struct change changes[TXN_LIST_MAX];
-    enum tl_err err = txn_decode(command->value, &txn);
-    TL_ASSERT(err == TL_OK); /* command_decode() has seen to it */
-    bool holds = true;
-    for (uint32_t i = 0; i < txn.conditions_count; i++) {
-        holds = holds && txn_condition_holds(model, &txn.conditions[i], index);
+    static struct path path;
+    struct txn *txn = txn_of_command(command);
+    path.count = 0;
+    enum txn_branch branch = find_path(model, txn, index, &path);
+    struct kv_result result = try_path(model, *command, &path, index);
+    if (result.status == KV_TXN) {
+        keep_path(model, *command, &path, index, step);
+        result.results = buf_bytes(step->results);
     }
-    enum txn_branch branch = holds ? TXN_THEN : TXN_ELSE;
-    for (uint32_t i = 0; i < txn.ops_count[branch]; i++) {
-        const struct txn_op *op = &txn.ops[branch][i];
-        singles[i] = *command;
-        singles[i].type = op->type;
-        singles[i].key = op->key;
-        singles[i].value = op->value;
-        singles[i].by = op->by;
-        singles[i].ttl_s = op->ttl_s;
-        singles[i].lease = op->lease;
-        changes[i] = op_change(model, &singles[i], index);
-    }
-    struct kv_result result = {.flags = holds ? 0 : KV_RESULT_ELSE};
-    keep_changes(model, changes, txn.ops_count[branch], step, &result, index);
+    result.flags = branch == TXN_ELSE ? KV_RESULT_ELSE : 0;
     result.revision = model->revision;
+    txn_destroy(txn);
     return result;
 }
 
@@ -663,6 +735,8 @@ static struct kv_result run_any(struct model *model, const struct command *comma
         return run_tick(model);
     case COMMAND_MARK:
         return run_mark(model, command);
+    case COMMAND_COMPACT:
+        return run_compact(model, command);
     default:
         return run_command(model, command, index, step->time_us);
     }
@@ -825,6 +899,7 @@ enum tl_err model_apply(struct model *model, const struct buf *entry)
     step.first_deadline_us = deadlines.first_us;
     step.lease_time_us = model->lease_time_us;
     step.formats = model->formats;
+    step.compacted_revision = model->compacted_revision;
     step.revision = model->revision;
     step.rows_count = model->rows_count;
     step.records_count = model->plain_count + model->sessions_count;

@@ -68,6 +68,7 @@ struct model_step {
     uint64_t rows_count;
     uint64_t records_count;
     uint64_t formats;
+    uint64_t compacted_revision;
     uint64_t lease_time_us;
     uint64_t deadlines_count; /* the number of keys and leases with a deadline */
     uint64_t leases_count;
@@ -105,6 +106,7 @@ struct model {
     uint64_t formats;
     uint64_t marked_revision;    /* the revision from which on tables keep the events */
     uint64_t deletions_revision; /* the revision from which on tables keep the deletions */
+    uint64_t compacted_revision;
     uint64_t lease_time_us;
     struct hash128 entry_hash;  /* the hash of the entry that is being applied */
     struct model_lease *leases; /* in the order of their indexes */

@@ -236,7 +236,8 @@ static bool has_expiry_of(const struct group_state *state, const struct model_st
 {
     return state->formats == step->formats && state->lease_time_us == step->lease_time_us &&
            state->deadlines_count == step->deadlines_count &&
-           state->leases_count == step->leases_count;
+           state->leases_count == step->leases_count &&
+           state->compacted_revision == step->compacted_revision;
 }
 
 static void check_table_item(struct table_check *check, const struct mem_table_item *item)

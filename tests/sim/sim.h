@@ -136,6 +136,8 @@
     X(marks_with_revision)      \
     X(touches)                  \
     X(ranges_deleted)           \
+    X(compound_txns)            \
+    X(compactions)              \
     X(leases_granted)           \
     X(leases_renewed)           \
     X(leases_revoked)           \

@@ -46,7 +46,6 @@ static bool is_of_group(struct bytes key, raft_group group)
 
 void tablets_check_command(struct sim *sim, raft_group group, const struct buf *entry)
 {
-    static struct txn txn;
     struct command command;
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
@@ -55,16 +54,16 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
     bool is_valid = command.type == COMMAND_TXN || is_of_group(command.key, group);
     if (command.type == COMMAND_TXN) {
-        err = txn_decode(command.value, &txn);
-        TL_ASSERT(err == TL_OK);
-        for (uint32_t i = 0; i < txn.conditions_count; i++) {
-            is_valid = is_valid && is_of_group(txn.conditions[i].key, group);
+        struct txn *txn = txn_of_command(&command);
+        for (uint32_t i = 0; i < txn->conditions_count; i++) {
+            is_valid = is_valid && is_of_group(txn->conditions[i].key, group);
         }
         for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
-            for (uint32_t i = 0; i < txn.ops_count[branch]; i++) {
-                is_valid = is_valid && is_of_group(txn.ops[branch][i].key, group);
+            for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+                is_valid = is_valid && is_of_group(txn->ops[branch][i].key, group);
             }
         }
+        txn_destroy(txn);
     }
     if (is_valid) return;
     sim_fail(sim, "[87] group %" PRIu32 ": entry %" PRIu64 " is for a key of another tablet", group,

@@ -13,6 +13,7 @@
 #define REPEAT_DELAY_NS (30 * SIM_MS)
 #define SESSION_OPS 256u /* operations of a client in one session */
 #define ATTEMPTS_MAX 5u
+#define TXN_ITEMS_DRAWN_MAX 4u /* limit of each list of a transaction */
 
 /* A request on its way to a node, then at it. */
 struct request {
@@ -229,7 +230,7 @@ static void draw_timed(struct sim *sim, struct client *client, uint32_t key)
     make_timed(sim, command);
 }
 
-/* ---- whole operations ---- */
+/* ---- transactions ---- */
 
 static struct txn_condition draw_txn_condition(struct sim *sim, const struct client *client,
                                                uint32_t key)
@@ -251,7 +252,8 @@ static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_rang
 {
     uint32_t keys_count = range.count;
     uint32_t first = (uint32_t)prng_below(&sim->work_random, keys_count);
-    uint32_t ops_count = (uint32_t)prng_below(&sim->work_random, TL_MIN(keys_count, 4u) + 1);
+    uint32_t ops_count =
+        (uint32_t)prng_below(&sim->work_random, TL_MIN(keys_count, TXN_ITEMS_DRAWN_MAX) + 1);
     for (uint32_t i = 0; i < ops_count; i++) {
         uint32_t key = range.first + (first + i) % keys_count;
         struct client drawn = *client; /* its value is the same text */
@@ -269,29 +271,143 @@ static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_rang
     return ops_count;
 }
 
-static void draw_txn(struct sim *sim, struct client *client, struct key_range range)
+/* Makes the transaction the client's command, and destroys it. */
+static void set_txn(struct sim *sim, struct client *client, struct txn *txn)
 {
-    static struct txn txn;
-    uint8_t keys[SIM_KEYS_MAX][16];
     struct command *command = &client->command;
-    int count = snprintf((char *)client->value, sizeof client->value, "<%u.%" PRIu64 ">",
-                         client->number, client->ops_count);
-    TL_ASSERT(count > 0);
-    txn.conditions_count = (uint32_t)prng_below(&sim->work_random, 3);
-    for (uint32_t i = 0; i < txn.conditions_count; i++) {
-        uint32_t key = range.first + (uint32_t)prng_below(&sim->work_random, range.count);
-        txn.conditions[i] = draw_txn_condition(sim, client, key);
-        txn.conditions[i].key = bytes_make(keys[key], workload_key(sim, key, keys[key]));
-    }
-    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
-        txn.ops_count[branch] = draw_ops(sim, client, range, keys, txn.ops[branch]);
-    }
-    client->txn = txn_encode(&txn);
-    if (txn_traits(&txn).is_timed) make_timed(sim, command);
+    const struct txn_traits traits = txn_traits(txn);
+    client->txn = txn_encode(txn);
+    txn_destroy(txn);
+    if (traits.is_timed) make_timed(sim, command);
+    command->is_extended = traits.is_extended;
+    command->is_compound = traits.is_compound;
     command->type = COMMAND_TXN;
     command->key = bytes_make(NULL, 0);
     command->value = buf_bytes(client->txn);
 }
+
+static void draw_txn(struct sim *sim, struct client *client, struct key_range range)
+{
+    struct txn *txn = txn_create(TXN_ITEMS_DRAWN_MAX, TXN_ITEMS_DRAWN_MAX, TXN_ITEMS_DRAWN_MAX);
+    uint8_t keys[SIM_KEYS_MAX][16];
+    int count = snprintf((char *)client->value, sizeof client->value, "<%u.%" PRIu64 ">",
+                         client->number, client->ops_count);
+    TL_ASSERT(count > 0);
+    txn->conditions_count = (uint32_t)prng_below(&sim->work_random, 3);
+    for (uint32_t i = 0; i < txn->conditions_count; i++) {
+        uint32_t key = range.first + (uint32_t)prng_below(&sim->work_random, range.count);
+        txn->conditions[i] = draw_txn_condition(sim, client, key);
+        txn->conditions[i].key = bytes_make(keys[key], workload_key(sim, key, keys[key]));
+    }
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        txn->ops_count[branch] = draw_ops(sim, client, range, keys, txn->ops[branch]);
+    }
+    set_txn(sim, client, txn);
+}
+
+/* ---- the extended commands of etcd's API ---- */
+
+/* These commands use leases, so only the seeds with timed writes have them. */
+static bool is_extended(struct sim *sim)
+{
+    return sim->upgrade.is_marked && sim->swarm.timed_ppm > 0 && !sim_is_sharded(sim) &&
+           prng_chance(&sim->timed_random, 600000);
+}
+
+/* What the levels of one transaction share. */
+struct extended {
+    struct sim *sim;
+    struct prng *prng;
+    struct bytes value;
+    struct bytes keys[SIM_KEYS_MAX + 1]; /* the last one is empty, as the end of an open range */
+    uint8_t texts[SIM_KEYS_MAX][16];
+};
+
+/* Returns the end of a range from this key on. The range may be empty or reversed. */
+static struct bytes draw_end(const struct extended *draw, uint32_t key)
+{
+    uint64_t end = key + prng_below(draw->prng, 5);
+    if (prng_chance(draw->prng, 100000)) end = prng_below(draw->prng, SIM_KEYS_MAX + 1);
+    return draw->keys[TL_MIN(end, SIM_KEYS_MAX)];
+}
+
+static struct txn_condition draw_comparison(const struct extended *draw)
+{
+    static const enum txn_condition_type types[] = {TXN_IF_REVISION, TXN_IF_VERSION, TXN_IF_VALUE,
+                                                    TXN_IF_CREATE_REVISION, TXN_IF_LEASE};
+    static const char *const values[] = {"", "2", "5", "<2"};
+    struct prng *prng = draw->prng;
+    uint32_t key = (uint32_t)prng_below(prng, draw->sim->swarm.keys_count);
+    struct txn_condition condition = {.key = draw->keys[key]};
+    condition.type = types[prng_below(prng, TL_COUNT_OF(types))];
+    condition.comparison = (enum txn_comparison)prng_below(prng, TXN_NOT_EQUAL + 1);
+    condition.is_range = prng_chance(prng, 400000);
+    if (condition.is_range) condition.end = draw_end(draw, key);
+    if (condition.type == TXN_IF_VALUE) {
+        condition.value = bytes_of(values[prng_below(prng, TL_COUNT_OF(values))]);
+    } else if (condition.type == TXN_IF_VERSION || prng_chance(prng, 300000)) {
+        condition.number = prng_below(prng, 4) - 1;
+    } else {
+        condition.number =
+            condition.type == TXN_IF_LEASE ? draw_lease(draw->sim) : draw->sim->last_revision[key];
+    }
+    return condition;
+}
+
+static struct txn *draw_level(const struct extended *draw, uint32_t depth);
+
+static struct txn_op draw_extended_op(const struct extended *draw, uint32_t depth)
+{
+    uint32_t key = (uint32_t)prng_below(draw->prng, draw->sim->swarm.keys_count);
+    uint64_t dice = prng_below(draw->prng, 100);
+    if (dice < 25 && depth < TXN_DEPTH_MAX)
+        return (struct txn_op){.type = COMMAND_TXN, .nested = draw_level(draw, depth + 1)};
+    struct txn_op op = {.type = COMMAND_DELETE_RANGE, .key = draw->keys[key]};
+    if (dice < 45) {
+        op.value = draw_end(draw, key);
+        return op;
+    }
+    op.type = COMMAND_PUT;
+    op.keeps_value = prng_chance(draw->prng, 100000);
+    op.keeps_expiry = prng_chance(draw->prng, 100000);
+    if (!op.keeps_value) op.value = draw->value;
+    if (!op.keeps_expiry && prng_chance(draw->prng, 150000)) op.lease = draw_lease(draw->sim);
+    return op;
+}
+
+static struct txn *draw_level(const struct extended *draw, uint32_t depth)
+{
+    struct txn *txn = txn_create(TXN_ITEMS_DRAWN_MAX, TXN_ITEMS_DRAWN_MAX, TXN_ITEMS_DRAWN_MAX);
+    txn->conditions_count = (uint32_t)prng_below(draw->prng, 3);
+    for (uint32_t i = 0; i < txn->conditions_count; i++) txn->conditions[i] = draw_comparison(draw);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        uint32_t *count = &txn->ops_count[branch];
+        for (uint64_t left = prng_below(draw->prng, TXN_ITEMS_DRAWN_MAX + 1); left > 0; left--) {
+            txn->ops[branch][(*count)++] = draw_extended_op(draw, depth);
+            if (txn_find_second_write(txn->ops[branch], *count) < *count)
+                txn_destroy(txn->ops[branch][--*count].nested);
+        }
+    }
+    return txn;
+}
+
+static void draw_extended(struct sim *sim, struct client *client, uint32_t key)
+{
+    struct extended draw = {.sim = sim, .prng = &sim->timed_random};
+    if (prng_chance(draw.prng, 100000)) {
+        client->command.type = COMMAND_COMPACT;
+        client->command.is_extended = true;
+        client->command.key = bytes_make(NULL, 0);
+        client->command.by = (int64_t)(sim->last_revision[key] + prng_below(draw.prng, 20));
+        return;
+    }
+    draw.value = bytes_make(client->value, make_value(sim, client));
+    for (uint32_t i = 0; i < SIM_KEYS_MAX; i++)
+        draw.keys[i] = bytes_make(draw.texts[i], workload_key(sim, i, draw.texts[i]));
+    set_txn(sim, client, draw_level(&draw, 1));
+}
+
+/* ---- the next operation ---- */
 
 /* Sets the idempotency key. Every second client uses sessions once the cluster allows them. It
  * abandons its session from time to time, so that idle sessions exist too. */
@@ -317,14 +433,19 @@ static void draw_write(struct sim *sim, struct client *client)
     command->value_bytes_max = is_limited ? 64 : TL_MAX(4096u, 2 * sim->swarm.padding_max);
     buf_release(TL_TAKE(&client->txn));
     if (prng_chance(&sim->work_random, 150000)) {
-        draw_txn(sim, client, tablets_keys_with(sim, key));
+        if (is_extended(sim)) {
+            draw_extended(sim, client, key);
+        } else {
+            draw_txn(sim, client, tablets_keys_with(sim, key));
+        }
     } else if (is_timed(sim)) {
         draw_timed(sim, client, key);
     } else {
         draw_type(sim, client, key);
     }
     client->read_keys[0] = (uint8_t)key;
-    command->has_idempotency_key = prng_chance(&sim->work_random, sim->swarm.keyed_ppm);
+    command->has_idempotency_key =
+        prng_chance(&sim->work_random, sim->swarm.keyed_ppm) && command->type != COMMAND_COMPACT;
     name_write(sim, client);
     command->causal_token_us = client->causal_token_us;
     if (prng_chance(&sim->work_random, sim->swarm.future_token_ppm)) clocks_disturb(sim, command);

@@ -192,12 +192,25 @@ def loops_read_at_most(table, size):
     assert max(read) <= size, f"the loop threads have read {read} bytes"
 
 
+NO_WRITE = [{"request_delete_range": {"key": "eA=="}}]      # It makes a transaction a log entry.
+
+
 def compared_values(table):
     """One transaction compares more values than any other entry can read."""
     compare = [{"key": base64.b64encode(key.encode()).decode(), "target": "VALUE", "result": "NOT_EQUAL", "value": "eA=="}
                for key in table.rows if key.startswith("large/")]
     with table.measured(), loops_read_at_most(table, 1 << 20):
-        response = table.nodes[0].request("POST", "/v3/kv/txn", json.dumps({"compare": compare}), timeout=60)
+        response = table.nodes[0].request("POST", "/v3/kv/txn", json.dumps({"compare": compare, "failure": NO_WRITE}), timeout=60)
+        assert response.json().get("succeeded"), response
+
+
+def compared_range(table):
+    """The state machine compares the rows of a range."""
+    keys = sorted(key for key in table.rows if key.startswith("row/"))
+    start, end = (base64.b64encode(keys[at].encode()).decode() for at in (0, 1000))
+    compare = [{"key": start, "range_end": end, "target": "VALUE", "result": "NOT_EQUAL", "value": "eA=="}]
+    with table.measured():
+        response = table.nodes[0].request("POST", "/v3/kv/txn", json.dumps({"compare": compare, "failure": NO_WRITE}), timeout=60)
         assert response.json().get("succeeded"), response
 
 
@@ -266,6 +279,7 @@ PARTS = {
     "keyed_puts": lambda table: puts(table, lambda part, n: None),
     "transactions": transactions,
     "compared_values": compared_values,
+    "compared_range": compared_range,
     "scan": scan,
     "reverse_scan": lambda table: scan(table, reverse=True),
     "expiry": expiry,
@@ -274,7 +288,7 @@ PARTS = {
 }
 KINDS = {"plain": [], "shards": ["--shards", "1"]}
 # A cluster with shards lacks etcd's API, and idling does not depend on the kind of cluster.
-PLAIN_ONLY = ("etcd_gets", "compared_values", "after_idling")
+PLAIN_ONLY = ("etcd_gets", "compared_values", "compared_range", "after_idling")
 
 
 def need_eviction():

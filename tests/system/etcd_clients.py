@@ -343,6 +343,7 @@ def check_rights(shop, root):
     foreign, lease = (client.must("grant", TTL=1000)["ID"] for client in (root, shop))
     allowed = [("put", {**own, "lease": lease}), ("range", prefix(b"shop/")), ("range", prefix(b"prices/")), ("status", {}),
                ("txn", {"compare": [price], "success": [{"request_put": own}], "failure": [{"request_range": price}]}),
+               ("txn", {"compare": [prefix(b"prices/")]}), ("txn", {"compare": [prefix(b"prices/")], "success": [{"request_put": own}]}),
                ("delete", prefix(b"shop/")), ("keepalive", {"ID": lease}), ("timetolive", {"ID": lease, "keys": True})]
     for name, request in allowed:
         shop.must(name, **request)
@@ -352,7 +353,8 @@ def check_rights(shop, root):
               ("delete", {**own, "range_end": b"t"}), ("compact", {"revision": 1}), ("txn", {"compare": [other]}),
               ("put", {**own, "lease": foreign}), ("txn", {"success": [{"request_put": {**own, "lease": foreign}}]}),
               *((name, {"ID": foreign}) for name in ("revoke", "keepalive", "timetolive"))]
-    for op in ({"request_range": other}, {"request_put": price}, {"request_delete_range": prefix(b"prices/")}):
+    for op in ({"request_range": other}, {"request_put": price}, {"request_delete_range": prefix(b"prices/")},
+               {"request_txn": {"compare": [{**own, "range_end": b"t"}]}}):
         denied += [("txn", {"success": [op]}), ("txn", {"failure": [op]}), ("txn", {"failure": [{"request_txn": {"failure": [op]}}]})]
     revision = root.must("range", **own)["header"]["revision"]
     for name, request in denied:

@@ -10,6 +10,7 @@ under "differences" list all exceptions.
 import argparse
 import collections
 import contextlib
+import itertools
 import random
 import re
 
@@ -76,18 +77,19 @@ class Generator(random.Random):
                     "LEASE": {"lease": self.lease()}}
         target = self.choice(list(operands))
         operand = operands[target] if self.random() < 0.9 else self.choice([{}, *operands.values()])
-        return {"result": self.choice(ENUMS["Result"]), "target": target, "key": self.key(), **operand}
+        return {"result": self.choice(ENUMS["Result"]), "target": target, **self.keys(0.35), **operand}
 
     def branch(self, depth, kinds):
-        if depth < 4 and self.random() < 0.15:
-            return [{"request_txn": self.txn(depth + 1)}]
-        makers = {"request_range": self.range, "request_put": self.put, "request_delete_range": self.delete}
-        return [{kind: makers[kind]()} if self.random() > 0.003 else {} for kind in self.choices(kinds, k=self.randint(0, 5))]
+        makers = {"request_range": self.range, "request_put": self.put, "request_delete_range": self.delete,
+                  "request_txn": lambda: self.txn(depth + 1, kinds)}
+        chosen = self.choices(kinds, k=self.randint(0, 5 if depth == 1 else 2))
+        chosen = ["request_txn" if depth < 4 and self.random() < 0.1 * depth else kind for kind in chosen]
+        return [{kind: makers[kind]()} if self.random() > 0.003 else {} for kind in chosen]
 
-    def txn(self, depth=1):
+    def txn(self, depth=1, kinds=None):
         if self.random() < 0.01:
-            return {"success": [{"request_range": {"key": b"a"}}] * self.randint(126, 129)}
-        kinds = ["request_range"] * 3 + ([] if self.random() < 0.15 else ["request_put"] * 3 + ["request_delete_range"])
+            return {"success": [{"request_range": {"key": b"a"}}] * self.randint(124, 129)}
+        kinds = kinds or ["request_range"] * 3 + ([] if self.random() < 0.25 else ["request_put"] * 3 + ["request_delete_range"])
         return {"compare": [self.comparison() for _ in range(self.choice([0, 1, 1, 1, 2, 3]))],
                 "success": self.branch(depth, kinds), "failure": self.branch(depth, kinds)}
 
@@ -152,6 +154,19 @@ def is_sorted_wrongly(get):
     return get.get("limit", 0) > 0 and get.get("sort_target", "KEY") != "KEY" and get.get("sort_order", "NONE") == "NONE"
 
 
+def has_unnoticed_duplicate(branch):
+    """etcd does not notice that a put is within a delete if the delete has no end, or if both are in nested transactions and the
+    put comes first. For Trilith that is a duplicate key."""
+    levels = [[[op], *branches_of(op.get("request_txn", {}))] for op in branch]
+    for (put_at, put_levels), (delete_at, delete_levels) in itertools.permutations(enumerate(levels), 2):
+        is_later_nested = put_at < delete_at and "request_txn" in branch[put_at] and "request_txn" in branch[delete_at]
+        for put, delete in itertools.product(ops_of(put_levels, "request_put"), ops_of(delete_levels, "request_delete_range")):
+            end = delete.get("range_end") or delete["key"] + b"\0"
+            if put["key"] >= delete["key"] and (end == b"\0" or is_later_nested and put["key"] < end):
+                return True
+    return False
+
+
 def is_known_to_differ(name, request, generator):
     """Such requests are not sent."""
     if name == "compact":                            # etcd accepts the revision 0 only once. It has no effect.
@@ -169,9 +184,7 @@ def is_known_to_differ(name, request, generator):
     if ops_of(branches, "request_put") or ops_of(branches, "request_delete_range"):
         if any(revision > 0 and not generator.compacted <= revision <= generator.revision for revision in revisions):
             return True
-    # etcd does not notice that a put is within a delete without an end. For Trilith that is a duplicate key.
-    return any(delete.get("range_end") == b"\0" and put["key"] >= delete["key"] for branch in branches
-               for delete in ops_of([branch], "request_delete_range") for put in ops_of([branch], "request_put"))
+    return any(has_unnoticed_duplicate(branch) for branch in branches)
 
 
 def normalize(name, request, response):

@@ -84,8 +84,6 @@ def check_limits(client):
         expect_error(client.call("range", key=b"k", **request), INVALID, "invalid sort option")
     for comparison in ({"result": 4}, {"target": 5}, {"target": -1}):
         expect_error(client.call("txn", compare=[{"key": b"k", **comparison}]), INVALID, "unknown target or result")
-    expect_error(client.call("txn", compare=[prefix(b"k")]), UNIMPLEMENTED, "range_end")
-    expect_error(client.call("txn", success=[{"request_txn": {}}] * 2), UNIMPLEMENTED, "nested")
     for count in (129, 5000):
         expect_error(client.call("txn", success=[{"request_range": {"key": b"k"}}] * count), INVALID, "too many operations")
     puts = [{"request_put": {"key": b"k%d" % i, "value": b"1", "prev_kv": True}} for i in range(128)]
@@ -107,7 +105,7 @@ def bad_protobuf():
             whole = message_of("txn", TXN)
             for data in (*(whole[:count] for count in range(len(whole))), whole + b"\0", whole * 2):
                 expect_error(client.start("txn", data).result(), INVALID, "one gRPC message")
-            for depth, code in ((4, UNIMPLEMENTED), (500, UNIMPLEMENTED), (5000, INVALID), (100000, INVALID)):
+            for depth, code in ((4, UNIMPLEMENTED), (50, UNIMPLEMENTED), (500, INVALID), (5000, INVALID), (100000, INVALID)):
                 expect_error(client.start("txn", framed(nested_protobuf(depth))).result(), code)
             for unknown in (varint(99 << 3) + b"\0", delimited(1, b"k")):       # Each field costs the decoder memory.
                 expect_error(client.start("range", framed(unknown * 400000)).result(), INVALID, "too large")

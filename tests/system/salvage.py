@@ -6,6 +6,7 @@ with what the clients have seen: a key is saved in its last state, or the file s
 """
 
 import argparse
+import base64
 import collections
 import glob
 import json
@@ -100,6 +101,17 @@ def put_op(key, value):
     return {"op": "put", "key": key, "value": value}
 
 
+def encoded(text):
+    return base64.b64encode(text.encode()).decode()
+
+
+def compare_range(node, start, end, key, **comparison):
+    """Writes to the key whether a comparison holds, which it must. Only etcd's API compares ranges."""
+    then, otherwise = ([{"request_put": {"key": encoded(key), "value": encoded(value)}}] for value in ("right", "wrong"))
+    compare = [{"key": encoded(start), "range_end": encoded(end), **comparison}]
+    assert post(node, "/v3/kv/txn", json.dumps({"compare": compare, "success": then, "failure": otherwise})).json()["succeeded"]
+
+
 class Source:
     """This is the directory of a stopped node, with an earlier version of its table that the log continues."""
 
@@ -134,7 +146,8 @@ class Source:
     def write_first_part(self):
         node = self.node
         self.kept, self.revoked = (post(node, "/v1/leases?ttl=3600").json()["lease"] for _ in range(2))
-        for key in ("append", "counter", "condition", "guard", "range/a", "range/b", "replaced", "quiet", "unchanged", *RANDOM_KEYS,
+        for key in ("append", "counter", "condition", "guard", "range/a", "range/b", "replaced", "quiet", "unchanged", "compared/a",
+                    "compared/b", *RANDOM_KEYS,
                     f"kept?lease={self.kept}", f"revoked/a?lease={self.revoked}", f"revoked/b?lease={self.revoked}"):
             assert node.put(key, "10").status == 201
         self.observe()
@@ -156,6 +169,9 @@ class Source:
         assert node.put("etag", "second", {"If-Match": etag}).status == 200
         self.values["etag"].add(b"first")
         transact(node, [{"key": "guard", "exists": True}], [put_op("then", "right")], [put_op("else", "wrong")])
+        revision = node.put("stamp", "1").revision              # This revision is uncertain too.
+        compare_range(node, "compared/", "compared0", "all_compared", target="VALUE", value=encoded("10"))
+        compare_range(node, "stamp", "stamq", "all_stamped", target="MOD", mod_revision=revision)
         assert node.request("DELETE", "/v1/kv?prefix=range/").status == 200
         assert node.put("replaced", "12").status == 200
         post(node, "/v1/kv/retried?op=incr", None, {"Idempotency-Key": "once"})
@@ -313,11 +329,12 @@ def test_log(source, _):
 def test_replay(source, arguments):
     """The log has requests that depend on a lost item. Only what they may have written is lost with it."""
     # A skipped request makes later revisions uncertain, and with them the conditions on these revisions.
-    uncertain = {"etag", *RANDOM_KEYS}
+    uncertain = {"etag", "all_stamped", *RANDOM_KEYS}
     # If a row that may expire is lost, revocations and expiries are skipped.
     ending = ["revoked/a", "revoked/b", "expiring"]
     for key, dependents in (("append", ()), ("counter", ["follower"]), ("condition", ()), ("guard", ["then"]),
-                            ("replaced", ()), ("revoked/a", ending), ("range/a", ["range/b", *ending])):
+                            ("compared/b", ["all_compared"]), ("replaced", ()), ("revoked/a", ending),
+                            ("range/a", ["range/b", *ending])):
         saved = source.salvage(TABLE, flip_value(key), is_early=True)
         assert saved.skipped - uncertain == {key, *dependents} and not saved.is_truncated, (key, saved.messages)
         assert key != "replaced" or (saved.rows[key][0] == b"12" and saved.skipped == {key})

@@ -98,6 +98,9 @@ struct command {
     /* True if the command needs FORMATS_ETCD. It may then use the features for etcd's API, which
      * this header and txn.h call "extended". */
     bool is_extended;
+    /* True if the command is an extended transaction that needs FORMATS_COMPOUND. It may then
+     * compare ranges, nest transactions beside other operations, and have long lists (txn.h). */
+    bool is_compound;
     bool has_records; /* true if the command is a load, and an item is an idempotency record */
 };
 

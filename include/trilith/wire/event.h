@@ -16,8 +16,9 @@
 /* Limit of the total size of previous rows in one revision. Further events of the revision omit the
  * previous row. */
 #define EVENT_PREVIOUS_BYTES_MAX (8u * 1024u * 1024u)
-/* Limit of the total size of the events of one revision. */
-#define EVENT_REVISION_BYTES_MAX (TXN_EFFECT_BYTES_MAX + EVENT_PREVIOUS_BYTES_MAX + 512u * 1024u)
+/* Limit of the total size of the events of one revision. The last term is for everything in the
+ * events of a transaction's writes except their values and previous rows. */
+#define EVENT_REVISION_BYTES_MAX (TXN_EFFECT_BYTES_MAX + EVENT_PREVIOUS_BYTES_MAX + 1024u * 1024u)
 
 struct event {
     uint64_t revision;

@@ -3,21 +3,35 @@
  * Role:       Encoding of the body of a COMMAND_TXN and of the results of its operations
  *             (src/wire/FORMAT.md 3). Checks forms and limits; src/kv executes the operations.
  * Thread:     pure.
- * Ownership:  decoded transactions and results borrow from the source.
- * Limits:     TXN_LIST_MAX conditions, and operations in either branch; TXN_BYTES_MAX encoded, or
- *             TXN_EXTENDED_BYTES_MAX in an extended command.
+ * Ownership:  decoded transactions and results borrow keys and values from the source.
+ * Limits:     TXN_LIST_MAX conditions, and operations in either branch, or TXN_COMPOUND_LIST_MAX
+ *             in a compound command; TXN_BYTES_MAX encoded, or TXN_EXTENDED_BYTES_MAX in an
+ *             extended command.
  */
 
 #ifndef TL_TXN_H
 #define TL_TXN_H
 
 #include "trilith/wire/command.h"
+#include "trilith/wire/row.h"
 
 #define TXN_LIST_MAX 128u
-#define TXN_DEPTH_MAX 4u /* limit of the nesting depth, including the outermost transaction */
+/* Limit of a list in a compound command, and of the operations that any transaction executes,
+ * including nested transactions and their operations. */
+#define TXN_COMPOUND_LIST_MAX 1024u
+#define TXN_ITEMS_MAX 4096u /* limit of the conditions and operations of all levels and branches */
+#define TXN_DEPTH_MAX 4u    /* limit of the nesting depth, including the outermost transaction */
 /* Limit of the bytes that the operations write and return, keys not counted. An append to a large
  * value writes far more bytes than the request has, and one entry must not fill a memtable. */
 #define TXN_EFFECT_BYTES_MAX (4u * 1024u * 1024u)
+/* Limits of what the conditions of a compound command examine: the ranges, the rows in these
+ * ranges, and the values of all rows. The number of ranges has a limit because a walk also passes
+ * recently deleted keys, which differ between replicas and therefore cannot be counted. */
+#define TXN_COMPARED_RANGES_MAX 32u
+#define TXN_COMPARED_ROWS_MAX 1024u
+#define TXN_COMPARED_BYTES_MAX (4u * 1024u * 1024u)
+/* The `number` of the result KV_TXN_TOO_LARGE if the conditions have exceeded these limits. */
+#define TXN_FAILED_IN_CONDITIONS (-1)
 
 /* These numbers are stored, and must not change. */
 enum txn_condition_type {
@@ -34,9 +48,6 @@ enum txn_condition_type {
  * int64_t, and every comparison of an absent key's value is false. All but TXN_EQUAL need
  * command.is_extended. */
 enum txn_comparison { TXN_EQUAL = 0, TXN_GREATER = 1, TXN_LESS = 2, TXN_NOT_EQUAL = 3 };
-/* Returns whether the comparison is true. `order` is negative, 0 or positive if the left side is
- * less than, equal to or greater than the right. */
-bool txn_comparison_holds(enum txn_comparison comparison, int order);
 
 struct txn_condition {
     enum txn_condition_type type;
@@ -44,12 +55,23 @@ struct txn_condition {
     uint64_t number;
     struct bytes key;
     struct bytes value;
+    /* True if every key in [key, end) must satisfy the condition. A range without keys compares as
+     * an absent key. Needs command.is_compound. */
+    bool is_range;
+    struct bytes end; /* empty for no bound */
 };
+
+/* Returns whether txn_condition_holds() needs the value of the row with this header. */
+bool txn_condition_needs_value(const struct txn_condition *condition,
+                               const struct row_header *header);
+/* Returns whether one row satisfies the condition. `header` is NULL for an absent key. */
+bool txn_condition_holds(const struct txn_condition *condition, const struct row_header *header,
+                         struct bytes value);
 
 /* An operation of a transaction. Two types need command.is_extended:
  *   DELETE_RANGE  deletes the keys in [key, value) that no earlier operation has deleted. An empty
  *                 value is no bound.
- *   TXN           has no key, and a transaction as its value. It is alone in its branch.
+ *   TXN           has only `nested`. Beside other operations it needs command.is_compound.
  */
 struct txn_op {
     enum command_type type; /* PUT, DELETE, APPEND, INCR, GET, DELETE_RANGE, TXN */
@@ -64,6 +86,7 @@ struct txn_op {
     struct bytes key;
     struct bytes content_type;
     struct bytes value;
+    struct txn *nested;
 };
 
 enum txn_branch { TXN_THEN = 0, TXN_ELSE = 1 };
@@ -72,28 +95,48 @@ enum txn_branch { TXN_THEN = 0, TXN_ELSE = 1 };
 struct txn {
     uint32_t conditions_count;
     uint32_t ops_count[TXN_BRANCHES_COUNT];
-    struct txn_condition conditions[TXN_LIST_MAX];
-    struct txn_op ops[TXN_BRANCHES_COUNT][TXN_LIST_MAX];
+    struct txn_condition *conditions;
+    struct txn_op *ops[TXN_BRANCHES_COUNT];
 };
 
-/* Returns the index of the first operation that writes a key that an earlier one has written, or
- * ops_count if there is none. Two ranges may overlap. */
+/* Allocates a transaction whose lists are empty and have these capacities. */
+struct txn *txn_create(size_t conditions_max, size_t then_max, size_t else_max);
+/* Frees a transaction that this module has allocated, and its nested ones. Accepts NULL. */
+void txn_destroy(struct txn *txn);
+
+/* Returns the index of an operation that writes a key that an earlier one writes, or ops_count if
+ * there is none. If all operations have one key, it is the first such index. Two ranges may
+ * overlap. A nested transaction counts as writing the keys of both its branches. */
 uint32_t txn_find_second_write(const struct txn_op *ops, uint32_t ops_count);
+
+enum txn_validity { TXN_VALID, TXN_TOO_MANY_ITEMS, TXN_WRITES_KEY_TWICE };
+/* Checks the numbers of conditions and operations, and that no branch writes a key twice. */
+enum txn_validity txn_check(const struct txn *txn);
 
 /* The features that a transaction uses in any branch, including nested transactions. */
 struct txn_traits {
     bool is_timed; /* true if an operation has a TTL or a lease */
     bool is_extended;
-    bool may_grow; /* true if an operation writes a value */
+    bool is_compound;
+    bool may_grow;     /* true if an operation writes a value */
+    bool has_ranges;   /* true if a condition or an operation has a range */
+    uint32_t list_max; /* the length of the longest list */
+    uint32_t conditions_count;
+    uint32_t items_count; /* the number of conditions and operations */
+    uint32_t steps_max;   /* the most operations that can be executed, nested ones included */
 };
 struct txn_traits txn_traits(const struct txn *txn);
 
-/* Encodes the transaction into a new buf. Lengths and counts must be in range, and no branch may
- * write a key twice. Returns NULL if the encoding is larger than TXN_EXTENDED_BYTES_MAX. */
+/* Encodes the transaction into a new buf. Lengths must be in range, and txn_check() must accept
+ * it. Returns NULL if the encoding is larger than TXN_EXTENDED_BYTES_MAX. */
 struct buf *txn_encode(const struct txn *txn);
 
-/* Decodes a transaction from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
-TL_MUST_CHECK enum tl_err txn_decode(struct bytes source, struct txn *out_txn);
+/* Decodes a transaction from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. After TL_OK the
+ * caller calls txn_destroy(). */
+TL_MUST_CHECK enum tl_err txn_decode(struct bytes source, struct txn **out_txn);
+/* Returns the transaction of a COMMAND_TXN that command_decode() has accepted, without checking it
+ * again. The caller calls txn_destroy(). */
+struct txn *txn_of_command(const struct command *command);
 
 /* The result of one operation. A DELETE_RANGE yields KV_DELETED with the number of keys. A nested
  * TXN yields KV_TXN with the enum txn_branch as its number, followed by the results of that

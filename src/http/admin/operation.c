@@ -69,6 +69,7 @@ static void add_txn_condition(struct text *text, const struct txn_condition *con
         text_add_string(text, condition->number != 0 ? ",\"exists\":true" : ",\"exists\":false");
         break;
     }
+    if (condition->is_range) add_bytes(text, "end", "end_encoding", condition->end);
     static const char *const signs[] = {
         [TXN_GREATER] = ">", [TXN_LESS] = "<", [TXN_NOT_EQUAL] = "!="};
     if (condition->comparison != TXN_EQUAL) {
@@ -83,13 +84,13 @@ static void add_range(struct text *text, struct bytes start, struct bytes end)
     add_bytes(text, "end", "end_encoding", end);
 }
 
-static void add_txn(struct text *text, struct bytes encoded);
+static void add_txn(struct text *text, const struct txn *txn);
 
 static void add_txn_op(struct text *text, const struct txn_op *op)
 {
     text_printf(text, "{\"op\":\"%s\"", describe_op(op->type));
     if (op->type == COMMAND_TXN) {
-        add_txn(text, op->value);
+        add_txn(text, op->nested);
     } else if (op->type == COMMAND_DELETE_RANGE) {
         add_range(text, op->key, op->value);
     } else {
@@ -119,12 +120,8 @@ static void add_branch(struct text *text, const char *name, const struct txn *tx
     text_add_string(text, "]");
 }
 
-static void add_txn(struct text *text, struct bytes encoded)
+static void add_txn(struct text *text, const struct txn *txn)
 {
-    struct txn *txn = malloc(sizeof *txn);
-    TL_ASSERT(txn != NULL);
-    enum tl_err err = txn_decode(encoded, txn);
-    TL_ASSERT(err == TL_OK); /* command_decode() has validated the transaction */
     text_add_string(text, ",\"if\":[");
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
         if (i > 0) text_add_string(text, ",");
@@ -133,7 +130,13 @@ static void add_txn(struct text *text, struct bytes encoded)
     text_add_string(text, "]");
     add_branch(text, "then", txn, TXN_THEN);
     add_branch(text, "else", txn, TXN_ELSE);
-    free(txn);
+}
+
+static void add_command_txn(struct text *text, const struct command *command)
+{
+    struct txn *txn = txn_of_command(command);
+    add_txn(text, txn);
+    txn_destroy(txn);
 }
 
 static void add_command(struct text *text, struct bytes payload)
@@ -145,7 +148,7 @@ static void add_command(struct text *text, struct bytes payload)
     }
     text_printf(text, "{\"op\":\"%s\"", describe_op(command.type));
     if (command.type == COMMAND_TXN) {
-        add_txn(text, command.value);
+        add_command_txn(text, &command);
     } else if (command.type == COMMAND_MARK) {
         item_add_number(text, ",\"format_version\":", (uint64_t)command.by);
     } else if (command.type == COMMAND_LOAD || command.type == COMMAND_SEAL) {

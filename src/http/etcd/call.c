@@ -263,12 +263,14 @@ void *call_decode(const struct etcd_call *call, struct bytes source, struct mess
                   enum etcd_status *out_status)
 {
     bool is_json = call->encoding == ENCODING_JSON;
+    const struct http_server_options *options = &call->exchange->server->options;
+    arena->blocks_max = MESSAGE_BLOCKS_PER_OP * options->txn_ops_max;
     *out_status = ETCD_TOO_LARGE;
-    if (!is_json && source.count > ETCD_REQUEST_BYTES_MAX) return NULL;
+    if (!is_json && source.count > options->request_bytes_max) return NULL;
     ProtobufCMessage *request = message_decode(call->request_type, call->encoding, source, arena);
     if (request != NULL) {
-        bool is_large = source.count > ETCD_REQUEST_BYTES_MAX &&
-                        protobuf_c_message_get_packed_size(request) > ETCD_REQUEST_BYTES_MAX;
+        bool is_large = source.count > options->request_bytes_max &&
+                        protobuf_c_message_get_packed_size(request) > options->request_bytes_max;
         return is_large ? NULL : request;
     }
     if (!arena->is_exhausted) {

@@ -89,9 +89,9 @@ struct etcd_error {
       "this path needs gRPC over HTTP/2; the JSON gateway is under /v3")                           \
     X(ETCD_COMPRESSED, GRPC_UNIMPLEMENTED, "compressed messages are not supported")                \
     X(ETCD_SHARDED, GRPC_UNIMPLEMENTED, "a cluster with shards does not have etcd's API")          \
-    X(ETCD_COMPARED_RANGE, GRPC_UNIMPLEMENTED, "a comparison must have one key, and no range_end") \
-    X(ETCD_NESTED_TXN, GRPC_UNIMPLEMENTED,                                                         \
-      "a nested transaction must be the only operation of its branch, at most 4 levels deep")
+    X(ETCD_COMPARED_LARGE, GRPC_INVALID_ARGUMENT,                                                  \
+      "a transaction with writes may compare at most 32 ranges, 1024 keys in them, and 4 MiB")     \
+    X(ETCD_NESTED_TXN, GRPC_UNIMPLEMENTED, "transactions may be nested at most 4 levels deep")
 
 enum etcd_status {
 #define ETCD_ERROR_ENUM(name, code, text) name,
@@ -215,6 +215,9 @@ struct read {
      * `count` and `more`. */
     ProtobufCMessage *response;
     uint32_t field;
+    /* For reads_add_comparison(), the condition and its outcome; otherwise NULL. */
+    const struct txn_condition *condition;
+    bool *holds;
 };
 
 /* Prepares for up to `count` reads. May be called again after the reads are done. */
@@ -223,6 +226,12 @@ void reads_add(struct etcd_call *call, struct read read);
 /* Adds a read of the rows that a put or delete has replaced. */
 void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t events_count,
                         ProtobufCMessage *response);
+/* Adds a comparison of the range's rows, which clears *holds if it fails. Comparisons may share
+ * *holds, and precede all other reads. When they are done, on_compared adds the other reads, which
+ * are executed at the same revision. If the reads restart, on_compared is called again. */
+void reads_add_comparison(struct etcd_call *call, struct key_range range,
+                          const struct txn_condition *condition, bool *holds,
+                          void (*on_compared)(struct etcd_call *call));
 /* Executes the reads at this node's current revision, linearizably unless is_serializable is set.
  * on_done receives that revision. After an error the call gets an error response, and on_done is
  * not called. */

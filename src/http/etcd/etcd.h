@@ -9,9 +9,9 @@
 
 #include "../compat/compat.h"
 
-/* The maximum size of a request in protobuf. A JSON body may be larger, because of base64. */
-#define ETCD_REQUEST_BYTES_MAX (1536u * 1024u)
-#define ETCD_BODY_BYTES_MAX (ETCD_REQUEST_BYTES_MAX / 3 * 4 + HTTP_BODY_OVERHEAD_BYTES)
+/* The maximum size of a body for a --max-request-size. JSON is larger than protobuf, because of
+ * base64. */
+#define ETCD_BODY_BYTES(request_bytes) ((request_bytes) / 3 * 4 + HTTP_BODY_OVERHEAD_BYTES)
 
 void etcd_serve(struct exchange *exchange);
 void etcd_version_serve(struct exchange *exchange);

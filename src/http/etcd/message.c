@@ -9,21 +9,27 @@
 
 #define SPLICED_BYTES_MIN 4096u /* shorter ranges are copied instead of spliced */
 #define VARINT_BYTES_MAX 10u
+#define STACK_BYTES_MAX (256u * 1024u) /* the stack that protobuf-c may use for one message */
 
 /* ---- decoding ---- */
 
 void *message_alloc(struct message_arena *arena, size_t bytes)
 {
-    arena->is_exhausted |=
-        arena->blocks_count == MESSAGE_BLOCKS_MAX || bytes > MESSAGE_BYTES_MAX - arena->bytes;
+    arena->is_exhausted |= arena->blocks_count == TL_MAX(arena->blocks_max, MESSAGE_BLOCKS_MIN) ||
+                           bytes > MESSAGE_BYTES_MAX - arena->bytes;
     if (arena->is_exhausted) return NULL;
     arena->blocks_count++;
     arena->bytes += bytes;
     return h2o_mem_alloc_pool(arena->pool, bytes);
 }
 
-static void *allocate(void *arena, size_t bytes)
+/* protobuf-c recurses without a limit, but allocates at each level, so this function limits the
+ * depth. */
+static void *allocate(void *context, size_t bytes)
 {
+    struct message_arena *arena = context;
+    uintptr_t here = (uintptr_t)__builtin_frame_address(0), base = arena->stack_base;
+    arena->is_exhausted |= TL_MAX(here, base) - TL_MIN(here, base) > STACK_BYTES_MAX;
     return message_alloc(arena, bytes);
 }
 
@@ -37,6 +43,7 @@ ProtobufCMessage *message_decode(const ProtobufCMessageDescriptor *type, enum en
                                  struct bytes source, struct message_arena *arena)
 {
     if (encoding == ENCODING_JSON) return message_decode_json(type, source, arena);
+    arena->stack_base = (uintptr_t)__builtin_frame_address(0);
     ProtobufCAllocator allocator = {.alloc = allocate, .free = release, .allocator_data = arena};
     return protobuf_c_message_unpack(type, &allocator, source.count, source.data);
 }

@@ -26,14 +26,18 @@ static inline ProtobufCBinaryData field_of_bytes(struct bytes bytes)
 
 /* ---- decoding ---- */
 
-/* Limits on the allocations for one decoded message. They also bound the recursion of protobuf-c,
- * which has no depth limit but allocates at each level. */
-#define MESSAGE_BLOCKS_MAX 2048u
+/* Limits on the allocations for one decoded message. A transaction needs up to 11 blocks for each
+ * position of its three lists. */
+#define MESSAGE_BLOCKS_PER_OP 16u
+#define MESSAGE_BLOCKS_MIN (MESSAGE_BLOCKS_PER_OP * TXN_LIST_MAX)
 #define MESSAGE_BYTES_MAX (4u * 1024u * 1024u)
 
-/* The memory of one decoded message. The caller sets `pool`, and zeroes the rest. */
+/* The memory of one decoded message. The caller sets `pool`, may set blocks_max, and zeroes the
+ * rest. */
 struct message_arena {
     h2o_mem_pool_t *pool;
+    uint32_t blocks_max;  /* the limit of blocks, if it is above MESSAGE_BLOCKS_MIN */
+    uintptr_t stack_base; /* the frame address at which the decoding began */
     uint32_t blocks_count;
     size_t bytes;
     bool is_exhausted; /* true if the message has exceeded one of the limits */

@@ -1,4 +1,5 @@
-/* reads.c - executes the reads of a call: a Range, the gets of a transaction, and previous rows.
+/* reads.c - executes the reads of a call: a Range, the gets of a transaction, previous rows, and
+ * the comparisons of a transaction without writes.
  *
  * The state machine returns no rows. Instead each read is a scan at a revision, and the rows that a
  * write has replaced are those of its range just before its events.
@@ -26,6 +27,8 @@
 #define RESPONSE_BYTES_MAX (128u * 1024u * 1024u)
 #define ROWS_BYTES 512u /* the initial capacity of call->rows */
 
+static const Etcd__RangeRequest all_rows = ETCD__RANGE_REQUEST__INIT;
+
 struct read_state {
     struct read read;
     size_t rows_at; /* the offset of this read's rows in call->rows */
@@ -39,6 +42,8 @@ struct reads {
     uint32_t count;
     uint32_t done_count;
     reads_on_done on_done;
+    uint32_t comparisons_count;
+    void (*on_compared)(struct etcd_call *call);
     uint64_t revision;   /* the revision to read at; 0 to use the next view's */
     bool follows_write;  /* true if a write has fixed the revision, even for a restart */
     size_t first_at;     /* the size of call->rows before these reads */
@@ -158,6 +163,38 @@ static bool add_sorted_rows(struct reads *reads)
     return true;
 }
 
+/* ---- comparisons ---- */
+
+static bool on_compared_row(void *context, struct bytes key, struct bytes row)
+{
+    struct reads *reads = context;
+    const struct read *read = &present(reads)->read;
+    (void)key;
+    reads->rows_count++;
+    reads->slice_rows_count++;
+    struct row_header header;
+    if (row_decode(row, true, &header) != TL_OK) return false;
+    if (txn_condition_needs_value(read->condition, &header)) {
+        view_request_value(row);
+        if (!row_value_is_valid(row, &header)) return false;
+        reads->slice_bytes += header.value_bytes;
+    }
+    *read->holds &= txn_condition_holds(read->condition, &header, row_value(row, &header));
+    return true;
+}
+
+/* Returns whether the current read is a comparison whose further rows do not matter. */
+static bool is_decided(const struct reads *reads)
+{
+    const struct read *read = &present(reads)->read;
+    return read->condition != NULL && !*read->holds;
+}
+
+static bool is_scan_cut(void *context)
+{
+    return is_time_up(context) || is_decided(context);
+}
+
 /* ---- one read ---- */
 
 enum etcd_status reads_check_revision(const struct etcd_call *call, int64_t revision,
@@ -187,8 +224,8 @@ static enum etcd_status begin_read(struct reads *reads)
         .is_single = read->range.is_single,
         .revision = has_revision ? (uint64_t)request->revision : reads->revision,
         .events_count = has_revision ? 0 : read->events_count,
-        .on_row = on_row,
-        .is_time_up = is_time_up,
+        .on_row = read->condition != NULL ? on_compared_row : on_row,
+        .is_time_up = is_scan_cut,
         .context = reads,
     };
     bool is_descending = request->sort_order == ETCD__SORT_ORDER__DESCEND;
@@ -215,13 +252,17 @@ static void end_read(struct reads *reads)
 {
     struct read_state *state = present(reads);
     state->rows_end = reads->call->rows.count;
-    if (state->read.response->descriptor == &etcd__range_response__descriptor) {
+    if (state->read.condition != NULL) {
+        if (reads->rows_count == 0)
+            *state->read.holds &=
+                txn_condition_holds(state->read.condition, NULL, bytes_make(NULL, 0));
+    } else if (state->read.response->descriptor == &etcd__range_response__descriptor) {
         Etcd__RangeResponse *response = (Etcd__RangeResponse *)state->read.response;
         response->count = (int64_t)reads->rows_count;
         response->more = reads->matched_count > reads->added_count;
     }
     free_read(reads);
-    reads->done_count++;
+    if (++reads->done_count == reads->comparisons_count) reads->on_compared(reads->call);
 }
 
 /* Continues the current read. Sets *out_is_cut if the slice has ended before the read. */
@@ -231,7 +272,7 @@ static enum etcd_status continue_read(struct reads *reads, struct view_reader *r
     struct exchange *exchange = reads->call->exchange;
     enum etcd_status status = reads->stage == READ_NEW ? begin_read(reads) : ETCD_OK;
     if (status != ETCD_OK) return status;
-    if (reads->stage == READ_SCANNING) {
+    if (reads->stage == READ_SCANNING && !is_decided(reads)) {
         struct history *history = node_history(exchange->server->node, NODE_DATA_GROUP);
         struct tl_fault fault;
         bool is_done;
@@ -244,6 +285,7 @@ static enum etcd_status continue_read(struct reads *reads, struct view_reader *r
         }
         if (is_done) reads->stage = READ_SORTING;
     }
+    if (is_decided(reads)) reads->stage = READ_SORTING;
     *out_is_cut = reads->stage == READ_SCANNING || !add_sorted_rows(reads);
     if (!*out_is_cut) end_read(reads);
     return ETCD_OK;
@@ -279,6 +321,8 @@ static void restart(struct exchange *exchange)
     } else {
         call->rows = respond_make_text(exchange, ROWS_BYTES);
         reads->done_count = 0;
+        if (reads->comparisons_count > 0) reads->count = reads->comparisons_count;
+        for (uint32_t i = 0; i < reads->comparisons_count; i++) *reads->all[i].read.holds = true;
         if (!reads->follows_write) reads->revision = 0;
         exchange_pause_view(exchange);
     }
@@ -306,7 +350,7 @@ static void handle_error(struct reads *reads, enum etcd_status status)
 static void attach_rows(struct reads *reads)
 {
     struct etcd_call *call = reads->call;
-    for (uint32_t i = 0; i < reads->count; i++) {
+    for (uint32_t i = reads->comparisons_count; i < reads->count; i++) {
         const struct read_state *state = &reads->all[i];
         size_t at = i == 0 ? 0 : state->rows_at;
         message_set_elements(call->exchange->pool, state->read.response, state->read.field,
@@ -320,6 +364,7 @@ static void describe_range(const struct reads *reads, const struct read_state *s
 {
     const struct key_range *keys = &state->read.range;
     const Etcd__RangeRequest *request = state->read.request;
+    const struct txn_condition *condition = state->read.condition;
     bool has_begun = state == present(reads) && reads->stage == READ_SCANNING;
     struct bytes last = bytes_make(reads->scan.last, has_begun ? reads->scan.last_bytes : 0);
     const struct prefetch_range range = {
@@ -328,8 +373,9 @@ static void describe_range(const struct reads *reads, const struct read_state *s
         .end = keys->end,
         .items_max = PREFETCH_SLICE_ITEMS,
         .bytes_max = SLICE_BYTES,
-        .has_no_values =
-            request->count_only || !reads_values(request) || (has_begun && is_page_full(reads)),
+        .has_no_values = request->count_only || !reads_values(request) ||
+                         (has_begun && is_page_full(reads)) ||
+                         (condition != NULL && condition->type != TXN_IF_VALUE),
     };
     prefetch_add_rows(prefetch, range);
 }
@@ -402,7 +448,7 @@ void reads_begin(struct etcd_call *call, uint32_t count)
         reads->all = exchange_alloc(exchange, count * sizeof reads->all[0]);
         reads->capacity = count;
     }
-    reads->count = reads->done_count = 0;
+    reads->count = reads->done_count = reads->comparisons_count = 0;
     reads->first_at = call->rows.count;
     exchange_set_prefetch(exchange, describe_reads, false);
 }
@@ -418,13 +464,25 @@ void reads_add(struct etcd_call *call, struct read read)
 void reads_add_previous(struct etcd_call *call, struct key_range range, uint32_t events_count,
                         ProtobufCMessage *response)
 {
-    static const Etcd__RangeRequest all_rows = ETCD__RANGE_REQUEST__INIT;
     bool is_put = response->descriptor == &etcd__put_response__descriptor;
     reads_add(call, (struct read){.request = &all_rows,
                                   .range = range,
                                   .events_count = events_count,
                                   .response = response,
                                   .field = is_put ? FIELD_PREV_KV : FIELD_PREV_KVS});
+}
+
+void reads_add_comparison(struct etcd_call *call, struct key_range range,
+                          const struct txn_condition *condition, bool *holds,
+                          void (*on_compared)(struct etcd_call *call))
+{
+    struct reads *reads = call->reads;
+    TL_ASSERT(reads->count == reads->comparisons_count);
+    reads->comparisons_count++;
+    reads->on_compared = on_compared;
+    reads_add(call,
+              (struct read){
+                  .request = &all_rows, .range = range, .condition = condition, .holds = holds});
 }
 
 /* Calls `next` once this node has applied the entry with the given time. */

@@ -4,6 +4,8 @@
  *
  * The command contains the comparisons and the writes. Its result names the branches taken and
  * counts the events of each write, so that each get can be read as of its place in the transaction.
+ *
+ * A transaction without writes has no command: its comparisons and gets are reads at one revision.
  */
 
 #include "call.h"
@@ -36,6 +38,12 @@ static struct key_range range_of(const struct etcd_call *call, const Etcd__Reque
     }
 }
 
+static struct key_range compared_range_of(const struct etcd_call *call,
+                                          const Etcd__Compare *compare)
+{
+    return key_range_make(call->exchange->pool, compare->key, compare->range_end);
+}
+
 static bool is_nested(const Etcd__RequestOp *op)
 {
     return op->is_case == ETCD__REQUEST_OP__IS_REQUEST_TXN;
@@ -51,15 +59,27 @@ static bool is_get(const Etcd__RequestOp *op)
 /* A summary of the operations in all branches, including nested ones. */
 struct survey {
     bool has_writes;
-    bool has_reads;       /* true if the response may have rows */
-    int64_t revision_min; /* the lowest revision that a get names; 0 if none does */
+    bool has_reads; /* true if the response may have rows */
+    bool has_comparisons;
+    uint32_t items_count; /* the number of comparisons and operations */
+    uint32_t gets_count;
+    uint32_t serializable_count; /* the number of serializable gets */
+    int64_t revision_min;        /* the lowest revision that a get names; 0 if none does */
     int64_t revision_max;
+};
+
+/* The outcome of the comparisons of one level of a transaction without writes. */
+struct decision {
+    const Etcd__TxnRequest *request;
+    bool holds;
+    struct decision *next; /* the next level in the order of the request */
 };
 
 /* The state of a Txn call. */
 struct transaction {
     const Etcd__TxnRequest *request;
     struct survey survey;
+    struct decision *decisions; /* NULL if the transaction has writes */
     Etcd__TxnResponse *response;
     Etcd__Header before; /* the header for operations that precede the first event */
     Etcd__Header after;
@@ -69,7 +89,6 @@ struct transaction {
 static enum etcd_status check_comparison(const Etcd__Compare *compare)
 {
     if (compare->key.len == 0) return ETCD_NO_KEY;
-    if (compare->range_end.len > 0) return ETCD_COMPARED_RANGE;
     bool is_known = (unsigned)compare->result <= ETCD__COMPARE__RESULT__NOT_EQUAL &&
                     (unsigned)compare->target <= ETCD__COMPARE__TARGET__LEASE;
     return is_known ? ETCD_OK : ETCD_BAD_COMPARISON;
@@ -91,6 +110,8 @@ static enum etcd_status check_op(const Etcd__RequestOp *op, struct survey *surve
     default:
         return ETCD_KEY_NOT_FOUND;
     }
+    survey->gets_count++;
+    survey->serializable_count += op->request_range->serializable != 0;
     int64_t revision = op->request_range->revision;
     if (revision > 0 && (survey->revision_min == 0 || revision < survey->revision_min))
         survey->revision_min = revision;
@@ -105,6 +126,8 @@ static enum etcd_status check_txn(const Etcd__TxnRequest *request, uint32_t dept
 {
     size_t count = TL_MAX(request->n_compare, TL_MAX(request->n_success, request->n_failure));
     enum etcd_status status = count <= count_max ? ETCD_OK : ETCD_TOO_MANY_OPS;
+    survey->has_comparisons |= request->n_compare > 0;
+    survey->items_count += (uint32_t)(request->n_compare + request->n_success + request->n_failure);
     for (size_t i = 0; i < request->n_compare && status == ETCD_OK; i++) {
         status = check_comparison(request->compare[i]);
     }
@@ -114,7 +137,7 @@ static enum etcd_status check_txn(const Etcd__TxnRequest *request, uint32_t dept
             const Etcd__RequestOp *op = branch.ops[i];
             if (!is_nested(op)) {
                 status = check_op(op, survey);
-            } else if (branch.count > 1 || depth == TXN_DEPTH_MAX) {
+            } else if (depth == TXN_DEPTH_MAX) {
                 status = ETCD_NESTED_TXN;
             } else {
                 status = check_txn(op->request_txn, depth + 1, count_max - count, survey);
@@ -128,8 +151,7 @@ static enum etcd_status check_txn(const Etcd__TxnRequest *request, uint32_t dept
 static bool authorize(struct etcd_call *call, const Etcd__TxnRequest *request)
 {
     for (size_t i = 0; i < request->n_compare; i++) {
-        if (!call_authorize(call, RIGHT_READ,
-                            key_range_make(call->exchange->pool, request->compare[i]->key, no_end)))
+        if (!call_authorize(call, RIGHT_READ, compared_range_of(call, request->compare[i])))
             return false;
     }
     for (enum txn_branch which = TXN_THEN; which <= TXN_ELSE; which++) {
@@ -149,7 +171,7 @@ static bool authorize(struct etcd_call *call, const Etcd__TxnRequest *request)
 /* ---- the command ---- */
 
 /* Converts a comparison. An operand whose kind differs from the target counts as 0 or as empty. */
-static struct txn_condition condition_of(const Etcd__Compare *compare)
+static struct txn_condition condition_of(const struct etcd_call *call, const Etcd__Compare *compare)
 {
     static const struct {
         enum txn_condition_type type;
@@ -168,6 +190,12 @@ static struct txn_condition condition_of(const Etcd__Compare *compare)
         .comparison = (enum txn_comparison)compare->result,
         .key = bytes_of_field(compare->key),
     };
+    if (compare->range_end.len > 0) {
+        struct key_range range = compared_range_of(call, compare);
+        condition.is_range = true;
+        condition.key = range.start;
+        condition.end = range.end;
+    }
     if (compare->operand_case != targets[compare->target].operand) return condition;
     if (condition.type == TXN_IF_VALUE) {
         condition.value = bytes_of_field(compare->value);
@@ -183,9 +211,7 @@ static struct txn_condition condition_of(const Etcd__Compare *compare)
 static struct txn_condition without_long_key(struct txn_condition condition)
 {
     if (condition.key.count <= KEY_BYTES_MAX) return condition;
-    int64_t right = (int64_t)condition.number;
-    bool holds = condition.type != TXN_IF_VALUE &&
-                 txn_comparison_holds(condition.comparison, (0 > right) - (0 < right));
+    bool holds = txn_condition_holds(&condition, NULL, bytes_make(NULL, 0));
     return (struct txn_condition){
         .type = TXN_IF_VERSION,
         .comparison = holds ? TXN_GREATER : TXN_LESS,
@@ -212,39 +238,35 @@ static struct txn_op write_of(const struct etcd_call *call, const Etcd__RequestO
     };
 }
 
-/* Encodes the request without its gets. *is_timed is set if a put has a lease. */
-static enum etcd_status encode(const struct etcd_call *call, const Etcd__TxnRequest *request,
-                               bool *is_timed, struct buf **out_encoded)
+/* Converts the request without its gets. The caller destroys the result. */
+static struct txn *txn_of(const struct etcd_call *call, const Etcd__TxnRequest *request)
 {
-    struct txn txn;
-    struct buf *nested[TXN_BRANCHES_COUNT] = {NULL, NULL};
-    enum etcd_status status = ETCD_OK;
-    txn.conditions_count = (uint32_t)request->n_compare;
+    struct txn *txn = txn_create(request->n_compare, request->n_success, request->n_failure);
     for (size_t i = 0; i < request->n_compare; i++) {
-        txn.conditions[i] = without_long_key(condition_of(request->compare[i]));
+        txn->conditions[txn->conditions_count++] =
+            without_long_key(condition_of(call, request->compare[i]));
     }
-    for (enum txn_branch which = TXN_THEN; which <= TXN_ELSE && status == ETCD_OK; which++) {
+    for (enum txn_branch which = TXN_THEN; which <= TXN_ELSE; which++) {
         struct branch branch = branch_of(request, which);
-        struct txn_op *ops = txn.ops[which];
-        uint32_t count = 0;
         for (size_t i = 0; i < branch.count; i++) {
-            if (is_nested(branch.ops[i])) {
-                status = encode(call, branch.ops[i]->request_txn, is_timed, &nested[which]);
-                if (status != ETCD_OK) break;
-                ops[count++] =
-                    (struct txn_op){.type = COMMAND_TXN, .value = buf_bytes(nested[which])};
-            } else if (!is_get(branch.ops[i])) {
-                ops[count] = write_of(call, branch.ops[i]);
-                *is_timed |= ops[count++].lease != 0;
-            }
+            const Etcd__RequestOp *op = branch.ops[i];
+            if (is_get(op)) continue;
+            txn->ops[which][txn->ops_count[which]++] =
+                is_nested(op)
+                    ? (struct txn_op){.type = COMMAND_TXN, .nested = txn_of(call, op->request_txn)}
+                    : write_of(call, op);
         }
-        txn.ops_count[which] = count;
-        if (txn_find_second_write(ops, count) < count) status = ETCD_DUPLICATE_KEY;
     }
-    *out_encoded = status == ETCD_OK ? txn_encode(&txn) : NULL;
-    buf_release(nested[TXN_THEN]);
-    buf_release(nested[TXN_ELSE]);
-    return status == ETCD_OK && *out_encoded == NULL ? ETCD_TOO_LARGE : status;
+    return txn;
+}
+
+static enum etcd_status encode(const struct txn *txn, struct buf **out_encoded)
+{
+    enum txn_validity validity = txn_check(txn);
+    if (validity == TXN_TOO_MANY_ITEMS) return ETCD_TOO_MANY_OPS;
+    if (validity == TXN_WRITES_KEY_TWICE) return ETCD_DUPLICATE_KEY;
+    *out_encoded = txn_encode(txn);
+    return *out_encoded != NULL ? ETCD_OK : ETCD_TOO_LARGE;
 }
 
 /* ---- the response ---- */
@@ -256,13 +278,14 @@ static uint32_t events_of(const struct txn_result *result)
     return result->status == KV_DELETED ? (uint32_t)result->number : 1;
 }
 
-/* Builds a response from the results of the command. */
+/* Builds a response from the results of the command, or from the decisions. */
 struct builder {
     struct etcd_call *call;
     struct transaction *transaction;
     struct reader results;
-    uint32_t events_count; /* events of the operations so far */
-    bool is_malformed;     /* true if the results do not match the request */
+    const struct decision *decision; /* the last decision taken; NULL if there are results */
+    uint32_t events_count;           /* events of the operations so far */
+    bool is_malformed;               /* true if the results do not match the request */
 };
 
 static struct txn_result take_result(struct builder *builder)
@@ -271,6 +294,14 @@ static struct txn_result take_result(struct builder *builder)
     builder->is_malformed |= txn_result_decode(&builder->results, &result) != TL_OK;
     builder->events_count += events_of(&result);
     return result;
+}
+
+/* Returns whether the comparisons of the next nested transaction that is executed hold. */
+static bool take_outcome(struct builder *builder, const Etcd__TxnRequest *nested)
+{
+    if (builder->decision == NULL) return take_result(builder).number == TXN_THEN;
+    while (builder->decision->request != nested) builder->decision = builder->decision->next;
+    return builder->decision->holds;
 }
 
 static Etcd__Header *inner_header(struct builder *builder)
@@ -324,7 +355,6 @@ static Etcd__TxnResponse *build(struct builder *builder, const Etcd__TxnRequest 
     response->n_responses = branch.count;
     response->responses =
         exchange_alloc(call->exchange, branch.count * sizeof response->responses[0]);
-    reads_begin(call, (uint32_t)branch.count);
     for (size_t i = 0; i < branch.count; i++) {
         const Etcd__RequestOp *op = branch.ops[i];
         Etcd__ResponseOp *built = response->responses[i] =
@@ -332,7 +362,7 @@ static Etcd__TxnResponse *build(struct builder *builder, const Etcd__TxnRequest 
         if (is_nested(op)) {
             built->is_case = ETCD__RESPONSE_OP__IS_RESPONSE_TXN;
             built->response_txn =
-                build(builder, op->request_txn, take_result(builder).number == TXN_THEN);
+                build(builder, op->request_txn, take_outcome(builder, op->request_txn));
             built->response_txn->header = call_new(call, &etcd__header__descriptor);
         } else if (is_get(op)) {
             build_get(builder, op, built);
@@ -358,14 +388,20 @@ static void on_read(struct etcd_call *call, uint64_t revision)
     }
 }
 
+static enum etcd_status failure_of(const struct kv_result *result)
+{
+    if (result->status == KV_CONDITION_FAILED) return ETCD_KEY_NOT_FOUND;
+    return result->number == TXN_FAILED_IN_CONDITIONS ? ETCD_COMPARED_LARGE : ETCD_TXN_EFFECT;
+}
+
 static void on_written(struct etcd_call *call, const struct kv_result *result)
 {
     struct transaction *transaction = call->state;
     if (result->status != KV_TXN) {
-        call_fail(call,
-                  result->status == KV_CONDITION_FAILED ? ETCD_KEY_NOT_FOUND : ETCD_TXN_EFFECT);
+        call_fail(call, failure_of(result));
         return;
     }
+    reads_begin(call, transaction->survey.items_count);
     struct builder builder = {
         .call = call, .transaction = transaction, .results = reader_make(result->results)};
     bool has_succeeded = (result->flags & KV_RESULT_ELSE) == 0;
@@ -380,19 +416,71 @@ static void on_written(struct etcd_call *call, const struct kv_result *result)
                     on_read);
 }
 
+/* ---- a transaction without writes ---- */
+
+static void on_compared(struct etcd_call *call)
+{
+    struct transaction *transaction = call->state;
+    struct builder builder = {
+        .call = call, .transaction = transaction, .decision = transaction->decisions};
+    transaction->response = build(&builder, transaction->request, transaction->decisions->holds);
+}
+
+/* Adds the comparisons of all levels to the reads, and stores a decision for each level at *link.
+ * Returns the link after the last decision. */
+static struct decision **add_comparisons(struct etcd_call *call, const Etcd__TxnRequest *request,
+                                         struct decision **link)
+{
+    struct decision *decision = *link = exchange_alloc(call->exchange, sizeof *decision);
+    *decision = (struct decision){.request = request, .holds = true};
+    link = &decision->next;
+    for (size_t i = 0; i < request->n_compare; i++) {
+        struct txn_condition *condition = exchange_alloc(call->exchange, sizeof *condition);
+        *condition = condition_of(call, request->compare[i]);
+        reads_add_comparison(call, compared_range_of(call, request->compare[i]), condition,
+                             &decision->holds, on_compared);
+    }
+    for (enum txn_branch which = TXN_THEN; which <= TXN_ELSE; which++) {
+        struct branch branch = branch_of(request, which);
+        for (size_t i = 0; i < branch.count; i++) {
+            if (is_nested(branch.ops[i]))
+                link = add_comparisons(call, branch.ops[i]->request_txn, link);
+        }
+    }
+    return link;
+}
+
+/* A transaction without gets is linearizable, because its client has not asked for less. */
+static void start_read(struct etcd_call *call)
+{
+    struct transaction *transaction = call->state;
+    const struct survey *survey = &transaction->survey;
+    reads_begin(call, survey->items_count);
+    (void)add_comparisons(call, transaction->request, &transaction->decisions);
+    if (!survey->has_comparisons) on_compared(call);
+    reads_run(call, survey->gets_count > 0 && survey->serializable_count == survey->gets_count,
+              on_read);
+}
+
 /* ---- the steps ---- */
 
 static void start_write(struct etcd_call *call)
 {
     const struct transaction *transaction = call->state;
-    struct command command = {.type = COMMAND_TXN, .is_extended = true};
-    struct buf *encoded;
-    enum etcd_status status = encode(call, transaction->request, &command.is_timed, &encoded);
+    struct txn *txn = txn_of(call, transaction->request);
+    const struct txn_traits traits = txn_traits(txn);
+    struct buf *encoded = NULL;
+    enum etcd_status status = encode(txn, &encoded);
+    txn_destroy(txn);
     if (status != ETCD_OK) {
         call_fail(call, status);
         return;
     }
-    command.value = buf_bytes(encoded);
+    struct command command = {.type = COMMAND_TXN,
+                              .value = buf_bytes(encoded),
+                              .is_timed = traits.is_timed,
+                              .is_extended = true,
+                              .is_compound = traits.is_compound};
     call_write(call, &command, on_written);
     buf_release(encoded);
 }
@@ -421,34 +509,21 @@ static struct transaction *create_transaction(struct etcd_call *call,
     return transaction;
 }
 
-static bool is_plain_read(const struct transaction *transaction, bool *out_is_serializable)
-{
-    const Etcd__TxnRequest *request = transaction->request;
-    *out_is_serializable = request->n_success > 0;
-    for (size_t i = 0; i < request->n_success; i++) {
-        if (!is_get(request->success[i])) return false;
-        *out_is_serializable &= request->success[i]->request_range->serializable != 0;
-    }
-    return request->n_compare == 0 && !transaction->survey.has_writes;
-}
-
 void serve_txn(struct etcd_call *call)
 {
     static const struct txn no_keys;
     struct transaction *transaction = create_transaction(call, call->request);
-    enum etcd_status status = check_txn(call->request, 1, TXN_LIST_MAX, &transaction->survey);
+    uint32_t count_max = call->exchange->server->options.txn_ops_max;
+    enum etcd_status status = check_txn(call->request, 1, count_max, &transaction->survey);
     if (status != ETCD_OK) {
         call_fail(call, status);
         return;
     }
     if (!exchange_authorize_txn(call->exchange, &no_keys) || !authorize(call, call->request))
         return;
-    bool is_serializable;
-    if (is_plain_read(transaction, &is_serializable)) {
-        struct builder builder = {.call = call, .transaction = transaction};
-        transaction->response = build(&builder, call->request, true);
-        reads_run(call, is_serializable, on_read);
-    } else if (transaction->survey.has_writes && transaction->survey.revision_max > 0) {
+    if (!transaction->survey.has_writes) {
+        start_read(call);
+    } else if (transaction->survey.revision_max > 0) {
         reads_begin(call, 0);
         reads_run(call, false, on_revision);
     } else {
@@ -464,6 +539,8 @@ void txn_put(struct etcd_call *call)
     request->success[0] = call_new(call, &etcd__request_op__descriptor);
     request->success[0]->is_case = ETCD__REQUEST_OP__IS_REQUEST_PUT;
     request->success[0]->request_put = call->request;
-    create_transaction(call, request)->is_put = true;
+    struct transaction *transaction = create_transaction(call, request);
+    transaction->is_put = true;
+    transaction->survey.items_count = 1;
     start_write(call);
 }

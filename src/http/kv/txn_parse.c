@@ -388,9 +388,11 @@ const struct txn *txn_parse(h2o_mem_pool_t *pool, struct bytes body, uint32_t va
         return NULL;
     }
     struct txn *txn = h2o_mem_alloc_pool(pool, sizeof *txn);
-    txn->conditions_count = 0;
-    txn->ops_count[TXN_THEN] = 0;
-    txn->ops_count[TXN_ELSE] = 0;
+    *txn = (struct txn){
+        .conditions = h2o_mem_alloc_pool(pool, TXN_LIST_MAX * sizeof txn->conditions[0]),
+        .ops = {h2o_mem_alloc_pool(pool, TXN_LIST_MAX * sizeof txn->ops[0][0]),
+                h2o_mem_alloc_pool(pool, TXN_LIST_MAX * sizeof txn->ops[0][0])},
+    };
     struct list lists[] = {
         {"if", false, &txn->conditions_count, (uint8_t *)txn->conditions, sizeof txn->conditions[0],
          take_condition},

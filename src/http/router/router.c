@@ -129,7 +129,7 @@ static size_t body_bytes_max(const struct http_server *server, enum http_family 
     case FAMILY_KVS:
         return KVS_BODY_BYTES_MAX;
     case FAMILY_ETCD:
-        return ETCD_BODY_BYTES_MAX;
+        return ETCD_BODY_BYTES(server->options.request_bytes_max);
     case FAMILY_RESTORE:
         return SNAPSHOT_ITEM_BYTES_MAX;
     default:

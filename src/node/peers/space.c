@@ -140,8 +140,10 @@ bool node_command_may_grow(raft_group group, const struct command *command)
     default:
         return true;
     }
-    struct txn txn;
-    return txn_decode(command->value, &txn) != TL_OK || txn_traits(&txn).may_grow;
+    struct txn *txn = txn_of_command(command);
+    bool may_grow = txn_traits(txn).may_grow;
+    txn_destroy(txn);
+    return may_grow;
 }
 
 /* ---- logging ---- */

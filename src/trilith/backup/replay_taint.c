@@ -6,8 +6,6 @@
 
 #include "replay_taint.h"
 
-#include <stdlib.h>
-
 #include "trilith/wire/txn.h"
 
 /* The way in which a command uses a row. */
@@ -106,24 +104,56 @@ static void skip_tick(struct taint *taint)
     taint->skipped_due_us = taint->state->group.lease_time_us;
 }
 
-/* The recursion is limited by TXN_DEPTH_MAX, which txn_decode() checks. */
-static bool visit_txn(struct taint *taint, struct bytes encoded, bool is_skipped)
+struct comparison_walk {
+    struct taint *taint;
+    const struct txn_condition *condition;
+    enum use use;
+    uint32_t rows_count;
+    bool is_unknown;
+};
+
+static bool visit_compared_row(void *context, struct bytes env_key, struct bytes value)
 {
-    struct txn *txn = malloc(sizeof *txn);
-    TL_ASSERT(txn != NULL);
-    bool is_valid = txn_decode(encoded, txn) == TL_OK, is_unknown = false;
-    for (uint32_t i = 0; is_valid && i < txn->conditions_count; i++) {
-        enum txn_condition_type type = txn->conditions[i].type;
-        bool is_revision = type == TXN_IF_REVISION || type == TXN_IF_CREATE_REVISION;
-        is_unknown |= visit_key(taint, txn->conditions[i].key,
-                                is_revision ? USE_COMPARE_REVISION : USE_READ, false);
+    struct comparison_walk *walk = context;
+    struct bytes key = bytes_skip(env_key, 1);
+    if (env_key.data[0] != ENV_KEY_ROW ||
+        !bytes_are_within(key, walk->condition->key, walk->condition->end)) {
+        return false;
     }
-    for (uint32_t branch = 0; is_valid && branch < TXN_BRANCHES_COUNT; branch++) {
+    if (value.data == NULL) return true;
+    walk->is_unknown = visit_key(walk->taint, key, walk->use, false);
+    return !walk->is_unknown && ++walk->rows_count <= TXN_COMPARED_ROWS_MAX;
+}
+
+/* A condition on a range is unknown if a key of the range is lost, or if the condition is unknown
+ * for one of its rows. */
+static bool visit_condition(struct taint *taint, const struct txn_condition *condition)
+{
+    bool is_revision =
+        condition->type == TXN_IF_REVISION || condition->type == TXN_IF_CREATE_REVISION;
+    enum use use = is_revision ? USE_COMPARE_REVISION : USE_READ;
+    if (!condition->is_range) return visit_key(taint, condition->key, use, false);
+    if (visit_range(taint, condition->key, condition->end, false)) return true;
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct comparison_walk walk = {.taint = taint, .condition = condition, .use = use};
+    enum tl_err err = kv_table_walk(taint->rows, env_key_make(ENV_KEY_ROW, condition->key, space),
+                                    visit_compared_row, &walk);
+    if (err != TL_OK) taint->err = err;
+    return walk.is_unknown;
+}
+
+/* The recursion is limited by TXN_DEPTH_MAX, which txn_decode() checks. */
+static bool visit_txn(struct taint *taint, const struct txn *txn, bool is_skipped)
+{
+    bool is_unknown = false;
+    for (uint32_t i = 0; i < txn->conditions_count && !is_unknown; i++)
+        is_unknown = visit_condition(taint, &txn->conditions[i]);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             const struct txn_op *op = &txn->ops[branch][i];
             is_unknown |= visit_lease(taint, op->lease, false);
             if (op->type == COMMAND_TXN) {
-                is_unknown |= visit_txn(taint, op->value, is_skipped);
+                is_unknown |= visit_txn(taint, op->nested, is_skipped);
             } else if (op->type == COMMAND_DELETE_RANGE) {
                 is_unknown |= visit_range(taint, op->key, op->value, is_skipped);
             } else {
@@ -132,7 +162,14 @@ static bool visit_txn(struct taint *taint, struct bytes encoded, bool is_skipped
             }
         }
     }
-    free(txn);
+    return is_unknown;
+}
+
+static bool visit_command_txn(struct taint *taint, const struct command *command, bool is_skipped)
+{
+    struct txn *txn = txn_of_command(command);
+    bool is_unknown = visit_txn(taint, txn, is_skipped);
+    txn_destroy(txn);
     return is_unknown;
 }
 
@@ -150,7 +187,7 @@ static bool visit_command(struct taint *taint, const struct command *command,
     uint64_t new_lease = LEASE_ID_FIRST + (entry_hash(entry).low & LEASE_ID_MASK);
     switch (command->type) {
     case COMMAND_TXN:
-        return visit_txn(taint, command->value, is_skipped);
+        return visit_command_txn(taint, command, is_skipped);
     case COMMAND_DELETE_RANGE:
         return visit_range(taint, command->key, command->value, is_skipped);
     case COMMAND_GRANT:

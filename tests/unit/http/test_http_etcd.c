@@ -54,6 +54,23 @@ Test(http_etcd, extended_commands_wait_for_the_end_of_an_upgrade)
     expect_untouched();
 }
 
+#define PUT_OP "{\"request_put\":" PUT "}"
+
+Test(http_etcd, only_compound_transactions_wait_for_the_end_of_the_next_upgrade)
+{
+    fake.formats = FORMATS_COMPOUND - 1;
+    expect_error("/v3/kv/txn",
+                 "{\"compare\":[{\"key\":\"YQ==\",\"range_end\":\"Yg==\"}],\"success\":[" PUT_OP
+                 "]}",
+                 412, "upgrade finish");
+    expect_error("/v3/kv/txn", "{\"success\":[{\"request_txn\":{}}," PUT_OP "]}", 412,
+                 "upgrade finish");
+    expect_untouched();
+    fake.write_err = TL_ERR_UNKNOWN;
+    expect_error("/v3/kv/txn", "{\"success\":[{\"request_txn\":{\"success\":[" PUT_OP "]}}]}", 503,
+                 "timed out");
+}
+
 Test(http_etcd, a_cluster_with_shards_refuses_every_call)
 {
     fake_shard();

@@ -23,8 +23,9 @@ static void seal(uint32_t i, struct buf *entry, raft_term term)
 
 static struct buf *txn_entry(void)
 {
-    static struct txn txn;
-    txn = (struct txn){.conditions_count = 2, .ops_count = {2, 1}};
+    struct txn_condition conditions[2];
+    struct txn_op ops[3];
+    const struct txn txn = {2, {2, 1}, conditions, {ops, ops + 2}};
     txn.conditions[0] = (struct txn_condition){.type = TXN_IF_EXISTS, .key = bytes_of("lock")};
     txn.conditions[1] = (struct txn_condition){
         .type = TXN_IF_VALUE, .key = bytes_of("owner"), .value = bytes_of("alice")};

@@ -64,11 +64,12 @@ Test(http_round_trip, key_value_store_accepts_the_deepest_value_that_it_returns)
 /* The state machine does not recognize JSON after a leading blank, and would append bytes to it. */
 Test(http_round_trip, a_transaction_stores_a_content_type_as_a_header_would)
 {
-    static struct txn txn;
+    struct txn *txn;
     fake.result = (struct kv_result){.status = KV_TXN};
     (void)request("POST", "/v1/txn", "",
                   "{\"then\":[{\"op\":\"put\",\"key\":\"k\",\"value\":\"[]\","
                   "\"content_type\":\" application/json\\t\"}]}");
     cr_assert_eq(txn_decode(fake.command.value, &txn), TL_OK);
-    cr_assert(bytes_equal(txn.ops[TXN_THEN][0].content_type, bytes_of("application/json")));
+    cr_assert(bytes_equal(txn->ops[TXN_THEN][0].content_type, bytes_of("application/json")));
+    txn_destroy(txn);
 }

@@ -12,7 +12,7 @@
 #include "trilith/base/prng.h"
 #include "trilith/wire/txn.h"
 
-static struct txn txn; /* as the node got it */
+static struct txn *txn; /* as the node got it */
 static struct buf *results;
 
 static void setup(void)
@@ -25,6 +25,7 @@ static void setup(void)
 static void teardown(void)
 {
     buf_release(TL_TAKE(&results));
+    txn_destroy(TL_TAKE(&txn));
     server_end();
 }
 
@@ -41,6 +42,7 @@ static struct response *post(const char *body)
 {
     struct response *response = request("POST", "/v1/txn", "", body);
     if (fake.command.type == COMMAND_TXN) {
+        txn_destroy(TL_TAKE(&txn));
         cr_assert_eq(txn_decode(fake.command.value, &txn), TL_OK);
     }
     return response;
@@ -75,27 +77,27 @@ Test(http_txn, every_kind_of_condition_and_operation_reaches_the_node)
     cr_assert_eq(fake.command.type, COMMAND_TXN);
     cr_assert_eq(fake.command.origin, FAKE_ID);
     cr_assert_eq(fake.command.value_bytes_max, TEST_VALUE_BYTES_MAX);
-    cr_assert_eq(txn.conditions_count, 5);
-    cr_assert_eq(txn.conditions[0].type, TXN_IF_REVISION);
-    cr_assert_eq(txn.conditions[0].number, UINT64_MAX);
-    cr_assert_eq(txn.conditions[1].type, TXN_IF_VERSION);
-    cr_assert_eq(txn.conditions[2].type, TXN_IF_VALUE);
-    cr_assert(bytes_equal(txn.conditions[2].value, bytes_of("x\ny")));
-    cr_assert(bytes_equal(txn.conditions[3].key, bytes_of("\xff")));
-    cr_assert(bytes_equal(txn.conditions[3].value, bytes_make("\0\xff", 2)));
-    cr_assert_eq(txn.conditions[4].type, TXN_IF_EXISTS);
-    cr_assert_eq(txn.conditions[4].number, 0);
-    cr_assert_eq(txn.ops_count[TXN_THEN], 3);
-    cr_assert_eq(txn.ops[TXN_THEN][0].type, COMMAND_PUT);
-    cr_assert(txn.ops[TXN_THEN][0].value_is_json);
-    cr_assert(bytes_equal(txn.ops[TXN_THEN][0].content_type, bytes_of("application/json")));
-    cr_assert_eq(txn.ops[TXN_THEN][1].type, COMMAND_GET);
-    cr_assert_eq(txn.ops[TXN_THEN][2].type, COMMAND_APPEND);
-    cr_assert_eq(txn.ops_count[TXN_ELSE], 3);
-    cr_assert_eq(txn.ops[TXN_ELSE][0].by, 1);
-    cr_assert_eq(txn.ops[TXN_ELSE][1].by, -7);
-    cr_assert_eq(txn.ops[TXN_ELSE][2].type, COMMAND_DELETE);
-    cr_assert(bytes_equal(txn.ops[TXN_ELSE][2].key, bytes_make("", 1)));
+    cr_assert_eq(txn->conditions_count, 5);
+    cr_assert_eq(txn->conditions[0].type, TXN_IF_REVISION);
+    cr_assert_eq(txn->conditions[0].number, UINT64_MAX);
+    cr_assert_eq(txn->conditions[1].type, TXN_IF_VERSION);
+    cr_assert_eq(txn->conditions[2].type, TXN_IF_VALUE);
+    cr_assert(bytes_equal(txn->conditions[2].value, bytes_of("x\ny")));
+    cr_assert(bytes_equal(txn->conditions[3].key, bytes_of("\xff")));
+    cr_assert(bytes_equal(txn->conditions[3].value, bytes_make("\0\xff", 2)));
+    cr_assert_eq(txn->conditions[4].type, TXN_IF_EXISTS);
+    cr_assert_eq(txn->conditions[4].number, 0);
+    cr_assert_eq(txn->ops_count[TXN_THEN], 3);
+    cr_assert_eq(txn->ops[TXN_THEN][0].type, COMMAND_PUT);
+    cr_assert(txn->ops[TXN_THEN][0].value_is_json);
+    cr_assert(bytes_equal(txn->ops[TXN_THEN][0].content_type, bytes_of("application/json")));
+    cr_assert_eq(txn->ops[TXN_THEN][1].type, COMMAND_GET);
+    cr_assert_eq(txn->ops[TXN_THEN][2].type, COMMAND_APPEND);
+    cr_assert_eq(txn->ops_count[TXN_ELSE], 3);
+    cr_assert_eq(txn->ops[TXN_ELSE][0].by, 1);
+    cr_assert_eq(txn->ops[TXN_ELSE][1].by, -7);
+    cr_assert_eq(txn->ops[TXN_ELSE][2].type, COMMAND_DELETE);
+    cr_assert(bytes_equal(txn->ops[TXN_ELSE][2].key, bytes_make("", 1)));
 }
 
 Test(http_txn, results_are_listed_by_operation)
@@ -276,7 +278,7 @@ Test(http_txn, lists_have_their_limit)
         char *body = json_dumps(root, JSON_COMPACT);
         if (count == TXN_LIST_MAX) {
             cr_assert_eq(post(body)->status, 200);
-            cr_assert_eq(txn.ops_count[TXN_THEN], TXN_LIST_MAX);
+            cr_assert_eq(txn->ops_count[TXN_THEN], TXN_LIST_MAX);
         } else {
             assert_refused(body, 400, "bad_request",
                            "then[128]: the list has more than 128 elements");

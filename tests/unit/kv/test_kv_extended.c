@@ -8,15 +8,25 @@
 #include "trilith/wire/txn.h"
 
 static struct kv_fixture fixture;
-static struct txn txn;
+static struct txn *txn;
+
+/* Returns `txn`, and replaces it by an empty one. */
+static struct txn *take_txn(void)
+{
+    struct txn *taken = txn;
+    txn = txn_create(TXN_COMPOUND_LIST_MAX, TXN_COMPOUND_LIST_MAX, TXN_COMPOUND_LIST_MAX);
+    return taken;
+}
 
 static void begin(void)
 {
     kv_fixture_init(&fixture);
+    (void)take_txn();
 }
 
 static void end(void)
 {
+    txn_destroy(TL_TAKE(&txn));
     kv_fixture_deinit(&fixture);
 }
 
@@ -48,25 +58,27 @@ static struct kv_result grant(uint64_t id)
 static struct txn_op *add(enum txn_branch branch, enum command_type type, const char *key,
                           const char *value)
 {
-    struct txn_op *op = &txn.ops[branch][txn.ops_count[branch]++];
+    struct txn_op *op = &txn->ops[branch][txn->ops_count[branch]++];
     *op = (struct txn_op){.type = type, .key = bytes_of(key), .value = bytes_of(value)};
     return op;
 }
 
 /* Returns the encoding of `txn`, and empties `txn`. */
-static struct buf *take_txn(void)
+static struct buf *take_encoded(void)
 {
-    struct buf *encoded = txn_encode(&txn);
-    memset(&txn, 0, sizeof txn);
+    struct buf *encoded = txn_encode(txn);
+    txn_destroy(take_txn());
     return encoded;
 }
 
 static struct kv_result run_txn(void)
 {
-    bool is_timed = txn_traits(&txn).is_timed;
-    struct buf *body = take_txn();
-    struct kv_result result =
-        run((struct command){.type = COMMAND_TXN, .value = buf_bytes(body), .is_timed = is_timed});
+    const struct txn_traits traits = txn_traits(txn);
+    struct buf *body = take_encoded();
+    struct kv_result result = run((struct command){.type = COMMAND_TXN,
+                                                   .value = buf_bytes(body),
+                                                   .is_timed = traits.is_timed,
+                                                   .is_compound = traits.is_compound});
     buf_release(body);
     return result;
 }
@@ -88,15 +100,22 @@ static struct row_header header_of(const char *key)
     return header;
 }
 
-/* Returns a character for each comparison that holds, in the order "=><!". */
+/* Returns a character for each comparison that holds, in the order "=><!". The key "a-b"
+ * stands for the range from a to b. */
 static const char *holding(enum txn_condition_type type, const char *key, int64_t number,
                            const char *value)
 {
     static char found[5];
-    size_t count = 0;
+    size_t count = 0, key_bytes = strcspn(key, "-");
     for (enum txn_comparison comparison = TXN_EQUAL; comparison <= TXN_NOT_EQUAL; comparison++) {
-        txn.conditions[txn.conditions_count++] = (struct txn_condition){
-            type, comparison, (uint64_t)number, bytes_of(key), bytes_of(value)};
+        txn->conditions[txn->conditions_count++] = (struct txn_condition){
+            .type = type,
+            .comparison = comparison,
+            .number = (uint64_t)number,
+            .key = bytes_make(key, key_bytes),
+            .value = bytes_of(value),
+            .is_range = key[key_bytes] == '-',
+            .end = bytes_of(key[key_bytes] == '-' ? key + key_bytes + 1 : "")};
         if ((run_txn().flags & KV_RESULT_ELSE) == 0) found[count++] = "=><!"[comparison];
     }
     found[count] = '\0';
@@ -119,6 +138,82 @@ Test(kv_extended, comparisons_have_the_key_on_the_left)
     cr_assert_str_eq(holding(TXN_IF_LEASE, "absent", 0, ""), "=");
     cr_assert_str_eq(holding(TXN_IF_VERSION, "absent", -1, ""), ">!");
     cr_assert_str_eq(holding(TXN_IF_VALUE, "absent", 0, "x"), "");
+}
+
+Test(kv_extended, every_key_of_a_range_must_satisfy_a_comparison)
+{
+    put("a", "x", 0);
+    put("b", "m", 0);
+    put("b", "m", 0);
+    put("c", "m", 0);
+    put("d", "gone", 0);
+    (void)run((struct command){.type = COMMAND_DELETE, .key = bytes_of("d")});
+    (void)grant(7); /* The items of a lease follow the rows. */
+    cr_assert_str_eq(holding(TXN_IF_VERSION, "a-", 0, ""), ">!");
+    cr_assert_str_eq(holding(TXN_IF_VERSION, "a-", 1, ""), "");
+    cr_assert_str_eq(holding(TXN_IF_VERSION, "a-b", 1, ""), "=");
+    cr_assert_str_eq(holding(TXN_IF_VALUE, "b-", 0, "m"), "=");
+    cr_assert_str_eq(holding(TXN_IF_VALUE, "a-d", 0, "n"), "!");
+    const char *const empty[] = {"d-", "a-a", "c-a", "aa-b"};
+    for (size_t i = 0; i < TL_COUNT_OF(empty); i++) {
+        cr_assert_str_eq(holding(TXN_IF_CREATE_REVISION, empty[i], 0, ""), "=");
+        cr_assert_str_eq(holding(TXN_IF_VALUE, empty[i], 0, "x"), "");
+    }
+}
+
+static void put_many(uint32_t count, const char *value)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        char key[16];
+        (void)snprintf(key, sizeof key, "k%04u", i);
+        put(key, value, 0);
+    }
+}
+
+/* Returns whether the transaction stays within the limits with `count` comparisons of the keys
+ * from `start` on. */
+static bool may_compare(enum txn_condition_type type, enum txn_comparison comparison,
+                        const char *start, uint32_t count)
+{
+    while (txn->conditions_count < count) {
+        txn->conditions[txn->conditions_count++] = (struct txn_condition){
+            .type = type, .comparison = comparison, .key = bytes_of(start), .is_range = true};
+    }
+    uint64_t before = fixture.state.group.revision;
+    add(TXN_THEN, COMMAND_PUT, "a", "");
+    add(TXN_ELSE, COMMAND_PUT, "a", "");
+    struct kv_result result = run_txn();
+    cr_assert_eq(fixture.state.group.revision, before + (result.status == KV_TXN));
+    cr_assert(result.status == KV_TXN ||
+              (result.status == KV_TXN_TOO_LARGE && result.number == TXN_FAILED_IN_CONDITIONS));
+    return result.status == KV_TXN;
+}
+
+Test(kv_extended, comparisons_examine_a_limited_number_of_rows_and_ranges)
+{
+    put_many(TXN_COMPARED_ROWS_MAX + 1, "1");
+    cr_assert(may_compare(TXN_IF_VERSION, TXN_GREATER, "k0001", 1));
+    cr_assert_not(may_compare(TXN_IF_VERSION, TXN_GREATER, "k", 1));
+    cr_assert_not(may_compare(TXN_IF_VERSION, TXN_GREATER, "k0500", 2));
+    cr_assert(may_compare(TXN_IF_VERSION, TXN_EQUAL, "k", 1)); /* The first key decides. */
+    cr_assert(may_compare(TXN_IF_VERSION, TXN_EQUAL, "z", TXN_COMPARED_RANGES_MAX));
+    cr_assert_not(may_compare(TXN_IF_VERSION, TXN_EQUAL, "z", TXN_COMPARED_RANGES_MAX + 1));
+}
+
+Test(kv_extended, comparisons_examine_a_limited_size_of_values)
+{
+    static char value[TXN_COMPARED_BYTES_MAX / 4 + 1];
+    memset(value, 'v', sizeof value - 1);
+    put_many(5, value);
+    cr_assert(may_compare(TXN_IF_VALUE, TXN_GREATER, "k0001", 1));
+    cr_assert_not(may_compare(TXN_IF_VALUE, TXN_GREATER, "k", 1));
+    cr_assert(may_compare(TXN_IF_VERSION, TXN_GREATER, "k", 1));
+    /* An entry of an older format has the same outcome as in the version that wrote it. */
+    while (txn->conditions_count < 5) {
+        txn->conditions[txn->conditions_count++] = (struct txn_condition){
+            .type = TXN_IF_VALUE, .comparison = TXN_GREATER, .key = bytes_of("k0000")};
+    }
+    cr_assert_eq(run_txn().status, KV_TXN);
 }
 
 Test(kv_extended, a_put_can_keep_the_value_or_the_lease)
@@ -156,11 +251,7 @@ Test(kv_extended, overlapping_ranges_delete_each_key_once)
 
 Test(kv_extended, a_transaction_that_would_delete_too_many_keys_has_no_effect)
 {
-    for (uint32_t i = 0; i <= 1024; i++) {
-        char key[16];
-        (void)snprintf(key, sizeof key, "k%04u", i);
-        put(key, "1", 0);
-    }
+    put_many(1025, "1");
     add(TXN_THEN, COMMAND_DELETE_RANGE, "k", "k0500");
     add(TXN_THEN, COMMAND_DELETE_RANGE, "k0500", "");
     cr_assert_eq(run_txn().status, KV_TXN_TOO_LARGE);
@@ -170,23 +261,39 @@ Test(kv_extended, a_transaction_that_would_delete_too_many_keys_has_no_effect)
     cr_assert_eq(kv_fake_count(fixture.table, ENV_KEY_ROW), 1);
 }
 
-/* Makes `txn` the only operation of a branch of a new `txn`. The caller releases the result. */
-static struct buf *nest(enum txn_branch branch)
+/* Makes `txn` the first operation of a branch of a new `txn`. */
+static void nest(enum txn_branch branch)
 {
-    struct buf *inner = take_txn();
-    add(branch, COMMAND_TXN, "", "")->value = buf_bytes(inner);
-    return inner;
+    struct txn *inner = take_txn();
+    add(branch, COMMAND_TXN, "", "")->nested = inner;
+}
+
+Test(kv_extended, nested_conditions_see_the_state_before_the_transaction)
+{
+    put("c", "1", 0);
+    txn->conditions[txn->conditions_count++] =
+        (struct txn_condition){.type = TXN_IF_VERSION, .key = bytes_of("a")};
+    add(TXN_THEN, COMMAND_PUT, "b", "absent");
+    add(TXN_ELSE, COMMAND_PUT, "b", "present");
+    struct txn *inner = take_txn();
+    add(TXN_THEN, COMMAND_PUT, "a", "1");
+    add(TXN_THEN, COMMAND_TXN, "", "")->nested = inner;
+    add(TXN_THEN, COMMAND_DELETE_RANGE, "c", "");
+    struct kv_result result = run_txn();
+    const enum kv_status statuses[] = {KV_CREATED, KV_TXN, KV_CREATED, KV_DELETED};
+    for (uint32_t i = 0; i < 4; i++) cr_assert_eq(result_at(&result, i).status, statuses[i]);
+    assert_value(&fixture, "b", "", "absent");
+    cr_assert_eq(header_of("a").revision, header_of("b").revision);
 }
 
 Test(kv_extended, the_results_of_nested_transactions_name_their_branches)
 {
-    txn.conditions[txn.conditions_count++] =
+    txn->conditions[txn->conditions_count++] =
         (struct txn_condition){.type = TXN_IF_VERSION, .number = 1, .key = bytes_of("a")};
     add(TXN_THEN, COMMAND_PUT, "a", "then");
     add(TXN_ELSE, COMMAND_PUT, "a", "else");
-    struct buf *inner = nest(TXN_THEN);
+    nest(TXN_THEN);
     struct kv_result result = run_txn();
-    buf_release(inner);
     cr_assert_eq(result.flags & KV_RESULT_ELSE, 0);
     cr_assert(result_at(&result, 0).status == KV_TXN && result_at(&result, 0).number == TXN_ELSE);
     cr_assert_eq(result_at(&result, 1).status, KV_CREATED);
@@ -195,22 +302,20 @@ Test(kv_extended, the_results_of_nested_transactions_name_their_branches)
 
 Test(kv_extended, nesting_has_a_limit)
 {
-    static struct txn decoded;
-    struct buf *inner = take_txn();
     for (uint32_t depth = 2; depth <= TXN_DEPTH_MAX + 1; depth++) {
-        add(TXN_ELSE, COMMAND_TXN, "", "")->value = buf_bytes(inner);
-        struct buf *outer = take_txn();
-        cr_assert_eq(txn_decode(buf_bytes(outer), &decoded) == TL_OK, depth <= TXN_DEPTH_MAX);
-        buf_release(inner);
-        inner = outer;
+        nest(TXN_ELSE);
+        struct buf *encoded = txn_encode(txn);
+        struct txn *decoded = NULL;
+        cr_assert_eq(txn_decode(buf_bytes(encoded), &decoded) == TL_OK, depth <= TXN_DEPTH_MAX);
+        txn_destroy(decoded);
+        buf_release(encoded);
     }
-    buf_release(inner);
 }
 
 Test(kv_extended, an_extended_transaction_needs_the_flag_and_the_formats)
 {
     add(TXN_THEN, COMMAND_DELETE_RANGE, "a", "b");
-    struct buf *body = take_txn();
+    struct buf *body = take_encoded();
     for (int is_extended = 0; is_extended <= 1; is_extended++) {
         struct command command = {
             .type = COMMAND_TXN, .value = buf_bytes(body), .is_extended = is_extended};

@@ -206,7 +206,8 @@ Test(kv_lease, a_lease_belongs_to_the_token_that_granted_it)
 
 Test(kv_lease, a_transaction_with_an_unknown_lease_writes_nothing)
 {
-    static struct txn txn = {.ops_count = {2}};
+    struct txn_op ops[2];
+    const struct txn txn = {.ops_count = {2}, .ops = {ops}};
     txn.ops[TXN_THEN][0] = (struct txn_op){.type = COMMAND_PUT, .key = bytes_of("a"), .ttl_s = 3};
     txn.ops[TXN_THEN][1] = (struct txn_op){.type = COMMAND_INCR, .key = bytes_of("b"), .lease = 5};
     for (int round = 0; round < 2; round++) {

@@ -33,7 +33,7 @@ struct model_row {
 
 /* A transaction that was asked for; kept to the end, for repeats. */
 struct model_txn {
-    struct txn txn; /* borrows static texts and `compared` */
+    struct txn *txn; /* borrows static texts and `compared` */
     char compared[2][MODEL_VALUE_BYTES_MAX];
     struct buf *body;    /* encoded: what a command's value points to */
     struct buf *results; /* what was expected of it when it was carried out; NULL: nothing yet */
@@ -303,16 +303,16 @@ static struct kv_result model_txn(struct model *model, const struct command *com
     struct model_txn *txn = model->txns;
     while (txn->body->data != command->value.data) txn = txn->next;
     bool holds = true;
-    for (uint32_t i = 0; i < txn->txn.conditions_count; i++) {
-        holds = holds && model_txn_condition(model, &txn->txn.conditions[i]);
+    for (uint32_t i = 0; i < txn->txn->conditions_count; i++) {
+        holds = holds && model_txn_condition(model, &txn->txn->conditions[i]);
     }
     enum txn_branch branch = holds ? TXN_THEN : TXN_ELSE;
     struct kv_result result = {.status = KV_TXN, .flags = holds ? 0 : KV_RESULT_ELSE};
     struct model *after = malloc(sizeof *after);
     *after = *model;
     struct buf *results = buf_create(65536);
-    for (uint32_t i = 0; i < txn->txn.ops_count[branch] && result.status == KV_TXN; i++) {
-        struct txn_result one = model_txn_op(model, after, command, &txn->txn.ops[branch][i]);
+    for (uint32_t i = 0; i < txn->txn->ops_count[branch] && result.status == KV_TXN; i++) {
+        struct txn_result one = model_txn_op(model, after, command, &txn->txn->ops[branch][i]);
         if (one.status > KV_NOT_FOUND && one.status != KV_FOUND) {
             result.status = one.status;
             result.number = i;
@@ -515,17 +515,18 @@ static uint32_t random_branch(struct prng *prng, const struct model *model, uint
 static void make_txn(struct prng *prng, struct model *model, struct command *command)
 {
     struct model_txn *txn = calloc(1, sizeof *txn);
+    txn->txn = txn_create(2, TXN_LIST_MAX, TXN_LIST_MAX);
     txn->next = model->txns;
     model->txns = txn;
-    txn->txn.conditions_count = (uint32_t)prng_below(prng, 3);
-    for (uint32_t i = 0; i < txn->txn.conditions_count; i++) {
-        txn->txn.conditions[i] = random_condition(prng, model, txn->compared[i]);
+    txn->txn->conditions_count = (uint32_t)prng_below(prng, 3);
+    for (uint32_t i = 0; i < txn->txn->conditions_count; i++) {
+        txn->txn->conditions[i] = random_condition(prng, model, txn->compared[i]);
     }
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
-        txn->txn.ops_count[branch] = random_branch(
-            prng, model, (uint32_t)prng_below(prng, KEYS_COUNT), txn->txn.ops[branch]);
+        txn->txn->ops_count[branch] = random_branch(
+            prng, model, (uint32_t)prng_below(prng, KEYS_COUNT), txn->txn->ops[branch]);
     }
-    txn->body = txn_encode(&txn->txn);
+    txn->body = txn_encode(txn->txn);
     command->type = COMMAND_TXN;
     command->condition = CONDITION_NONE;
     command->condition_revision = 0;
@@ -543,6 +544,7 @@ static void free_txns(struct model *model)
         model->txns = txn->next;
         buf_release(txn->body);
         buf_release(txn->results);
+        txn_destroy(txn->txn);
         free(txn);
     }
 }

@@ -8,16 +8,23 @@
 #include "trilith/wire/txn.h"
 
 static struct kv_fixture fixture;
-static struct txn txn; /* of the test */
+static struct txn *txn; /* of the test */
+
+static void reset_txn(void)
+{
+    txn_destroy(txn);
+    txn = txn_create(TXN_LIST_MAX, TXN_LIST_MAX, TXN_LIST_MAX);
+}
 
 static void setup(void)
 {
     kv_fixture_init(&fixture);
-    memset(&txn, 0, sizeof txn);
+    reset_txn();
 }
 
 static void teardown(void)
 {
+    txn_destroy(TL_TAKE(&txn));
     kv_fixture_deinit(&fixture);
 }
 
@@ -37,7 +44,7 @@ static void put(const char *key, const char *value)
 static struct txn_op *add(enum txn_branch branch, enum command_type type, const char *key,
                           const char *value)
 {
-    struct txn_op *op = &txn.ops[branch][txn.ops_count[branch]++];
+    struct txn_op *op = &txn->ops[branch][txn->ops_count[branch]++];
     *op = (struct txn_op){.type = type, .key = bytes_of(key), .value = bytes_of(value)};
     return op;
 }
@@ -45,13 +52,13 @@ static struct txn_op *add(enum txn_branch branch, enum command_type type, const 
 static void add_condition(enum txn_condition_type type, const char *key, uint64_t number,
                           const char *value)
 {
-    txn.conditions[txn.conditions_count++] = (struct txn_condition){
+    txn->conditions[txn->conditions_count++] = (struct txn_condition){
         .type = type, .number = number, .key = bytes_of(key), .value = bytes_of(value)};
 }
 
 static struct kv_result run_keyed(uint64_t idempotency_key, uint32_t value_bytes_max)
 {
-    struct buf *body = txn_encode(&txn);
+    struct buf *body = txn_encode(txn);
     const struct command command = {.type = COMMAND_TXN,
                                     .has_idempotency_key = idempotency_key != 0,
                                     .idempotency_key = {idempotency_key, 1},
@@ -164,7 +171,13 @@ Test(kv_txn, every_condition_holds_and_fails)
 {
     put("a", "one");
     const struct {
-        struct txn_condition condition;
+        struct {
+            enum txn_condition_type type;
+            enum txn_comparison comparison;
+            uint64_t number;
+            struct bytes key;
+            struct bytes value;
+        } condition;
         bool holds;
     } cases[] = {
         {{TXN_IF_REVISION, TXN_EQUAL, 2, bytes_of("a"), {0}}, true},
@@ -184,8 +197,12 @@ Test(kv_txn, every_condition_holds_and_fails)
         {{TXN_IF_EXISTS, TXN_EQUAL, 0, bytes_of("b"), {0}}, true},
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
-        txn.conditions_count = 1;
-        txn.conditions[0] = cases[i].condition;
+        txn->conditions_count = 1;
+        txn->conditions[0] = (struct txn_condition){.type = cases[i].condition.type,
+                                                    .comparison = cases[i].condition.comparison,
+                                                    .number = cases[i].condition.number,
+                                                    .key = cases[i].condition.key,
+                                                    .value = cases[i].condition.value};
         cr_assert_eq(succeeds(), cases[i].holds, "case %zu", i);
     }
 }
@@ -220,7 +237,7 @@ Test(kv_txn, an_operation_that_does_not_go_leaves_nothing_of_the_others)
     cr_assert_eq(result.revision, 2);
     cr_assert_eq(fixture.state.group.revision, 2);
     cr_assert(hash_equal(digest, fixture.state.group.rows_digest));
-    txn.ops[TXN_ELSE][1] = (struct txn_op){
+    txn->ops[TXN_ELSE][1] = (struct txn_op){
         .type = COMMAND_APPEND, .key = bytes_of("text"), .value = bytes_of("123456789")};
     cr_assert_eq(run_keyed(0, 10).status, KV_TOO_LARGE);
     cr_assert_eq(run_keyed(0, 13).status, KV_TXN);
@@ -267,7 +284,7 @@ Test(kv_txn, what_would_write_more_fails_as_a_whole)
     }
     free(value);
     cr_assert_eq(run_keyed(0, VALUE_BYTES_MAX).status, KV_TXN_TOO_LARGE);
-    txn.ops_count[TXN_THEN] = 2;
+    txn->ops_count[TXN_THEN] = 2;
     cr_assert_eq(run_keyed(0, VALUE_BYTES_MAX).status, KV_TXN);
 }
 
@@ -304,7 +321,7 @@ Test(kv_txn, the_same_idempotency_key_on_another_one_is_refused)
 {
     add(TXN_THEN, COMMAND_PUT, "a", "1");
     cr_assert_eq(run_keyed(7, 100).status, KV_TXN);
-    txn.ops[TXN_THEN][0].value = bytes_of("2");
+    txn->ops[TXN_THEN][0].value = bytes_of("2");
     cr_assert_eq(run_keyed(7, 100).status, KV_KEY_REUSED);
     assert_value(&fixture, "a", "", "1");
 }
@@ -328,7 +345,7 @@ Test(kv_txn, a_failing_lookup_at_any_place_ends_it)
     add(TXN_THEN, COMMAND_GET, "a", "");
     add(TXN_THEN, COMMAND_PUT, "b", "1");
     for (uint32_t n = 1; n <= 3; n++) {
-        struct buf *body = txn_encode(&txn);
+        struct buf *body = txn_encode(txn);
         const struct command command = {.type = COMMAND_TXN, .value = buf_bytes(body)};
         kv_fake_fail_get(fixture.table, n);
         struct kv_result unused;
@@ -341,7 +358,7 @@ Test(kv_txn, a_failing_lookup_at_any_place_ends_it)
 /* As on every replica but the one that was asked. */
 static enum tl_err apply_unawaited(struct kv_fixture *replica, uint64_t idempotency_key)
 {
-    struct buf *body = txn_encode(&txn);
+    struct buf *body = txn_encode(txn);
     const struct command command = {.type = COMMAND_TXN,
                                     .has_idempotency_key = idempotency_key != 0,
                                     .idempotency_key = {idempotency_key, 1},
@@ -370,13 +387,13 @@ Test(kv_txn, replicas_are_equal_whether_a_request_waits_or_not)
     struct kv_fixture replica;
     kv_fixture_init(&replica);
     for (uint64_t key = 0; key < 3; key++) {
-        memset(&txn, 0, sizeof txn);
+        reset_txn();
         add(TXN_THEN, COMMAND_PUT, "a", "1");
         add(TXN_THEN, COMMAND_GET, "b", "");
         add(TXN_THEN, COMMAND_INCR, "n", "")->by = 3;
         cr_assert_eq(apply_unawaited(&fixture, key), TL_OK);
         struct kv_result unused;
-        struct buf *body = txn_encode(&txn);
+        struct buf *body = txn_encode(txn);
         const struct command command = {.type = COMMAND_TXN,
                                         .has_idempotency_key = key != 0,
                                         .idempotency_key = {key, 1},
@@ -398,12 +415,12 @@ Test(kv_txn, a_damaged_value_is_not_returned_and_not_compared)
     struct buf *row = kv_fake_find(fixture.table, bytes_of("ra"));
     row->data[row->count - 1] ^= 1;
     for (int i = 0; i < 2; i++) {
-        struct buf *body = txn_encode(&txn);
+        struct buf *body = txn_encode(txn);
         const struct command command = {.type = COMMAND_TXN, .value = buf_bytes(body)};
         struct kv_result unused;
         cr_assert_eq(kv_fixture_apply(&fixture, command_encode(&command), &unused), TL_ERR_CORRUPT);
         buf_release(body);
-        txn.ops_count[TXN_THEN] = 0;
+        txn->ops_count[TXN_THEN] = 0;
         add_condition(TXN_IF_VALUE, "a", 0, "1");
     }
 }

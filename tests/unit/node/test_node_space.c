@@ -31,7 +31,7 @@ static enum tl_err delete(struct site *site, const char *key) {
 /* Reads "a", and writes or deletes "b". */
 static enum tl_err transact(struct site *site, enum command_type type, enum txn_branch branch)
 {
-    struct txn *txn = calloc(1, sizeof *txn);
+    struct txn *txn = txn_create(0, 3, 1);
     txn->ops_count[TXN_THEN] = 1;
     txn->ops[TXN_THEN][0] = (struct txn_op){.type = COMMAND_GET, .key = bytes_of("a")};
     struct txn_op *op = &txn->ops[branch][txn->ops_count[branch]++];
@@ -39,7 +39,7 @@ static enum tl_err transact(struct site *site, enum command_type type, enum txn_
     if (type == COMMAND_PUT) op->value = bytes_of("1");
     struct buf *body = txn_encode(txn);
     cr_assert_not_null(body);
-    free(txn);
+    txn_destroy(txn);
     const struct command command = {
         .type = COMMAND_TXN, .value_bytes_max = VALUE_BYTES_MAX, .value = buf_bytes(body)};
     struct buf *entry = command_encode(&command);

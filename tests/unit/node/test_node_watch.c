@@ -70,7 +70,7 @@ Test(node_watch, a_revision_that_exceeds_a_message_is_not_split)
     static const uint8_t value[HISTORY_READ_BYTES];
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[cluster_form(cluster)];
-    struct txn *txn = calloc(1, sizeof *txn);
+    struct txn *txn = txn_create(0, 3, 1);
     for (const char *key = "abc"; *key != '\0'; key++) {
         txn->ops[TXN_THEN][txn->ops_count[TXN_THEN]++] =
             (struct txn_op){.type = COMMAND_PUT,
@@ -94,7 +94,7 @@ Test(node_watch, a_revision_that_exceeds_a_message_is_not_split)
     node_turn(site->node);
     cr_assert(tally.messages_count == 2 && tally.events_count == 4);
     buf_release(body);
-    free(txn);
+    txn_destroy(txn);
     cluster_destroy(cluster);
 }
 

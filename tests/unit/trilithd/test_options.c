@@ -68,6 +68,8 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_eq(options.progress_interval_ns, 30000000000u);
     cr_assert_eq(options.start_timeout_ns, 60000000000u);
     cr_assert_eq(options.value_bytes_max, 1u << 20);
+    cr_assert_eq(options.request_bytes_max, 1536u << 10);
+    cr_assert_eq(options.txn_ops_max, 128);
     cr_assert_eq(options.idempotency_records, 262144);
     cr_assert_eq(options.client_memory_bytes, 256u << 20);
 #ifdef TL_SMALL_MAPS
@@ -199,6 +201,9 @@ static const struct {
     {A "--peer-listen 127.0.0.1:8085", "listens for HTTP"},
     {A "--max-value-size 0", "--max-value-size"},
     {A "--max-value-size 3MiB", "--max-value-size"},
+    {A "--max-request-size 2049KiB", "--max-request-size"},
+    {A "--max-txn-ops 0", "--max-txn-ops"},
+    {A "--max-txn-ops 1025", "--max-txn-ops"},
     {A "--request-timeout 5", "--request-timeout"},
     {A "--request-timeout 5KiB", "--request-timeout"},
     {A "--request-timeout 1ms", "--request-timeout"},

@@ -108,7 +108,9 @@ Test(token, a_transaction_needs_rights_for_its_conditions_and_both_branches)
 {
     struct token token = token_of(RIGHT_READ, bytes_of("r"));
     token.grants[token.grants_count++] = (struct grant){RIGHT_WRITE, bytes_of("w")};
-    static struct txn txn = {.conditions_count = 1, .ops_count = {1, 1}};
+    struct txn_condition condition = {.type = TXN_IF_EXISTS};
+    struct txn_op ops[2];
+    const struct txn txn = {1, {1, 1}, &condition, {ops, ops + 1}};
     txn.conditions[0].key = bytes_of("r");
     txn.ops[TXN_THEN][0] = (struct txn_op){.type = COMMAND_GET, .key = bytes_of("r")};
     txn.ops[TXN_ELSE][0] = (struct txn_op){.type = COMMAND_DELETE, .key = bytes_of("w")};

@@ -4,12 +4,16 @@
 #include <signal.h>
 #include <stdlib.h>
 
+#include "trilith/base/prng.h"
+#include "trilith/wire/formats.h"
 #include "wire_samples.h"
 
 static bool accepts_txn(struct bytes source)
 {
-    static struct txn txn;
-    return txn_decode(source, &txn) == TL_OK;
+    struct txn *txn = NULL;
+    enum tl_err err = txn_decode(source, &txn);
+    txn_destroy(txn);
+    return err == TL_OK;
 }
 
 static bool accepts_result(struct bytes source)
@@ -45,20 +49,21 @@ Test(txn, all_fields_are_read_back)
 {
     struct buf *buf = sample_txn();
     struct txn sent = sample_txn_value();
-    struct txn received;
+    struct txn *received;
     cr_assert_eq(txn_decode(buf_bytes(buf), &received), TL_OK);
-    cr_assert_eq(received.conditions_count, 2);
+    cr_assert_eq(received->conditions_count, 2);
     for (uint32_t i = 0; i < 2; i++) {
-        cr_assert_eq(received.conditions[i].type, sent.conditions[i].type);
-        cr_assert_eq(received.conditions[i].number, sent.conditions[i].number);
-        cr_assert(bytes_equal(received.conditions[i].key, sent.conditions[i].key));
-        cr_assert(bytes_equal(received.conditions[i].value, sent.conditions[i].value));
+        cr_assert_eq(received->conditions[i].type, sent.conditions[i].type);
+        cr_assert_eq(received->conditions[i].number, sent.conditions[i].number);
+        cr_assert(bytes_equal(received->conditions[i].key, sent.conditions[i].key));
+        cr_assert(bytes_equal(received->conditions[i].value, sent.conditions[i].value));
     }
-    cr_assert_eq(received.ops_count[TXN_THEN], 2);
-    cr_assert_eq(received.ops_count[TXN_ELSE], 1);
-    assert_same_op(&sent.ops[TXN_THEN][0], &received.ops[TXN_THEN][0]);
-    assert_same_op(&sent.ops[TXN_THEN][1], &received.ops[TXN_THEN][1]);
-    assert_same_op(&sent.ops[TXN_ELSE][0], &received.ops[TXN_ELSE][0]);
+    cr_assert_eq(received->ops_count[TXN_THEN], 2);
+    cr_assert_eq(received->ops_count[TXN_ELSE], 1);
+    assert_same_op(&sent.ops[TXN_THEN][0], &received->ops[TXN_THEN][0]);
+    assert_same_op(&sent.ops[TXN_THEN][1], &received->ops[TXN_THEN][1]);
+    assert_same_op(&sent.ops[TXN_ELSE][0], &received->ops[TXN_ELSE][0]);
+    txn_destroy(received);
     buf_release(buf);
 }
 
@@ -100,7 +105,7 @@ Test(txn, an_empty_one_is_one)
 
 static struct txn *with_gets(uint32_t gets_count)
 {
-    struct txn *txn = calloc(1, sizeof *txn);
+    struct txn *txn = txn_create(0, gets_count, 0);
     txn->ops_count[TXN_THEN] = gets_count;
     for (uint32_t i = 0; i < gets_count; i++) {
         txn->ops[TXN_THEN][i] = (struct txn_op){.type = COMMAND_GET, .key = bytes_of("k")};
@@ -110,17 +115,17 @@ static struct txn *with_gets(uint32_t gets_count)
 
 Test(txn, as_many_operations_as_there_may_be_are_accepted_and_no_more)
 {
-    struct txn *txn = with_gets(TXN_LIST_MAX);
+    struct txn *txn = with_gets(TXN_COMPOUND_LIST_MAX);
     struct buf *buf = txn_encode(txn);
     cr_assert(accepts_txn(buf_bytes(buf)));
     struct buf *longer = buf_create(buf->count + 21);
     write_bytes(longer, buf_bytes(buf));
     write_bytes(longer, bytes_make(buf->data + 8, 21)); /* its first operation once more */
-    put_u16(longer->data + 2, TXN_LIST_MAX + 1);
+    put_u16(longer->data + 2, TXN_COMPOUND_LIST_MAX + 1);
     cr_assert_not(accepts_txn(buf_bytes(longer)));
     buf_release(longer);
     buf_release(buf);
-    free(txn);
+    txn_destroy(txn);
 }
 
 Test(txn, a_transaction_over_the_limit_is_not_encoded)
@@ -136,7 +141,7 @@ Test(txn, a_transaction_over_the_limit_is_not_encoded)
     buf_release(buf);
     txn->ops[TXN_THEN][0].value.count++;
     cr_assert_null(txn_encode(txn));
-    free(txn);
+    txn_destroy(txn);
     free(room);
 }
 
@@ -167,7 +172,139 @@ Test(txn, encoding_one_that_writes_a_key_twice_stops_the_process, .signal = SIGA
     (void)txn_encode(&txn);
 }
 
+static const struct bytes letters[] = {
+    {(const uint8_t *)"a", 1}, {(const uint8_t *)"b", 1}, {(const uint8_t *)"c", 1},
+    {(const uint8_t *)"d", 1}, {(const uint8_t *)"e", 1}, {(const uint8_t *)"f", 1},
+    {(const uint8_t *)"g", 1}, {(const uint8_t *)"h", 1}, {NULL, 0}};
+
+static struct txn *random_txn(struct prng *prng, uint32_t depth)
+{
+    static const enum command_type types[] = {COMMAND_PUT, COMMAND_GET, COMMAND_DELETE_RANGE,
+                                              COMMAND_DELETE_RANGE, COMMAND_TXN};
+    struct txn *txn = txn_create(0, 3, 3);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint64_t left = prng_below(prng, 4); left > 0; left--) {
+            struct txn_op *op = &txn->ops[branch][txn->ops_count[branch]++];
+            *op =
+                (struct txn_op){.type = types[prng_below(prng, TL_COUNT_OF(types) - (depth == 3))]};
+            op->key = letters[prng_below(prng, TL_COUNT_OF(letters) - 1)];
+            op->value = letters[prng_below(prng, TL_COUNT_OF(letters))];
+            if (op->type == COMMAND_TXN) op->nested = random_txn(prng, depth + 1);
+        }
+    }
+    return txn;
+}
+
+/* Returns whether `a` puts a key that `b` writes, by comparing all pairs. */
+static bool puts_into(const struct txn_op *a, const struct txn_op *b)
+{
+    const struct txn *nested = a->nested != NULL ? a->nested : b->nested;
+    for (uint32_t branch = 0; nested != NULL && branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < nested->ops_count[branch]; i++) {
+            const struct txn_op *op = &nested->ops[branch][i];
+            if (nested == a->nested ? puts_into(op, b) : puts_into(a, op)) return true;
+        }
+    }
+    if (a->type != COMMAND_PUT) return false;
+    if (b->type == COMMAND_DELETE_RANGE) return bytes_are_within(a->key, b->key, b->value);
+    return b->type == COMMAND_PUT && bytes_equal(a->key, b->key);
+}
+
+static bool has_duplicate(const struct txn *txn)
+{
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        const struct txn_op *ops = txn->ops[branch];
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            if (ops[i].nested != NULL && has_duplicate(ops[i].nested)) return true;
+            for (uint32_t j = 0; j < txn->ops_count[branch]; j++) {
+                if (i != j && puts_into(&ops[i], &ops[j])) return true;
+            }
+        }
+    }
+    return false;
+}
+
+Test(txn, duplicates_across_nested_transactions_are_those_of_the_definition)
+{
+    struct prng prng;
+    prng_init(&prng, 1);
+    for (uint32_t i = 0; i < 50000; i++) {
+        struct txn *txn = random_txn(&prng, 1);
+        if (txn_check(txn) != (has_duplicate(txn) ? TXN_WRITES_KEY_TWICE : TXN_VALID))
+            cr_assert_fail("transaction %u", i);
+        txn_destroy(txn);
+    }
+}
+
+Test(txn, nested_transactions_share_the_limits)
+{
+    struct txn *txn = txn_create(0, 3, 3), *nested = with_gets(TXN_COMPOUND_LIST_MAX);
+    txn->ops[TXN_THEN][txn->ops_count[TXN_THEN]++] =
+        (struct txn_op){.type = COMMAND_TXN, .nested = nested};
+    cr_assert_eq(txn_check(txn), TXN_TOO_MANY_ITEMS);
+    nested->ops_count[TXN_THEN]--;
+    cr_assert_eq(txn_check(txn), TXN_VALID);
+    txn_destroy(txn);
+
+    static struct txn_condition conditions[TXN_COMPOUND_LIST_MAX];
+    struct txn compares = {.conditions_count = TXN_COMPOUND_LIST_MAX - 1, .conditions = conditions};
+    struct txn_op ops[4];
+    for (size_t i = 0; i < 4; i++)
+        ops[i] = (struct txn_op){.type = COMMAND_TXN, .nested = &compares};
+    struct txn outer = {.ops_count = {4}, .conditions = conditions, .ops = {ops}};
+    cr_assert_eq(txn_traits(&outer).items_count, TXN_ITEMS_MAX);
+    cr_assert_eq(txn_check(&outer), TXN_VALID);
+    outer.conditions_count = 1;
+    cr_assert_eq(txn_check(&outer), TXN_TOO_MANY_ITEMS);
+}
+
+Test(txn, a_condition_on_a_range_is_the_documented_one_and_read_back)
+{
+    struct buf *buf = sample_compound_txn();
+    assert_is_format_example("compound_txn", buf_bytes(buf));
+    assert_refuses_prefixes(buf_bytes(buf), accepts_txn);
+    struct txn *txn;
+    cr_assert_eq(txn_decode(buf_bytes(buf), &txn), TL_OK);
+    cr_assert(txn->conditions[0].is_range && txn->conditions[0].comparison == TXN_LESS);
+    cr_assert(bytes_equal(txn->conditions[0].end, bytes_of("b")));
+    txn_destroy(txn);
+    buf_release(buf);
+}
+
 /* ---- in a command ---- */
+
+static void assert_is_compound(struct buf *body, bool expected)
+{
+    for (int is_compound = 0; is_compound <= 1; is_compound++) {
+        struct command command = {.type = COMMAND_TXN,
+                                  .value = buf_bytes(body),
+                                  .is_extended = true,
+                                  .is_compound = is_compound};
+        uint32_t formats = is_compound ? FORMATS_COMPOUND : FORMATS_ETCD;
+        struct buf *entry = command_encode(&command);
+        cr_assert_eq(command_required_formats(&command), formats);
+        cr_assert_eq(command_formats(entry_payload(entry)), formats);
+        cr_assert_eq(command_decode(entry_payload(entry), &command) == TL_OK,
+                     is_compound || !expected);
+        buf_release(entry);
+    }
+    buf_release(body);
+}
+
+Test(txn, what_older_versions_cannot_decode_needs_the_flag_compound)
+{
+    struct txn_condition range = {.type = TXN_IF_VERSION, .key = bytes_of("a"), .is_range = true};
+    assert_is_compound(txn_encode(&(struct txn){.conditions_count = 1, .conditions = &range}),
+                       true);
+    for (uint32_t more = 0; more <= 1; more++) {
+        struct txn *txn = with_gets(TXN_LIST_MAX + more);
+        assert_is_compound(txn_encode(txn), more);
+        txn->ops_count[TXN_THEN] = 1 + more;
+        txn->ops[TXN_THEN][0] = (struct txn_op){.type = COMMAND_TXN, .nested = txn_create(0, 0, 0)};
+        assert_is_compound(txn_encode(txn), more);
+        txn_destroy(txn);
+    }
+}
 
 Test(txn, a_command_holds_one_that_decodes_and_no_key)
 {

@@ -34,6 +34,7 @@ static const sample_function samples[] = {
     sample_placement,
     sample_digests,
     sample_txn,
+    sample_compound_txn,
     sample_txn_result,
     sample_leader_transfer,
     sample_leader_transfer_reply,

@@ -189,7 +189,9 @@ struct buf *sample_command(void)
 
 struct txn sample_txn_value(void)
 {
-    struct txn txn = {.conditions_count = 2, .ops_count = {2, 1}};
+    static struct txn_condition conditions[2];
+    static struct txn_op ops[3];
+    const struct txn txn = {2, {2, 1}, conditions, {ops, ops + 2}};
     txn.conditions[0] =
         (struct txn_condition){.type = TXN_IF_REVISION, .number = 41, .key = bytes_of("a")};
     txn.conditions[1] = (struct txn_condition){
@@ -209,6 +211,20 @@ struct buf *sample_txn(void)
 {
     struct txn txn = sample_txn_value();
     return txn_encode(&txn);
+}
+
+struct buf *sample_compound_txn(void)
+{
+    struct txn_condition condition = {.type = TXN_IF_REVISION,
+                                      .comparison = TXN_LESS,
+                                      .number = 41,
+                                      .key = bytes_of("a"),
+                                      .is_range = true,
+                                      .end = bytes_of("b")};
+    struct txn nested = {.conditions_count = 0};
+    struct txn_op ops[] = {{.type = COMMAND_TXN, .nested = &nested},
+                           {.type = COMMAND_PUT, .key = bytes_of("c")}};
+    return txn_encode(&(struct txn){1, {2, 0}, &condition, {ops, NULL}});
 }
 
 struct buf *sample_txn_result(void)

@@ -21,6 +21,7 @@ struct buf *sample_entry(void); /* sealed: index 7, term 2, group 1, previous ha
 struct buf *sample_raft_message(void);
 struct buf *sample_command(void); /* payload only */
 struct buf *sample_txn(void);
+struct buf *sample_compound_txn(void);
 struct buf *sample_txn_result(void);
 struct buf *sample_kv_result(void);
 struct buf *sample_row(void);
@@ -53,7 +54,7 @@ struct buf *sample_snapshot_chunk(void);
 
 /* What the samples are made from. */
 struct raft_message sample_raft_message_value(void); /* owns its entries */
-struct txn sample_txn_value(void);
+struct txn sample_txn_value(void); /* its lists are static, and each call resets them */
 extern const struct txn_result sample_txn_result_value;
 extern const struct command sample_command_value;
 extern const struct kv_result sample_kv_result_value;
