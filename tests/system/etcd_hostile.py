@@ -121,8 +121,8 @@ def bad_protobuf():
                 number = client.begin(fields_of("POST", f"/etcdserverpb.{path}", ("content-type", "application/grpc")), framed(b""))
                 expect_error(GrpcStream(client, "range", number).result(), UNIMPLEMENTED)
             for name in ("range", "watch"):
-                assert client.request("POST", f"/etcdserverpb.{CALLS[name][0]}", framed(b"")).status == 501
-                assert node.request("POST", f"/etcdserverpb.{CALLS[name][0]}", framed(b""),
+                assert client.request("POST", CALLS[name][0], framed(b"")).status == 501
+                assert node.request("POST", CALLS[name][0], framed(b""),
                                     {"Content-Type": "application/grpc"}).status == 501
         is_served(node)
         end(node)

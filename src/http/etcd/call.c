@@ -38,6 +38,15 @@ static const struct method methods[] = {
             serve_time_to_live)},
     {METHOD("/etcdserverpb.Lease/LeaseLeases", "lease/leases", empty, serve_leases)},
     {METHOD("/etcdserverpb.Lease/LeaseLeases", "kv/lease/leases", empty, serve_leases)},
+    {METHOD("/v3lockpb.Lock/Lock", "lock/lock", lock_request, serve_lock)},
+    {METHOD("/v3lockpb.Lock/Unlock", "lock/unlock", unlock_request, serve_unlock)},
+    {METHOD("/v3electionpb.Election/Campaign", "election/campaign", campaign_request,
+            serve_campaign)},
+    {METHOD("/v3electionpb.Election/Proclaim", "election/proclaim", proclaim_request,
+            serve_proclaim)},
+    {METHOD("/v3electionpb.Election/Leader", "election/leader", leader_request, serve_leader)},
+    {METHOD("/v3electionpb.Election/Observe", "election/observe", leader_request, serve_observe)},
+    {METHOD("/v3electionpb.Election/Resign", "election/resign", resign_request, serve_resign)},
     {METHOD("/etcdserverpb.Cluster/MemberList", "cluster/member/list", empty, serve_members),
      .is_public = true},
     {METHOD("/etcdserverpb.Maintenance/Status", "maintenance/status", empty, serve_status)},
@@ -117,7 +126,8 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
     *out_count = 0;
     if (!etcd_is_grpc(exchange)) return NULL;
     /* Count and audit by the gRPC code, because the HTTP status is always 200. */
-    respond_count_error(exchange, grpc_http_status(error.code));
+    /* An election without a leader is no failure of the node. */
+    if (error.code != GRPC_UNKNOWN) respond_count_error(exchange, grpc_http_status(error.code));
     exchange_audit(exchange, grpc_http_status(error.code));
     struct http_field *fields = exchange_alloc(exchange, 2 * sizeof *fields);
     fields[0] = (struct http_field){bytes_of("grpc-status"), bytes_of(codes[error.code])};

@@ -29,6 +29,7 @@ enum {
 
 enum grpc_code {
     GRPC_OK = 0,
+    GRPC_UNKNOWN = 2,
     GRPC_INVALID_ARGUMENT = 3,
     GRPC_NOT_FOUND = 5,
     GRPC_PERMISSION_DENIED = 7,
@@ -45,7 +46,8 @@ struct etcd_error {
     const char *text; /* static; visible ASCII without a percent sign, quote or backslash */
 };
 
-/* Clients compare the texts that begin with "etcdserver: ". X(name, code, text) */
+/* Clients compare the texts that begin with "etcdserver: ", "mutex: " or "election: ". X(name,
+ * code, text) */
 #define ETCD_ERROR_LIST(X)                                                                         \
     X(ETCD_OK, GRPC_OK, "")                                                                        \
     X(ETCD_NO_KEY, GRPC_INVALID_ARGUMENT, "etcdserver: key is not provided")                       \
@@ -70,6 +72,10 @@ struct etcd_error {
     X(ETCD_NOT_EXECUTED, GRPC_UNAVAILABLE, "etcdserver: no leader")                                \
     X(ETCD_UNKNOWN, GRPC_UNAVAILABLE, "etcdserver: request timed out")                             \
     X(ETCD_INVALID_TOKEN, GRPC_UNAUTHENTICATED, "etcdserver: invalid auth token")                  \
+    X(ETCD_SESSION_EXPIRED, GRPC_UNKNOWN, "mutex: session is expired")                             \
+    X(ETCD_NOT_ELECTED, GRPC_UNKNOWN, "election: not leader")                                      \
+    X(ETCD_NONE_ELECTED, GRPC_UNKNOWN, "election: no leader")                                      \
+    X(ETCD_NO_LEADER_KEY, GRPC_UNKNOWN, "the field leader must be provided")                       \
     X(ETCD_BAD_PROTOBUF, GRPC_INVALID_ARGUMENT,                                                    \
       "the body must be one gRPC message with the protobuf request of this call")                  \
     X(ETCD_BAD_JSON, GRPC_INVALID_ARGUMENT,                                                        \
@@ -103,6 +109,8 @@ enum etcd_status {
 struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_status status);
 struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
                                         const struct failure *failure);
+/* Returns whether the client has asked for an error if the cluster has no leader. */
+bool etcd_requires_leader(const struct exchange *exchange);
 int grpc_http_status(enum grpc_code code); /* returns the JSON gateway's status for the code */
 
 /* ---- call.c ---- */
@@ -199,10 +207,11 @@ struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
                                 ProtobufCBinaryData range_end);
 /* Returns whether the caller has the right to the range. If not, it also responds with an error. */
 bool call_authorize(struct etcd_call *call, enum right right, struct key_range range);
-/* Fills in a KeyValue message from a complete row and its decoded header. The message borrows from
- * `key` and `row`. */
-void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes row,
+/* These functions fill in a KeyValue message, which borrows from the arguments. `row` is a complete
+ * row of an event that a watch has delivered. */
+void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes value,
                     const struct row_header *header);
+void key_value_of_event(Etcd__KeyValue *out_message, struct bytes key, struct bytes row);
 
 /* ---- reads.c: the rows of a response ---- */
 
@@ -269,6 +278,13 @@ void serve_revoke(struct etcd_call *call);
 void serve_keep_alive(struct etcd_call *call);
 void serve_time_to_live(struct etcd_call *call);
 void serve_leases(struct etcd_call *call);
+void serve_lock(struct etcd_call *call);
+void serve_unlock(struct etcd_call *call);
+void serve_campaign(struct etcd_call *call);
+void serve_proclaim(struct etcd_call *call);
+void serve_leader(struct etcd_call *call);
+void serve_observe(struct etcd_call *call);
+void serve_resign(struct etcd_call *call);
 void serve_members(struct etcd_call *call);
 void serve_status(struct etcd_call *call);
 void serve_alarm(struct etcd_call *call);

@@ -5,7 +5,7 @@
 /* etcd's Go client retries a write on another endpoint only if the error has this text. */
 #define RETRY_TEXT "there is no connection available"
 
-static bool requires_leader(const struct exchange *exchange)
+bool etcd_requires_leader(const struct exchange *exchange)
 {
     for (size_t i = 0; i < exchange->request.fields_count; i++) {
         if (text_is(exchange->request.fields[i].name, "hasleader")) return true;
@@ -45,7 +45,7 @@ struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_statu
     if (has_written && status == ETCD_RESPONSE_LARGE) status = ETCD_EXECUTED_LARGE;
     struct etcd_error error = errors[status];
     if (status == ETCD_NOT_EXECUTED && etcd_is_grpc(exchange) &&
-        !(requires_leader(exchange) && lacks_leader(exchange->server))) {
+        !(etcd_requires_leader(exchange) && lacks_leader(exchange->server))) {
         error.text = RETRY_TEXT;
     }
     return error;
@@ -84,6 +84,7 @@ int grpc_http_status(enum grpc_code code)
 {
     static const int statuses[] = {
         [GRPC_OK] = 200,
+        [GRPC_UNKNOWN] = 500,
         [GRPC_INVALID_ARGUMENT] = 400,
         [GRPC_NOT_FOUND] = 404,
         [GRPC_PERMISSION_DENIED] = 403,

@@ -41,7 +41,7 @@ bool call_authorize(struct etcd_call *call, enum right right, struct key_range r
                                 : exchange_authorize_range(call->exchange, right, &keys);
 }
 
-void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes row,
+void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes value,
                     const struct row_header *header)
 {
     etcd__key_value__init(out_message);
@@ -49,6 +49,14 @@ void key_value_init(Etcd__KeyValue *out_message, struct bytes key, struct bytes 
     out_message->create_revision = (int64_t)header->create_revision;
     out_message->mod_revision = (int64_t)header->revision;
     out_message->version = (int64_t)header->version;
-    out_message->value = field_of_bytes(row_value(row, header));
+    out_message->value = field_of_bytes(value);
     out_message->lease = (int64_t)header->expiry.lease;
+}
+
+void key_value_of_event(Etcd__KeyValue *out_message, struct bytes key, struct bytes row)
+{
+    struct row_header header;
+    enum tl_err err = row_decode(row, true, &header);
+    TL_ASSERT(err == TL_OK); /* the node has checked the event */
+    key_value_init(out_message, key, row_value(row, &header), &header);
 }

@@ -133,7 +133,7 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
     reads->matched_count++;
     if (is_page_full(reads)) return true;
     Etcd__KeyValue message;
-    key_value_init(&message, key, row, &header);
+    key_value_init(&message, key, row_value(row, &header), &header);
     if (!reads_values(request)) {
         message.value.len = 0;
     } else {

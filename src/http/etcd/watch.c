@@ -171,14 +171,6 @@ static void resume(struct etcd_watch *watch)
     if (node_watch_resume(server->node, &watch->node_watch)) pump_wake(server->pump);
 }
 
-static void init_row(Etcd__KeyValue *out_message, struct bytes key, struct bytes row)
-{
-    struct row_header header;
-    enum tl_err err = row_decode(row, true, &header);
-    TL_ASSERT(err == TL_OK); /* the node has checked the event */
-    key_value_init(out_message, key, row, &header);
-}
-
 static void add_event(struct text *text, enum encoding encoding, const struct event *event)
 {
     Etcd__KeyValue row = ETCD__KEY_VALUE__INIT;
@@ -186,14 +178,14 @@ static void add_event(struct text *text, enum encoding encoding, const struct ev
     Etcd__Event message = ETCD__EVENT__INIT;
     message.kv = &row;
     if (event->row.count > 0) {
-        init_row(&row, event->key, event->row);
+        key_value_of_event(&row, event->key, event->row);
     } else {
         message.type = ETCD__EVENT__TYPE__DELETE;
         row.key = field_of_bytes(event->key);
         row.mod_revision = (int64_t)event->revision;
     }
     if (event->previous.count > 0) {
-        init_row(&previous, event->key, event->previous);
+        key_value_of_event(&previous, event->key, event->previous);
         message.prev_kv = &previous;
     }
     message_add_element(text, encoding, FIELD_EVENTS, &message.base);

@@ -62,6 +62,9 @@ static void stop_waiting(struct exchange *exchange)
     case EXCHANGE_CHUNK:
         node_chunk_read_cancel(node, &exchange->chunk);
         return;
+    case EXCHANGE_HANDLING:
+        exchange->on_cancel(exchange);
+        return;
     case EXCHANGE_AWAITING_CLUSTER:
     case EXCHANGE_SLEEPING:
     case EXCHANGE_PAUSED:
@@ -122,6 +125,13 @@ void exchange_cancel(struct exchange *exchange)
     stop_waiting(exchange);
     exchange_wait_end(exchange);
     respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+}
+
+void exchange_on_client_gone(struct exchange *exchange)
+{
+    exchange->is_client_gone = true;
+    if (exchange->stream != NULL) stream_on_client_gone(exchange);
+    if (exchange->is_unlimited) exchange_cancel(exchange);
 }
 
 bool exchange_accepts(const struct exchange *exchange, const char *media_type)

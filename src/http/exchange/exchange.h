@@ -265,7 +265,7 @@ struct http_request {
 struct http_protocol {
     /* Sends the status and exchange->response_fields. With a content_length of SIZE_MAX the
      * response has no Content-Length, and has a body only if exchange->stream is set. The protocol
-     * then calls stream_on_client_gone() if the client disconnects during the stream. */
+     * then calls exchange_on_client_gone() if the client disconnects during the stream. */
     void (*begin)(struct exchange *exchange, int status, size_t content_length);
     /* Sends a piece of the body. Unless the piece is the last one, the protocol calls
      * respond_on_sent() in a later turn. The piece stays valid until then, and may be empty or
@@ -379,6 +379,7 @@ enum exchange_waiting {
     EXCHANGE_TRANSFERRING,
     EXCHANGE_LOG,
     EXCHANGE_CHUNK,
+    EXCHANGE_HANDLING, /* the handler's own operations, which on_cancel aborts */
     EXCHANGE_AWAITING_CLUSTER,
     EXCHANGE_SLEEPING,
     EXCHANGE_PAUSED
@@ -447,6 +448,8 @@ struct exchange {
 
     /* The operation that the exchange waits for, and the state of its handler. */
     enum exchange_waiting waiting;
+    bool is_unlimited;   /* true if the wait has no deadline */
+    bool is_client_gone; /* true after exchange_on_client_gone() */
     enum command_type command_type;
     const struct txn *txn;
     struct txn_response *txn_response;
@@ -488,6 +491,7 @@ struct exchange {
     exchange_on_chunk on_chunk;
     exchange_on_fetched on_fetched;
     exchange_on_counted on_counted;
+    exchange_on_resume on_cancel; /* the callback that aborts EXCHANGE_HANDLING */
 };
 
 /* ---- shared.c: what the exchanges of a server share ---- */
@@ -592,6 +596,8 @@ void exchange_init(struct exchange *exchange, struct http_server *server,
 void exchange_deinit(struct exchange *exchange);
 /* Ends a wait for the node with a 429 response, because the connection is being closed. */
 void exchange_cancel(struct exchange *exchange);
+/* Ends a stream or an unlimited wait, because the connection is ending. Other requests continue. */
+void exchange_on_client_gone(struct exchange *exchange);
 /* Returns whether an Accept header names the media type. */
 bool exchange_accepts(const struct exchange *exchange, const char *media_type);
 /* Returns whether the request comes from a browser that opens a page. */
@@ -634,8 +640,8 @@ void exchanges_wake_later(struct http_server *server);
  * exchanges are left for the next turn. */
 bool exchanges_resume(struct http_server *server);
 
-/* The files of this folder use these functions to start and end operations of the node. The first
- * call of exchange_deadline() starts the request's timeout. */
+/* These functions start and end operations of the node. Handlers use them only for
+ * EXCHANGE_HANDLING. The first call of exchange_deadline() starts the request's timeout. */
 uint64_t exchange_deadline(struct exchange *exchange);
 void exchange_wait_begin(struct exchange *exchange, enum exchange_waiting waiting);
 void exchange_wait_end(struct exchange *exchange);

@@ -259,14 +259,14 @@ void http2_session_open(struct connection *connection, struct bytes received)
 
 /* ---- turns ---- */
 
-/* Ends the streamed responses, which would otherwise never end. A call with a streamed request body
- * is ended by its own handler. */
+/* Ends the streamed responses and unlimited waits, which would otherwise never end. A call with a
+ * streamed request body is ended by its own handler. */
 static void end_streams(struct http2_session *session)
 {
     for (h2o_linklist_t *link = session->calls.next; link != &session->calls; link = link->next) {
         struct http2_call *call = TL_CONTAINER_OF(link, struct http2_call, link);
         if (call->state != CALL_SERVED || call->is_streamed) continue;
-        if (call->exchange.stream != NULL) stream_on_client_gone(&call->exchange);
+        exchange_on_client_gone(&call->exchange);
     }
 }
 

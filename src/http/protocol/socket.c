@@ -102,14 +102,14 @@ static bool read_once(struct connection *connection)
 }
 
 /* Reading stops only if more bytes arrive before the response is sent. They are left in the socket,
- * because the request points into h2o's buffer, which may move when it grows. During a stream any
- * input means that the client has disconnected, because no further request would get a response. */
+ * because the request points into h2o's buffer, which may move when it grows. During a stream or an
+ * unlimited wait any input means that the client has disconnected, because no further request would
+ * get a response. */
 void http_socket_read(struct connection *connection, uint64_t deadline_ns)
 {
     if (!h2o_socket_is_reading(connection->socket)) {
         (void)uv_read_stop((uv_stream_t *)&connection->tcp); /* always succeeds */
-        struct exchange *exchange = connection->exchange;
-        if (exchange != NULL && exchange->stream != NULL) stream_on_client_gone(exchange);
+        if (connection->exchange != NULL) exchange_on_client_gone(connection->exchange);
         return;
     }
     bool is_new_stranger = !connection->has_received && admission_contains(&connection->stranger);

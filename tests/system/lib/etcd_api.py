@@ -21,20 +21,27 @@ NOT_EXECUTED = ("etcdserver: no leader", "there is no connection available")
 
 # Each call has its paths in gRPC and in the gateway, and the types of its request and its response.
 CALLS = {
-    "range": ("KV/Range", "kv/range", "RangeRequest", "RangeResponse"),
-    "put": ("KV/Put", "kv/put", "PutRequest", "PutResponse"),
-    "delete": ("KV/DeleteRange", "kv/deleterange", "DeleteRequest", "DeleteResponse"),
-    "txn": ("KV/Txn", "kv/txn", "TxnRequest", "TxnResponse"),
-    "compact": ("KV/Compact", "kv/compaction", "CompactRequest", "HeaderResponse"),
-    "watch": ("Watch/Watch", "watch", "WatchRequest", "WatchResponse"),
-    "grant": ("Lease/LeaseGrant", "lease/grant", "GrantRequest", "LeaseResponse"),
-    "keepalive": ("Lease/LeaseKeepAlive", "lease/keepalive", "LeaseId", "LeaseResponse"),
-    "revoke": ("Lease/LeaseRevoke", "lease/revoke", "LeaseId", "HeaderResponse"),
-    "timetolive": ("Lease/LeaseTimeToLive", "lease/timetolive", "TimeToLiveRequest", "TimeToLiveResponse"),
-    "leases": ("Lease/LeaseLeases", "lease/leases", "Empty", "LeasesResponse"),
-    "members": ("Cluster/MemberList", "cluster/member/list", "Empty", "MembersResponse"),
-    "status": ("Maintenance/Status", "maintenance/status", "Empty", "StatusResponse"),
-    "authenticate": ("Auth/Authenticate", "auth/authenticate", "AuthenticateRequest", "AuthenticateResponse"),
+    "range": ("/etcdserverpb.KV/Range", "kv/range", "RangeRequest", "RangeResponse"),
+    "put": ("/etcdserverpb.KV/Put", "kv/put", "PutRequest", "PutResponse"),
+    "delete": ("/etcdserverpb.KV/DeleteRange", "kv/deleterange", "DeleteRequest", "DeleteResponse"),
+    "txn": ("/etcdserverpb.KV/Txn", "kv/txn", "TxnRequest", "TxnResponse"),
+    "compact": ("/etcdserverpb.KV/Compact", "kv/compaction", "CompactRequest", "HeaderResponse"),
+    "watch": ("/etcdserverpb.Watch/Watch", "watch", "WatchRequest", "WatchResponse"),
+    "grant": ("/etcdserverpb.Lease/LeaseGrant", "lease/grant", "GrantRequest", "LeaseResponse"),
+    "keepalive": ("/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", "LeaseId", "LeaseResponse"),
+    "revoke": ("/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", "LeaseId", "HeaderResponse"),
+    "timetolive": ("/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", "TimeToLiveRequest", "TimeToLiveResponse"),
+    "leases": ("/etcdserverpb.Lease/LeaseLeases", "lease/leases", "Empty", "LeasesResponse"),
+    "members": ("/etcdserverpb.Cluster/MemberList", "cluster/member/list", "Empty", "MembersResponse"),
+    "status": ("/etcdserverpb.Maintenance/Status", "maintenance/status", "Empty", "StatusResponse"),
+    "authenticate": ("/etcdserverpb.Auth/Authenticate", "auth/authenticate", "AuthenticateRequest", "AuthenticateResponse"),
+    "lock": ("/v3lockpb.Lock/Lock", "lock/lock", "LockRequest", "LockResponse"),
+    "unlock": ("/v3lockpb.Lock/Unlock", "lock/unlock", "UnlockRequest", "HeaderResponse"),
+    "campaign": ("/v3electionpb.Election/Campaign", "election/campaign", "CampaignRequest", "CampaignResponse"),
+    "proclaim": ("/v3electionpb.Election/Proclaim", "election/proclaim", "ProclaimRequest", "HeaderResponse"),
+    "leader": ("/v3electionpb.Election/Leader", "election/leader", "LeaderRequest", "LeaderResponse"),
+    "observe": ("/v3electionpb.Election/Observe", "election/observe", "LeaderRequest", "LeaderResponse"),
+    "resign": ("/v3electionpb.Election/Resign", "election/resign", "ResignRequest", "HeaderResponse"),
 }
 STREAMS = ("watch", "keepalive")
 
@@ -221,7 +228,7 @@ class Grpc(Calls, Client):
         self.sock.close()
 
     def fields(self, name):
-        return fields_of("POST", f"/etcdserverpb.{CALLS[name][0]}", ("content-type", "application/grpc"), ("te", "trailers"),
+        return fields_of("POST", CALLS[name][0], ("content-type", "application/grpc"), ("te", "trailers"),
                          *self.metadata)
 
     def send_data(self, number, data):
@@ -280,6 +287,9 @@ class Gateway(Calls):
         """The bytes need not be JSON. `status` gets the HTTP status."""
         connection = self.connections[0]
         connection.request("POST", f"/v3/{CALLS[name][1]}", body, self.headers)
+        return self.receive(name, connection)
+
+    def receive(self, name, connection):
         response = connection.getresponse()
         self.status, document = response.status, json.load(response)
         if self.status != 200:
@@ -292,9 +302,13 @@ class Gateway(Calls):
         return self.open_body(name, b"\n".join(map(to_json, requests)))
 
     def open_body(self, name, body):
+        return GatewayStream(self.send(name, body), name)
+
+    def send(self, name, body):
+        """Returns a new connection on which the request has been sent."""
         self.connections.append(self.node.connection(TIMEOUT))
         self.connections[-1].request("POST", f"/v3/{CALLS[name][1]}", body, self.headers)
-        return GatewayStream(self.connections[-1], name)
+        return self.connections[-1]
 
     def call_once(self, name, request):
         return self.post(name, to_json(request))

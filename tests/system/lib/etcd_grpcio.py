@@ -12,7 +12,7 @@ from lib.secured import TIMEOUT
 
 # Each call has its path, and the types of its request and its response.
 METHODS = {
-    **{name: (f"/etcdserverpb.{path}", request, response) for name, (path, _, request, response) in CALLS.items()},
+    **{name: (path, request, response) for name, (path, _, request, response) in CALLS.items()},
     "defragment": ("/etcdserverpb.Maintenance/Defragment", "Empty", "HeaderResponse"),
     "health": ("/grpc.health.v1.Health/Check", "HealthRequest", "HealthResponse"),
     "health_watch": ("/grpc.health.v1.Health/Watch", "HealthRequest", "HealthResponse"),

@@ -1,0 +1,214 @@
+/* queue.c - searches and watches the queue of a lock or an election.
+ *
+ * A search reads the keys in pages, and then the row of the first key or of the own key. The pages
+ * may have different revisions. That is harmless, because a key that is older than the search can
+ * only disappear: if it still exists when the row is read, it was on one of the pages.
+ */
+
+#include "queue.h"
+
+static struct http_server *server_of(const struct queue *queue)
+{
+    return queue->call->exchange->server;
+}
+
+static void set_key(struct queue_key *out_key, struct bytes key)
+{
+    memcpy(out_key->data, key.data, key.count);
+    out_key->count = key.count;
+}
+
+bool queue_init(struct queue *queue, struct etcd_call *call, ProtobufCBinaryData name,
+                enum right right, size_t state_bytes)
+{
+    struct exchange *exchange = call->exchange;
+    if (name.len + 1 + QUEUE_LEASE_DIGITS_MAX > KEY_BYTES_MAX) {
+        call_fail(call, ETCD_TOO_LARGE);
+        return false;
+    }
+    size_t count = name.len + 1;
+    uint8_t *bounds = exchange_alloc(exchange, 2 * count);
+    if (name.len > 0) {
+        memcpy(bounds, name.data, name.len);
+        memcpy(bounds + count, name.data, name.len);
+    }
+    bounds[name.len] = '/';
+    bounds[count + name.len] = '/' + 1;
+    queue->call = call;
+    queue->range = (struct key_range){.start = bytes_make(bounds, count),
+                                      .end = bytes_make(bounds + count, count)};
+    const struct scan_range keys = {.start = queue->range.start, .end = queue->range.end};
+    if (!exchange_authorize_range(exchange, right, &keys)) return false;
+    size_t held_bytes = 0;
+    if (call_hold(call, &held_bytes, state_bytes)) return true;
+    call_fail(call, ETCD_OVERLOADED);
+    return false;
+}
+
+enum refusal queue_check_caller(const struct queue *queue)
+{
+    const struct scan_range keys = {.start = queue->range.start, .end = queue->range.end};
+    return exchange_check_again(queue->call->exchange, &keys);
+}
+
+void queue_stop(struct queue *queue)
+{
+    struct node *node = server_of(queue)->node;
+    if (queue->is_fetching) node_fetch_cancel(node, &queue->fetch);
+    queue->is_fetching = queue->is_watching = false;
+    node_watch_close(node, &queue->watch);
+}
+
+/* ---- searching ---- */
+
+static void on_fetched(struct node_fetch *fetch, enum tl_err err,
+                       const struct fetch_result *result);
+
+static void start_fetch(struct queue *queue, struct fetch fetch)
+{
+    struct http_server *server = server_of(queue);
+    fetch.group = NODE_DATA_GROUP;
+    queue->fetch = (struct node_fetch){
+        .fetch = fetch,
+        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
+        .is_patient = queue->is_patient,
+        .on_done = on_fetched,
+    };
+    enum tl_err err = node_fetch(server->node, &queue->fetch);
+    queue->is_fetching = err == TL_OK;
+    pump_wake(server->pump);
+    if (err != TL_OK) queue->on_failed(queue, err);
+}
+
+static void fetch_page(struct queue *queue)
+{
+    start_fetch(queue, (struct fetch){.kind = FETCH_PAGE,
+                                      .prefix = queue->range.start,
+                                      .after = queue_key_bytes(&queue->after),
+                                      .has_no_values = true,
+                                      .rows_max = FETCH_ROWS_MAX});
+}
+
+void queue_search(struct queue *queue)
+{
+    queue_stop(queue);
+    queue->begin_revision = TL_MAX(queue->position, call_revision(queue->call));
+    queue->found.count = queue->after.count = 0;
+    fetch_page(queue);
+}
+
+/* Returns whether a key with this create revision is a better result than the one found so far. */
+static bool is_better(const struct queue *queue, uint64_t create_revision)
+{
+    bool is_first = queue->found.count == 0;
+    if (queue->own.count == 0) return is_first || create_revision < queue->found_create_revision;
+    return create_revision < queue->own_create_revision &&
+           (is_first || create_revision > queue->found_create_revision);
+}
+
+static void take_page(struct queue *queue, const struct fetch_result *result)
+{
+    struct reader rows = reader_make(result->rows);
+    struct bytes key, content_type, value;
+    struct row_header header;
+    while (fetch_row_next(&rows, &key, &header, &content_type, &value)) {
+        set_key(&queue->after, key);
+        if (!is_better(queue, header.create_revision)) continue;
+        set_key(&queue->found, key);
+        queue->found_create_revision = header.create_revision;
+        queue->position = result->revision;
+    }
+    const struct queue_key *wanted = queue->own.count > 0 ? &queue->own : &queue->found;
+    if (!result->is_last) {
+        fetch_page(queue);
+    } else if (wanted->count > 0) {
+        start_fetch(queue, (struct fetch){.kind = FETCH_ROW, .key = queue_key_bytes(wanted)});
+    } else {
+        queue->position = queue->begin_revision;
+        queue->on_found(queue, result->revision, NULL);
+    }
+}
+
+/* Ends the search, or repeats it if the row shows that the pages may have been misleading. */
+static void take_row(struct queue *queue, const struct fetch_result *result)
+{
+    struct reader rows = reader_make(result->rows);
+    struct bytes key, content_type, value;
+    struct row_header header = {.create_revision = 0};
+    bool exists = fetch_row_next(&rows, &key, &header, &content_type, &value);
+    bool is_confirmed;
+    if (queue->own.count > 0) {
+        is_confirmed = !exists || header.create_revision == queue->own_create_revision;
+        queue->own_create_revision = header.create_revision;
+    } else {
+        is_confirmed = exists && header.create_revision <= queue->begin_revision;
+        queue->position = result->revision;
+    }
+    if (!is_confirmed) {
+        queue_search(queue);
+        return;
+    }
+    Etcd__KeyValue row;
+    if (exists) key_value_init(&row, key, value, &header);
+    queue->on_found(queue, result->revision, exists ? &row : NULL);
+}
+
+static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
+{
+    struct queue *queue = TL_CONTAINER_OF(fetch, struct queue, fetch);
+    queue->is_fetching = false;
+    if (!fetch_has_result(err)) {
+        queue->on_failed(queue, err);
+    } else if (fetch->fetch.kind == FETCH_PAGE) {
+        take_page(queue, result);
+    } else {
+        take_row(queue, result);
+    }
+}
+
+/* ---- watching ---- */
+
+static void on_events(struct node_watch *watch, uint32_t place, struct bytes events)
+{
+    struct queue *queue = TL_CONTAINER_OF(watch, struct queue, watch);
+    queue->position = node_watch_position(server_of(queue)->node, watch, place);
+    queue->on_events(queue, events);
+}
+
+static void on_end(struct node_watch *watch, enum tl_err err)
+{
+    struct queue *queue = TL_CONTAINER_OF(watch, struct queue, watch);
+    queue->is_watching = false;
+    if (err == TL_ERR_COMPACTED) {
+        queue_search(queue);
+    } else {
+        queue->on_failed(queue, err);
+    }
+}
+
+void queue_watch(struct queue *queue)
+{
+    queue->watch = (struct node_watch){
+        .filter = {.start = queue->range.start,
+                   .end = queue->range.end,
+                   .has_no_values = queue->own.count > 0},
+        .first_group = NODE_DATA_GROUP,
+        .groups_count = 1,
+        .on_events = on_events,
+        .on_end = on_end,
+    };
+    if (queue->found.count > 0) {
+        event_filter_set_key(&queue->watch.filter, queue_key_bytes(&queue->found),
+                             queue->watch_end);
+    }
+    enum tl_err err = node_watch_open(server_of(queue)->node, &queue->watch, &queue->position);
+    queue->is_watching = err == TL_OK;
+    if (err != TL_OK) queue->on_failed(queue, err);
+}
+
+void queue_resume(struct queue *queue)
+{
+    struct http_server *server = server_of(queue);
+    if (queue->is_watching && node_watch_resume(server->node, &queue->watch))
+        pump_wake(server->pump);
+}
