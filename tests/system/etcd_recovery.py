@@ -11,9 +11,9 @@ import shutil
 import signal
 import time
 
-from etcd_differential import running_etcd
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.etcd_api import NOT_EXECUTED, UNAVAILABLE, Gateway, Grpc, message_of, prefix
+from lib.etcd_server import running_etcd
 from lib.secured import run
 from lib.shim import Shim
 

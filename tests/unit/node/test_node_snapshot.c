@@ -285,6 +285,27 @@ Test(node_snapshot, a_leader_that_is_deposed_half_way_goes_on_sending)
     cluster_destroy(scene.cluster);
 }
 
+static bool lags_until_half_way(void *context)
+{
+    const struct scene *scene = context;
+    cr_assert_neq(node_lag(scene->cluster->sites[scene->away].node, NODE_DATA_GROUP),
+                  NODE_LAG_SMALL);
+    return is_half_way(context);
+}
+
+Test(node_snapshot, a_replica_that_needs_a_snapshot_is_known_to_lag)
+{
+    struct scene scene = isolate_and_compact();
+    const struct node *away = scene.cluster->sites[scene.away].node;
+    cluster_heal(scene.cluster);
+    cr_assert(cluster_run(scene.cluster, 10 * CLUSTER_S, lags_until_half_way, &scene));
+    cr_assert_eq(node_lag(away, NODE_DATA_GROUP), NODE_LAG_LARGE);
+    assert_level(&scene);
+    cluster_pass(scene.cluster, 200 * CLUSTER_MS);
+    cr_assert_eq(node_lag(away, NODE_DATA_GROUP), NODE_LAG_SMALL);
+    cluster_destroy(scene.cluster);
+}
+
 static bool is_received(void *context)
 {
     const struct scene *scene = context;
