@@ -147,7 +147,8 @@ def wake_one_at_a_time(node, client):
         for lease, call in zip([holder] + leases, calls):
             client.must("revoke", ID=lease)
             assert "key" in call.result()
-        assert node.metrics()["trilith_watch_messages_total"] - before[0] == len(leases)
+        # The holder's keys are deleted in two revisions, each of which may wake the first waiter.
+        assert node.metrics()["trilith_watch_messages_total"] - before[0] <= len(leases) + 1
         assert client.must("status")["raftIndex"] - before[1] < 2 * len(leases)
 
 
@@ -214,6 +215,15 @@ def failures():
             for lease, call in zip(leases, (repeated, last)):
                 client.must("unlock", key=key_of(b"m", lease))
                 assert "key" in call.result()
+
+            # A call is cancelled while its put cannot be committed.
+            second.pause()
+            with Grpc(first) as lost:
+                start_lock(lost, b"early", leases[0])
+                wait_for(lambda: first.metrics()["trilith_http_waiting"] > 0, PATIENCE, "the call")
+            wait_for(lambda: first.metrics()["trilith_http_waiting"] == 0, PATIENCE, "the cancellation")
+            second.resume()
+            assert client.must("lock", name=b"early", lease=leases[1])["key"] == key_of(b"early", leases[1])
 
             # The cancellation of a call must not delete the key that a later call has written.
             with Grpc(first) as lost:

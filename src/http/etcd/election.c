@@ -16,54 +16,95 @@
 #include "queue.h"
 
 #define DEFAULT_TTL_S 60u /* the TTL of the lease that a contender without a lease gets */
+#define WITHDRAWALS_MAX \
+    24u /* the limit of attempts to delete a key, each with the request timeout */
 
 /* ---- Lock and Campaign ---- */
 
-struct contender {
-    struct queue queue;
-    uint64_t put_revision;
-    bool is_withdrawable; /* true if the key is new, or is known not to hold the lock */
+/* The writes of a contender's key. A ticket outlives a call that is cancelled, and possibly the
+ * server, until the key has been withdrawn. */
+struct ticket {
+    struct node_write write;
+    struct node *node;
+    struct pump *pump;
+    uint64_t timeout_ns;
+    struct contender *contender; /* NULL after the call has ended */
+    bool is_writing;
+    uint32_t withdrawals_count;
+    struct queue_key key;
+    uint64_t revision; /* the revision of the put; 0 until its result has arrived */
+    bool is_new;       /* true if the put has created the key */
+    /* the key before the own key at the last search, if any, and its create revision */
+    struct queue_key predecessor;
+    uint64_t predecessor_revision;
 };
 
-static void on_withdrawn(struct node_write *write, enum tl_err err, const struct kv_result *result)
+struct contender {
+    struct queue queue;
+    struct ticket *ticket; /* owned until withdraw() */
+};
+
+static void on_ticket_written(struct node_write *write, enum tl_err err,
+                              const struct kv_result *result);
+
+static enum tl_err write_ticket(struct ticket *ticket, struct command *command)
 {
-    (void)err; /* after a failure, the key is deleted with its lease */
-    (void)result;
-    free(write);
+    command->origin = node_self(ticket->node);
+    ticket->write = (struct node_write){
+        .group = NODE_DATA_GROUP,
+        .entry = command_encode(command),
+        .deadline_ns = http_now_ns() + ticket->timeout_ns,
+        .is_keyed = ticket->contender == NULL, /* a withdrawal may be repeated */
+        .is_patient = ticket->contender == NULL,
+        .on_done = on_ticket_written,
+    };
+    enum tl_err err = node_write(ticket->node, &ticket->write);
+    ticket->is_writing = err == TL_OK;
+    if (ticket->is_writing) {
+        pump_wake(ticket->pump);
+    } else {
+        buf_release(ticket->write.entry);
+    }
+    return err;
 }
 
-/* Ends the wait, and deletes the contender's key in the background. The key stays if a repetition
- * of the call has written it again, because that call may already hold the lock. The key also stays
- * if the node stops, so that the client keeps its place when it repeats the call on another
- * node. */
+/* Deletes the key of a call that has ended, and then frees the ticket. Another call with the same
+ * lease may hold the lock. So the key stays if a later call has written it, or if an earlier call
+ * has created it and the predecessor has left. The key also stays if the node stops, so that the
+ * client keeps its place when it repeats the call on another node. */
+static void delete_key(struct ticket *ticket)
+{
+    struct txn_op op = {.type = COMMAND_DELETE, .key = queue_key_bytes(&ticket->key)};
+    struct txn_condition conditions[] = {
+        {.type = TXN_IF_REVISION, .key = op.key, .number = ticket->revision},
+        {.type = TXN_IF_CREATE_REVISION,
+         .key = queue_key_bytes(&ticket->predecessor),
+         .number = ticket->predecessor_revision},
+    };
+    const struct txn txn = {.conditions_count = ticket->is_new ? 1 : 2,
+                            .conditions = conditions,
+                            .ops_count[TXN_THEN] = 1,
+                            .ops[TXN_THEN] = &op};
+    if ((ticket->is_new || ticket->predecessor.count > 0) &&
+        ticket->withdrawals_count++ < WITHDRAWALS_MAX) {
+        struct buf *encoded = txn_encode(&txn);
+        struct command command = {
+            .type = COMMAND_TXN, .is_extended = true, .value = buf_bytes(encoded)};
+        (void)write_ticket(ticket, &command); /* is_writing shows the outcome */
+        buf_release(encoded);
+    }
+    if (!ticket->is_writing) free(ticket);
+}
+
+/* Ends the wait of a call, and deletes its key in the background. */
 static void withdraw(struct exchange *exchange)
 {
     struct contender *contender = exchange->etcd_call->state;
-    struct http_server *server = exchange->server;
+    struct ticket *ticket = TL_TAKE(&contender->ticket);
     queue_stop(&contender->queue);
-    if (!contender->is_withdrawable || server->state != SERVER_OPEN) return;
-    const struct command command = {
-        .type = COMMAND_DELETE,
-        .origin = node_self(server->node),
-        .key = queue_key_bytes(&contender->queue.own),
-        .condition = CONDITION_REVISION,
-        .condition_revision = contender->put_revision,
-    };
-    struct node_write *write = malloc(sizeof *write);
-    TL_ASSERT(write != NULL);
-    *write = (struct node_write){
-        .group = NODE_DATA_GROUP,
-        .entry = command_encode(&command),
-        .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
-        .is_keyed = true,
-        .is_patient = true,
-        .on_done = on_withdrawn,
-    };
-    if (node_write(server->node, write) != TL_OK) {
-        buf_release(write->entry);
-        free(write);
-    }
-    pump_wake(server->pump);
+    ticket->contender = NULL;
+    if (exchange->server->state != SERVER_OPEN) ticket->withdrawals_count = WITHDRAWALS_MAX;
+    if (!ticket->is_writing) delete_key(ticket);
 }
 
 static void fail_contender(struct queue *queue, const struct failure *failure)
@@ -120,7 +161,10 @@ static void on_own_key_found(struct queue *queue, uint64_t revision, Etcd__KeyVa
     struct contender *contender = call->state;
     enum refusal refusal = queue_check_caller(queue);
     bool must_wait = own != NULL && queue->found.count > 0;
-    contender->is_withdrawable |= must_wait;
+    if (must_wait) {
+        contender->ticket->predecessor = queue->found;
+        contender->ticket->predecessor_revision = queue->found_create_revision;
+    }
     if (refusal != REFUSAL_NONE) {
         fail_contender(queue, failure_of_refusal(refusal));
     } else if (must_wait) {
@@ -128,6 +172,7 @@ static void on_own_key_found(struct queue *queue, uint64_t revision, Etcd__KeyVa
         queue_watch(queue);
         queue_resume(queue);
     } else {
+        free(TL_TAKE(&contender->ticket));
         exchange_wait_end(call->exchange);
         if (own != NULL) {
             respond_acquired(call, revision, own);
@@ -143,21 +188,47 @@ static void on_predecessor_changed(struct queue *queue, struct bytes events)
     queue_search(queue);
 }
 
-static void on_key_put(struct etcd_call *call, const struct kv_result *result)
+static void on_key_put(struct contender *contender, enum tl_err err, const struct kv_result *result)
 {
-    struct contender *contender = call->state;
-    contender->put_revision = contender->queue.own_create_revision = result->revision;
-    contender->is_withdrawable = result->status == KV_CREATED;
-    call->exchange->on_cancel = withdraw;
-    exchange_wait_begin(call->exchange, EXCHANGE_HANDLING);
-    queue_search(&contender->queue);
+    struct queue *queue = &contender->queue;
+    if (err != TL_OK) {
+        fail_contender(queue, failure_of_err(err));
+    } else if (contender->ticket->revision == 0) {
+        withdraw(queue->call->exchange);
+        exchange_wait_end(queue->call->exchange);
+        call_fail(queue->call, result->status == KV_NO_LEASE ? ETCD_NO_LEASE : ETCD_DENIED);
+    } else {
+        queue->call->has_written = true;
+        queue->own_create_revision = result->revision;
+        queue_search(queue);
+    }
+}
+
+static void on_ticket_written(struct node_write *write, enum tl_err err,
+                              const struct kv_result *result)
+{
+    struct ticket *ticket = TL_CONTAINER_OF(write, struct ticket, write);
+    ticket->is_writing = false;
+    if (err == TL_OK && (result->status == KV_CREATED || result->status == KV_REPLACED)) {
+        ticket->revision = result->revision;
+        ticket->is_new = result->status == KV_CREATED;
+    }
+    if (ticket->contender != NULL) {
+        on_key_put(ticket->contender, err, result);
+    } else if (err == TL_OK && ticket->withdrawals_count > 0) {
+        free(ticket);
+    } else {
+        delete_key(ticket);
+    }
 }
 
 /* Writes the key even if it exists, which keeps its place in the queue but prevents the withdrawal
  * by an earlier call. */
 static void put_key(struct etcd_call *call, int64_t lease)
 {
-    struct queue *queue = &((struct contender *)call->state)->queue;
+    struct exchange *exchange = call->exchange;
+    struct contender *contender = call->state;
+    struct queue *queue = &contender->queue;
     struct bytes prefix = queue->range.start;
     char digits[QUEUE_LEASE_DIGITS_MAX + 1];
     size_t count = (size_t)snprintf(digits, sizeof digits, "%s%" PRIx64, lease < 0 ? "-" : "",
@@ -168,11 +239,23 @@ static void put_key(struct etcd_call *call, int64_t lease)
     struct command command = {.type = COMMAND_PUT,
                               .key = queue_key_bytes(&queue->own),
                               .is_timed = true,
-                              .lease = (uint64_t)lease};
+                              .lease = (uint64_t)lease,
+                              .caller = exchange_caller_name(exchange),
+                              .is_admin = exchange_is_admin(exchange)};
     if (call->request_type == &etcd__campaign_request__descriptor) {
         command.value = bytes_of_field(((const Etcd__CampaignRequest *)call->request)->value);
     }
-    call_write(call, &command, on_key_put);
+    contender->ticket = malloc(sizeof *contender->ticket);
+    TL_ASSERT(contender->ticket != NULL);
+    *contender->ticket = (struct ticket){.node = exchange->server->node,
+                                         .pump = exchange->server->pump,
+                                         .timeout_ns = exchange->server->options.request_timeout_ns,
+                                         .contender = contender,
+                                         .key = queue->own};
+    exchange->on_cancel = withdraw;
+    exchange_wait_begin(exchange, EXCHANGE_HANDLING);
+    enum tl_err err = write_ticket(contender->ticket, &command);
+    if (err != TL_OK) fail_contender(queue, failure_of_err(err));
 }
 
 static void on_lease_granted(struct etcd_call *call, const struct kv_result *result)
@@ -188,7 +271,13 @@ static void contend(struct etcd_call *call, ProtobufCBinaryData name, int64_t le
                                               .on_events = on_predecessor_changed,
                                               .on_failed = on_contender_failed}};
     call->state = contender;
-    if (!queue_init(&contender->queue, call, name, RIGHT_WRITE, sizeof *contender)) return;
+    if (!queue_init(&contender->queue, call, name, RIGHT_WRITE,
+                    sizeof *contender + sizeof(struct ticket)))
+        return;
+    if (node_formats(call->exchange->server->node) < FORMATS_ETCD) {
+        respond_refusal(call->exchange, REFUSAL_NOT_ENABLED);
+        return;
+    }
     if (lease != 0) {
         put_key(call, lease);
         return;

@@ -40,8 +40,8 @@ struct queue {
     struct etcd_call *call;
     struct key_range range;
     struct queue_key found; /* the first key, or the key before the own key */
-    /* These fields are private. */
     uint64_t found_create_revision;
+    /* These fields are private. */
     uint64_t position;       /* the revision after which a watch begins */
     uint64_t begin_revision; /* a revision from before the search */
     struct queue_key after;  /* the last key of the previous page */

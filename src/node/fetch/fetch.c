@@ -217,7 +217,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
     fetch->proof.revision = 0;
-    fetch->read.context = node;
+    fetch->read.context = node; /* for on_prefetched(), also if there is no read */
     schedule_check(node, fetch->deadline_ns);
     node->requests.has_new = true;
     enter_state(node, fetch, FETCH_SEEKING);
@@ -599,7 +599,7 @@ static void execute_events(struct node *node, struct node_fetch *fetch, uint64_t
         return;
     }
     fetch->is_compacted_here = err == TL_ERR_COMPACTED;
-    take_compacted(node, fetch);
+    (fetch->is_compacted_here ? take_compacted : try_again)(node, fetch);
 }
 
 static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)

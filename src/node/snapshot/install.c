@@ -135,6 +135,7 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     } else if (history != NULL) {
         node_group_load_history(group, ENV_KEY_HISTORY);
     }
+    /* The table keeps as many deletions as the memory does. */
     if (deletions != NULL) node_group_load_history(group, ENV_KEY_DELETIONS);
     kv_state_deinit(&group->state);
     kv_state_init(&group->state, state);
