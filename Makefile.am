@@ -26,8 +26,8 @@ EXTRA_DIST += debian/changelog debian/control debian/copyright debian/libtrilith
 EXTRA_DIST += docker/partition/compose.yml docker/partition/groups.sh docker/partition/lab.sh \
     docker/partition/partition.sh docker/partition/reconnect.sh docker/partition/start-node \
     docker/secure/compose.yml docker/shards/compose.yml
-EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/planted tests/run tests/sim/coverage.min tests/sim/coverage.py \
-    tests/unit/no_criterion.sh
+EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
+    tests/sim/coverage.py tests/unit/no_criterion.sh
 dist-hook:
 	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +
 	$(srcdir)/scripts/version >$(distdir)/.tarball-version
@@ -118,11 +118,16 @@ check-fuzz: fuzz
 check-planted:
 	$(MAKE) -s distdir distdir=planted.build
 	$(srcdir)/tests/planted/run.py --with-h2o='$(H2O_DIR)' planted.build $(PLANTED)
+# MODEL has the names of instances or broken variants; by default the small instances and all variants are checked.
+check-model:
+	$(srcdir)/tests/model/check.py $(MODEL)
+check-model-long:
+	$(srcdir)/tests/model/check.py --large
 # This target makes a build of its own, and fails if the coverage is below tests/sim/coverage.min.
 sim-coverage:
 	$(srcdir)/tests/sim/coverage.py $(abs_srcdir) sim-coverage.build --with-h2o='$(H2O_DIR)'
-.PHONY: check-fuzz check-planted check-sim check-sim-first check-sim-long check-sim-second check-threads lint \
-    sim-coverage
+.PHONY: check-fuzz check-model check-model-long check-planted check-sim check-sim-first check-sim-long \
+    check-sim-second check-threads lint sim-coverage
 
 clean-local:
 	rm -rf deb deb.build etcd3-* fresh-logs go-cache kubernetes planted.build sim-coverage.build

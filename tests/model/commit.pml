@@ -1,0 +1,635 @@
+/*
+ * commit.pml - a model of transactions across tablets and of checkpoints, for spin.
+ *
+ * check.py lists the instances, and the broken variants that -DBUG_NAME selects.
+ *
+ * A tablet has one key, whose value is the number of writes to it. It applies a command atomically,
+ * as its Raft group does. The results are compared with a sequential model, in which a transaction
+ * takes effect at its DECIDE.
+ *
+ * The network and the timers are modeled as follows:
+ * - PREPARE, DECIDE and HOLD are sent at most once. A counter has the copies in flight, and each
+ *   copy is lost or applied at any later time. Waiting for a lock is such a delay.
+ * - FINISH, RESOLVE, FORGET and RELEASE may be repeated. Once such a command was sent, it can be
+ *   applied any number of times, at any later time.
+ * - A timer fires at once. Together with the delay of its command, that covers all later times.
+ * - A reply arrives at once or never. A later arrival would only delay the receiver's commands.
+ *
+ * Every step makes progress, so each run ends. No intent, commit record or hold may be left then.
+ *
+ * Not modeled: the order of waiting commands, the choice between two branches, expiry, the eviction
+ * of idempotency records, and the files of a backup.
+ */
+
+/* ---- the instance ---- */
+
+#ifndef TABLETS
+#define TABLETS 2 /* at most 3 */
+#endif
+#ifndef ATTEMPTS
+#define ATTEMPTS 1 /* the limit for each request */
+#endif
+#ifndef PUTS
+#define PUTS 0 /* the number of plain writes, to any tablets */
+#endif
+#ifndef CHECKPOINTS
+#define CHECKPOINTS 0
+#endif
+#ifndef CLOCK_MAX
+#define CLOCK_MAX 0 /* the highest start time; an attempt may have any, as clocks are wrong */
+#endif
+
+/*
+ * Request N uses the tablets in the bit set USES_N, and writes those in WRITES_N. With KEYED, all
+ * requests have the same idempotency key, so that the second is a client's retry at another node.
+ */
+#ifndef USES_0
+#define USES_0 0
+#define WRITES_0 0
+#endif
+#ifdef USES_1
+#define REQUESTS 2
+#else
+#define REQUESTS 1
+#define USES_1 0
+#define WRITES_1 0
+#endif
+#ifndef KEYED
+#define KEYED 0
+#endif
+
+#define IDS (REQUESTS * ATTEMPTS)
+#define BIT(n) (1 << (n))
+#define HAS(set, n) (((set) >> (n)) & 1)
+#define USES(r) ((r) == 0 -> USES_0 : USES_1)
+#define WRITES(r) ((r) == 0 -> WRITES_0 : WRITES_1)
+#define HOME(r) (USES(r) >= 4 -> 2 : 1)
+#define PARTICIPANTS(r) (USES(r) & ~BIT(HOME(r)))
+
+/* ---- the state ---- */
+
+mtype = { IDLE, PREPARING, DECIDING, RESOLVING, HOLDING, DONE, SUCCEEDED, FAILED };
+
+typedef Tablet {
+    byte value;
+    byte shared;    /* the set of attempts whose intents only read the key */
+    byte exclusive; /* the set of attempts whose intents write the key */
+    byte fence;
+    byte hold; /* the checkpoint's id, or 0 */
+}
+
+typedef Attempt {
+    byte start;
+    byte prepares[TABLETS]; /* the copies in flight */
+    byte decides;           /* the copies in flight */
+    byte votes[TABLETS];    /* the values that the participants have read */
+    byte finished;          /* the set of participants that have confirmed a committing FINISH */
+    bit has_record;         /* the commit record, at the home */
+    bit is_resolve_sent;
+    bit is_commit_sent;
+    bit is_abort_sent;
+}
+
+typedef Request {
+    mtype phase = IDLE;
+    byte attempts; /* the number of attempts that were begun */
+    byte id;       /* the current attempt */
+    byte voted;    /* the set of participants whose votes have arrived */
+    bit was_unknown;
+    bit is_not_executed; /* the response "not_executed" */
+    bit is_executed;     /* part of the sequential model */
+}
+
+typedef Checkpoint {
+    mtype phase = IDLE;
+    byte holds[TABLETS]; /* the copies in flight */
+    byte draining;       /* the set of tablets that have applied HOLD and not yet responded */
+    byte drained;        /* the set of tablets that have responded */
+    byte released;       /* the set of tablets whose RELEASE has returned */
+    byte position;       /* the values that RELEASE has returned, as a POSITION() */
+    byte moments[8];     /* the set of the sequential model's positions since the beginning */
+}
+
+Tablet tablets[TABLETS];
+Attempt attempts[IDS];
+Request requests[REQUESTS];
+#if CHECKPOINTS
+Checkpoint checkpoints[CHECKPOINTS];
+#endif
+mtype outcome; /* the idempotency record at the home: SUCCEEDED, FAILED or 0 */
+byte puts_count;
+hidden byte i;
+
+/* ---- the sequential model and the properties ---- */
+
+/* A position has two bits for the value of each tablet. */
+#define POSITION(t, value) ((value) << 2 * (t))
+#define EXPECTED(t) ((sequential >> 2 * (t)) & 3)
+byte sequential;
+
+/* These variables are always 0. They put the name of a violation into spin's message. */
+hidden byte wrong_value, stale_vote, executed_twice, wrong_response, wrong_checkpoint, left_over;
+#define REQUIRE(condition, violation) assert(violation || (condition))
+
+#define IS_EXECUTED(r) (requests[r].is_executed || \
+                        KEYED && requests[REQUESTS - 1 - (r)].is_executed)
+
+#if CHECKPOINTS
+inline note_moment(c) {
+    checkpoints[c].moments[sequential / 8] =
+        checkpoints[c].moments[sequential / 8] | BIT(sequential % 8)
+}
+#endif
+
+/* Writes a set of tablets in the sequential model, in one moment. */
+inline write_sequential(set) {
+    for (i : 0 .. TABLETS - 1) {
+        assert(EXPECTED(i) + HAS(set, i) <= 3); /* Otherwise the instance is too large. */
+        sequential = sequential + POSITION(i, HAS(set, i))
+    }
+#if CHECKPOINTS
+    for (i : 0 .. CHECKPOINTS - 1) {
+        if
+        :: checkpoints[i].phase == HOLDING -> note_moment(i)
+        :: else
+        fi
+    }
+#endif
+    skip /* spin does not allow a d_step to end with a loop. */
+}
+
+/* ---- locks and holds ---- */
+
+#define INTENTS(t) (tablets[t].shared | tablets[t].exclusive)
+#define IS_LOCKED(t, is_write) (tablets[t].exclusive || (is_write) && tablets[t].shared)
+
+#ifdef BUG_READ_IGNORES_LOCK
+#define CAN_READ(t) true
+#else
+#define CAN_READ(t) (!IS_LOCKED(t, false))
+#endif
+
+#if defined BUG_PUT_IGNORES_SHARED_LOCK
+#define CAN_PUT(t) (!IS_LOCKED(t, false) && !tablets[t].hold)
+#elif defined BUG_PUT_IGNORES_HOLD
+#define CAN_PUT(t) (!IS_LOCKED(t, true))
+#else
+#define CAN_PUT(t) (!IS_LOCKED(t, true) && !tablets[t].hold)
+#endif
+
+#define IS_FREE(r, t) (!IS_LOCKED(t, HAS(WRITES(r), t)))
+
+#ifdef BUG_PREPARE_IGNORES_HOLD
+#define CAN_PREPARE(r, t) IS_FREE(r, t)
+#else
+#define CAN_PREPARE(r, t) (IS_FREE(r, t) && !tablets[t].hold)
+#endif
+
+#if defined BUG_DECIDE_IGNORES_HOLD
+#define CAN_DECIDE(r, t) IS_FREE(r, t)
+#elif defined BUG_DECIDE_IGNORES_LOCK
+#define CAN_DECIDE(r, t) (!tablets[t].hold)
+#else
+#define CAN_DECIDE(r, t) (IS_FREE(r, t) && !tablets[t].hold)
+#endif
+
+/*
+ * Executes the requests within one tablet. A linearizable read, which ignores later locks, returns
+ * a value that was readable at some time during the read, so the check of CAN_READ covers it.
+ */
+proctype single_tablet(byte t) {
+end:
+    do
+    :: d_step {
+        CAN_READ(t) && tablets[t].value != EXPECTED(t) ->
+        printf("tablet %d: a read returns %d instead of %d\n", t, tablets[t].value, EXPECTED(t));
+        REQUIRE(false, wrong_value)
+    }
+    :: d_step {
+        puts_count < PUTS && CAN_PUT(t) ->
+        printf("tablet %d: a plain write\n", t);
+        puts_count++;
+        tablets[t].value++;
+        write_sequential(BIT(t))
+    }
+    od
+}
+
+/* ---- transactions; r is a request, a is one of its attempts, and t is a tablet ---- */
+
+#define IS_WAITING(r, a, state) (requests[r].phase == state && requests[r].id == a)
+
+#ifdef BUG_REPEATED_PREPARE
+#define PREPARE_COPIES 2
+#else
+#define PREPARE_COPIES 1
+#endif
+
+#ifdef BUG_REPEATED_DECIDE
+#define DECIDE_COPIES 2
+#else
+#define DECIDE_COPIES 1
+#endif
+
+/* The fence after a RESOLVE that has found no commit record. */
+#if defined BUG_NO_FENCE
+#define RAISED_FENCE(a, t) tablets[t].fence
+#elif defined BUG_FENCE_FALLS
+#define RAISED_FENCE(a, t) (attempts[a].start + 1)
+#else
+#define RAISED_FENCE(a, t) \
+    (tablets[t].fence > attempts[a].start -> tablets[t].fence : attempts[a].start + 1)
+#endif
+
+#ifdef BUG_READ_ONLY_IGNORES_FENCE
+#define IS_FENCED(r, a, t) (WRITES(r) && attempts[a].start < tablets[t].fence)
+#else
+#define IS_FENCED(r, a, t) (attempts[a].start < tablets[t].fence)
+#endif
+
+#ifdef BUG_EARLY_FORGET
+#define CAN_FORGET(r, a) (attempts[a].finished != 0)
+#else
+#define CAN_FORGET(r, a) (attempts[a].finished == PARTICIPANTS(r))
+#endif
+
+#ifdef BUG_RETRY_WITHOUT_KEY
+#define CAN_RETRY(r) true
+#else
+#define CAN_RETRY(r) (KEYED || !requests[r].was_unknown)
+#endif
+
+/* Drops the votes when nothing can use them any more, which only saves states. */
+inline drop_votes(a) {
+    for (i : 0 .. TABLETS - 1) {
+        attempts[a].votes[i] = (attempts[a].decides -> attempts[a].votes[i] : 0)
+    }
+}
+
+inline end_request(r) {
+    requests[r].phase = DONE;
+    requests[r].attempts = 0;
+    requests[r].id = 0;
+    requests[r].voted = 0;
+    requests[r].was_unknown = false
+}
+
+inline respond_success(r) {
+    printf("request %d: succeeds\n", r);
+    REQUIRE(IS_EXECUTED(r), wrong_response);
+    end_request(r)
+}
+
+inline respond_failure(r) {
+    requests[r].is_not_executed = !requests[r].was_unknown;
+    printf("request %d: fails, not_executed = %d\n", r, requests[r].is_not_executed);
+    REQUIRE(!(requests[r].is_not_executed && requests[r].is_executed), wrong_response);
+    end_request(r)
+}
+
+inline begin_attempt(r, time) {
+#ifdef BUG_UNKNOWN_FORGOTTEN
+    requests[r].was_unknown = false;
+#endif
+#ifdef BUG_REUSED_ID
+    requests[r].id = r * ATTEMPTS;
+#else
+    requests[r].id = r * ATTEMPTS + requests[r].attempts;
+#endif
+    requests[r].attempts++;
+    printf("request %d: begins attempt %d at time %d\n", r, requests[r].id, time);
+    attempts[requests[r].id].start = time;
+    for (i : 0 .. TABLETS - 1) {
+        attempts[requests[r].id].prepares[i] = HAS(PARTICIPANTS(r), i) * PREPARE_COPIES
+    }
+    requests[r].phase = PREPARING
+}
+
+inline abort_attempt(r) {
+    printf("request %d: aborts attempt %d\n", r, requests[r].id);
+    attempts[requests[r].id].is_abort_sent = true;
+    requests[r].voted = 0;
+    requests[r].phase = IDLE
+}
+
+/* Applies a RESOLVE that finds no commit record. Its sender then aborts the participants. */
+inline resolve_as_aborted(a, t) {
+    tablets[t].fence = RAISED_FENCE(a, t);
+    printf("tablet %d: RESOLVE(%d) returns abort, fence = %d\n", t, a, tablets[t].fence);
+    attempts[a].is_abort_sent = true
+}
+
+#define CAN_BEGIN(r) \
+    (requests[r].phase == IDLE && requests[r].attempts < ATTEMPTS && CAN_RETRY(r))
+
+proctype coordinator(byte r) {
+end:
+    do
+    :: d_step { CAN_BEGIN(r) -> begin_attempt(r, 0) }
+#if CLOCK_MAX
+    :: d_step { CAN_BEGIN(r) -> begin_attempt(r, CLOCK_MAX) }
+#endif
+    :: d_step { requests[r].phase == IDLE -> respond_failure(r) }
+    :: d_step { /* a conflict, a hold or a timeout */
+        requests[r].phase == PREPARING ->
+        drop_votes(requests[r].id);
+        abort_attempt(r)
+    }
+    :: d_step {
+        requests[r].phase == PREPARING && requests[r].voted == PARTICIPANTS(r) ->
+        printf("request %d: sends DECIDE(%d)\n", r, requests[r].id);
+        attempts[requests[r].id].decides = DECIDE_COPIES;
+        requests[r].voted = 0;
+        requests[r].phase = DECIDING
+    }
+    :: d_step {
+        requests[r].phase == DECIDING ->
+        printf("request %d: the outcome of DECIDE is unknown\n", r);
+        requests[r].was_unknown = true;
+#ifdef BUG_ABORT_AFTER_UNKNOWN
+        abort_attempt(r)
+#else
+        attempts[requests[r].id].is_resolve_sent = true;
+        requests[r].phase = RESOLVING
+#endif
+    }
+    :: d_step {
+        requests[r].phase == RESOLVING ->
+        if
+        :: attempts[requests[r].id].has_record -> respond_success(r)
+        :: else ->
+            resolve_as_aborted(requests[r].id, HOME(r));
+#ifdef BUG_RESOLVE_TRUSTED
+            requests[r].was_unknown = false;
+#endif
+            requests[r].phase = IDLE
+        fi
+    }
+    :: d_step { requests[r].phase == RESOLVING -> requests[r].phase = IDLE } /* no reply */
+    :: d_step {
+        requests[r].phase != DONE ->
+        printf("request %d: the coordinator crashes\n", r);
+        if
+        :: requests[r].phase == PREPARING -> drop_votes(requests[r].id)
+        :: else
+        fi;
+        end_request(r)
+    }
+    od
+}
+
+inline delete_intent(a, t) {
+    tablets[t].shared = tablets[t].shared & ~BIT(a);
+    tablets[t].exclusive = tablets[t].exclusive & ~BIT(a)
+}
+
+/* Applies the commands of one attempt at a participant. */
+proctype participant(byte r; byte a; byte t) {
+end:
+    do
+    :: d_step { attempts[a].prepares[t] -> attempts[a].prepares[t]-- } /* lost or refused */
+    :: d_step {
+        /* A lost vote needs no step, as the coordinator can abort in spite of a vote. */
+        attempts[a].prepares[t] && CAN_PREPARE(r, t) ->
+        printf("tablet %d: PREPARE(%d)\n", t, a);
+        attempts[a].prepares[t]--;
+        if
+        :: HAS(WRITES(r), t) -> tablets[t].exclusive = tablets[t].exclusive | BIT(a)
+        :: else -> tablets[t].shared = tablets[t].shared | BIT(a)
+        fi;
+#ifndef BUG_NO_INTENT_TIMER
+        attempts[a].is_resolve_sent = true;
+#endif
+        if
+        :: IS_WAITING(r, a, PREPARING) ->
+            attempts[a].votes[t] = tablets[t].value;
+            requests[r].voted = requests[r].voted | BIT(t)
+        :: else
+        fi
+    }
+    :: d_step {
+        attempts[a].is_commit_sent && (HAS(INTENTS(t), a) || !HAS(attempts[a].finished, t)) ->
+        printf("tablet %d: FINISH(%d, commit)\n", t, a);
+        tablets[t].value = tablets[t].value + HAS(tablets[t].exclusive, a);
+        delete_intent(a, t);
+        attempts[a].finished = attempts[a].finished | BIT(t)
+    }
+    :: d_step {
+        attempts[a].is_abort_sent && HAS(INTENTS(t), a) ->
+        printf("tablet %d: FINISH(%d, abort)\n", t, a);
+        delete_intent(a, t)
+    }
+    od
+}
+
+/* Checks that the transaction has read the state of the sequential model at this moment. */
+inline check_reads(r, a, t) {
+    REQUIRE(tablets[t].value == EXPECTED(t), wrong_value);
+    for (i : 0 .. TABLETS - 1) {
+        REQUIRE(!HAS(PARTICIPANTS(r), i) || attempts[a].votes[i] == EXPECTED(i), stale_vote)
+    }
+}
+
+inline commit(r, a, t) {
+    printf("tablet %d: DECIDE(%d) commits\n", t, a);
+    REQUIRE(!IS_EXECUTED(r), executed_twice);
+    REQUIRE(!requests[r].is_not_executed, wrong_response);
+    check_reads(r, a, t);
+    requests[r].is_executed = true;
+    write_sequential(WRITES(r));
+    tablets[t].value = tablets[t].value + HAS(WRITES(r), t);
+    attempts[a].has_record = true;
+    attempts[a].is_commit_sent = true; /* by the coordinator, or by the timer of the home */
+    outcome = (KEYED -> SUCCEEDED : 0)
+}
+
+/* Applies the commands of one attempt at its home. */
+proctype home(byte r; byte a; byte t) {
+    mtype result;     /* the outcome that DECIDE returns, or 0 if it is refused */
+    bit is_committed; /* true if this DECIDE has written a commit record */
+end:
+    do
+    :: atomic { /* DECIDE */
+        attempts[a].decides ->
+        if
+        :: printf("tablet %d: DECIDE(%d) is lost or refused\n", t, a)
+        :: outcome ->
+            printf("tablet %d: DECIDE(%d) replays the outcome\n", t, a);
+            result = outcome
+        :: d_step {
+            !outcome && !IS_FENCED(r, a, t) && CAN_DECIDE(r, t) ->
+            commit(r, a, t);
+            result = SUCCEEDED;
+            is_committed = true
+        }
+        :: d_step {
+            !outcome && !IS_FENCED(r, a, t) && CAN_DECIDE(r, t) ->
+            printf("tablet %d: DECIDE(%d) finds a failing operation\n", t, a);
+            check_reads(r, a, t);
+            result = FAILED;
+            outcome = (KEYED -> FAILED : 0)
+        }
+        fi;
+        if
+        :: skip /* The reply is lost. */
+        :: d_step {
+            IS_WAITING(r, a, DECIDING) ->
+            if
+            :: is_committed
+#ifdef BUG_REPLAY_COMMITS
+            :: !is_committed && result == SUCCEEDED -> attempts[a].is_commit_sent = true
+#endif
+            :: else -> abort_attempt(r)
+            fi;
+            if
+            :: result == SUCCEEDED -> respond_success(r)
+            :: result == FAILED -> respond_failure(r)
+            :: else
+            fi
+        }
+        fi;
+        d_step {
+            attempts[a].decides--;
+            drop_votes(a);
+            result = 0;
+            is_committed = false
+        }
+    }
+    :: d_step { /* RESOLVE. With a commit record it only causes another FINISH. */
+        attempts[a].is_resolve_sent && !attempts[a].has_record &&
+            (tablets[t].fence != RAISED_FENCE(a, t) || !attempts[a].is_abort_sent) ->
+        resolve_as_aborted(a, t)
+    }
+    :: d_step {
+        attempts[a].has_record && CAN_FORGET(r, a) ->
+        printf("tablet %d: FORGET(%d)\n", t, a);
+        attempts[a].has_record = false
+    }
+    od
+}
+
+/* ---- checkpoints; checkpoint c has the id c + 1 ---- */
+
+#if CHECKPOINTS
+
+#define ALL_TABLETS (BIT(TABLETS) - 1)
+
+#ifdef BUG_REPEATED_HOLD
+#define HOLD_COPIES 2
+#else
+#define HOLD_COPIES 1
+#endif
+
+#ifdef BUG_NO_DRAIN
+#define IS_DRAINED(t) true
+#else
+#define IS_DRAINED(t) (!INTENTS(t))
+#endif
+
+#ifdef BUG_EARLY_RELEASE
+#define CAN_RELEASE(c, t) HAS(checkpoints[c].drained, t)
+#else
+#define CAN_RELEASE(c, t) (checkpoints[c].drained == ALL_TABLETS)
+#endif
+
+#if defined BUG_NO_VALIDATION
+#define FINDS_HOLD(c, t) true
+#elif defined BUG_RELEASE_IGNORES_ID
+#define FINDS_HOLD(c, t) (tablets[t].hold != 0)
+#else
+#define FINDS_HOLD(c, t) (tablets[t].hold == c + 1)
+#endif
+
+inline end_checkpoint(c) {
+    for (i : 0 .. 7) { checkpoints[c].moments[i] = 0 }
+    checkpoints[c].draining = 0;
+    checkpoints[c].drained = 0;
+    checkpoints[c].released = 0;
+    checkpoints[c].position = 0;
+    checkpoints[c].phase = DONE
+}
+
+/* Takes one checkpoint. Checkpoints can overlap, because a deposed leader of group 0 continues. */
+proctype checkpointer(byte c) {
+    d_step {
+        for (i : 0 .. TABLETS - 1) { checkpoints[c].holds[i] = HOLD_COPIES }
+        note_moment(c);
+        checkpoints[c].phase = HOLDING
+    }
+    d_step { /* the end, a timeout, a crash, or a RELEASE that has not found its hold */
+        REQUIRE(checkpoints[c].released != ALL_TABLETS ||
+                HAS(checkpoints[c].moments[checkpoints[c].position / 8],
+                    checkpoints[c].position % 8),
+                wrong_checkpoint);
+        end_checkpoint(c)
+    }
+}
+
+/* Applies the commands of one checkpoint at a tablet. */
+proctype held_tablet(byte c; byte t) {
+end:
+    do
+    :: d_step { checkpoints[c].holds[t] -> checkpoints[c].holds[t]-- } /* lost or refused */
+    :: d_step {
+        checkpoints[c].holds[t] && !tablets[t].hold ->
+        printf("tablet %d: HOLD(%d)\n", t, c + 1);
+        checkpoints[c].holds[t]--;
+        tablets[t].hold = c + 1;
+        checkpoints[c].draining = checkpoints[c].draining | (checkpoints[c].phase != DONE) << t
+    }
+    :: d_step { /* A tablet responds even if its hold has ended meanwhile. */
+        HAS(checkpoints[c].draining, t) && IS_DRAINED(t) ->
+        printf("tablet %d: responds to HOLD(%d)\n", t, c + 1);
+        checkpoints[c].draining = checkpoints[c].draining & ~BIT(t);
+        checkpoints[c].drained = checkpoints[c].drained | BIT(t)
+    }
+    :: d_step {
+        CAN_RELEASE(c, t) && !HAS(checkpoints[c].released, t) && FINDS_HOLD(c, t) ->
+        printf("tablet %d: RELEASE(%d) returns %d\n", t, c + 1, tablets[t].value);
+        tablets[t].hold = 0;
+        checkpoints[c].released = checkpoints[c].released | BIT(t);
+        checkpoints[c].position = checkpoints[c].position + POSITION(t, tablets[t].value)
+    }
+#ifndef BUG_NO_HOLD_TIMER
+    :: d_step { /* the leader's timer, or a RELEASE whose reply is lost */
+        tablets[t].hold == c + 1 ->
+        printf("tablet %d: hold %d ends\n", t, c + 1);
+        tablets[t].hold = 0
+    }
+#endif
+    od
+}
+
+#endif
+
+init {
+    byte n, t;
+
+    atomic {
+        for (t : 0 .. TABLETS - 1) {
+            run single_tablet(t);
+            for (n : 0 .. IDS - 1) {
+                if
+                :: HAS(PARTICIPANTS(n / ATTEMPTS), t) -> run participant(n / ATTEMPTS, n, t)
+                :: t == HOME(n / ATTEMPTS) -> run home(n / ATTEMPTS, n, t)
+                :: else
+                fi
+            }
+#if CHECKPOINTS
+            for (n : 0 .. CHECKPOINTS - 1) { run held_tablet(n, t) }
+#endif
+        }
+#if CHECKPOINTS
+        for (n : 0 .. CHECKPOINTS - 1) { run checkpointer(n) }
+#endif
+#if USES_0
+        for (n : 0 .. REQUESTS - 1) { run coordinator(n) }
+#endif
+    }
+    timeout; /* No other step is possible, so recovery has done all that it can do. */
+    d_step {
+        for (t : 0 .. TABLETS - 1) { REQUIRE(!INTENTS(t) && !tablets[t].hold, left_over) }
+        for (n : 0 .. IDS - 1) { REQUIRE(!attempts[n].has_record, left_over) }
+        skip
+    }
+}
