@@ -2,7 +2,7 @@
  *
  * Role:       One entry being applied; rows (kv_row.c); transactions (kv_txn.c); idempotency
  *             records (kv_records.c); new values (kv_value.c); deadlines and leases (kv_lease.c);
- *             deletions of many keys (kv_deletion.c).
+ *             deletions of many keys (kv_deletion.c); transactions across tablets (kv_attempt.c).
  * Thread:     as kv_state.h.
  */
 
@@ -28,9 +28,14 @@ struct kv_apply {
     struct history *deletions; /* kv_state.deletions; may be NULL */
     size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
     bool has_begun_history; /* true if this entry has raised `formats` to FORMATS_WATCH or above */
-    bool is_stamped; /* this field and the next three are copied to struct kv_state on success */
+    struct kv_attempts *attempts; /* points to kv_state.attempts */
+    /* the results for the idempotency record, if they differ from those of the result; owned */
+    struct buf *recorded_results;
+    bool is_stamped; /* this field and the next five are copied to struct kv_state on success */
     uint32_t expired_count;
+    bool has_unblocked;
     uint64_t first_deadline_us;
+    uint64_t tick_deadline_us;
     uint64_t oldest_record_position;
     const char *fault_reason; /* set with TL_ERR_CORRUPT; static */
     bool is_entry_invalid;    /* true if fault_reason refers to the log entry, not to the table */
@@ -46,8 +51,18 @@ static inline uint64_t kv_apply_key_checksum(const struct kv_apply *apply, struc
 /* Sets the reason, and returns TL_ERR_CORRUPT. */
 enum tl_err kv_apply_corrupt(struct kv_apply *apply, const char *reason);
 
+/* Makes a new buf the results of the entry, and takes its ownership. */
+void kv_apply_set_results(struct kv_apply *apply, struct buf *results, struct kv_result *result);
+
 /* Asserts K1 and K2 (kv_state.c). Called by the functions that change `group`. */
 void kv_apply_check(const struct kv_apply *apply);
+
+/* ---- kv_attempt.c ---- */
+
+/* Executes a command from COMMAND_PREPARE to COMMAND_RELEASE for which kv_is_blocked() is false. */
+TL_MUST_CHECK enum tl_err kv_attempt_do(struct kv_apply *apply, const struct command *command,
+                                        struct kv_result *result);
+void kv_attempts_clear(struct kv_attempts *attempts);
 
 /* ---- kv_records.c ---- */
 
@@ -239,5 +254,20 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
 /* Executes a COMMAND_TXN as a whole, or not at all. */
 TL_MUST_CHECK enum tl_err kv_txn_do(struct kv_apply *apply, const struct command *command,
                                     struct kv_result *result);
+
+/* Tests the conditions of a part of a transaction across tablets. */
+TL_MUST_CHECK enum tl_err kv_txn_choose(struct kv_apply *apply, const struct command *command,
+                                        const struct txn *part, enum txn_branch *out_branch);
+
+/* The operations of one branch of such a part. */
+struct kv_branch {
+    struct txn_op *ops;
+    uint32_t ops_count;
+    bool is_dry;         /* true to only plan the results, in which writes have the revision 0 */
+    size_t effect_bytes; /* the bytes written and returned, which kv_txn_run() increases */
+};
+/* Executes the operations as a whole, or not at all. Sets the status, number and results. */
+TL_MUST_CHECK enum tl_err kv_txn_run(struct kv_apply *apply, const struct command *command,
+                                     struct kv_branch *branch, struct kv_result *result);
 
 #endif

@@ -1,7 +1,8 @@
 /* kv_lease.c - deadlines of keys, leases, and the ticks that expire both.
  *
  * The state machine reads no clock. Its time is the group's lease_time_us, the highest timestamp in
- * any command so far. Only a COMMAND_TICK deletes expired keys and leases.
+ * any command so far. Only a COMMAND_TICK deletes expired keys and leases. It skips a key that
+ * an intent has locked, and a whole lease that has such a key.
  *
  * Invariants, which table_sums.c checks:
  *   L1  each row with a deadline and each lease has exactly one deadline item
@@ -29,6 +30,7 @@ static void index_add(struct kv_apply *apply, struct bytes env_key)
     if (!deadline_key_parse(env_key, &deadline)) return;
     apply->group.deadlines_count++;
     apply->first_deadline_us = TL_MIN(apply->first_deadline_us, deadline.time_us); /* L3 */
+    apply->tick_deadline_us = TL_MIN(apply->tick_deadline_us, deadline.time_us);
 }
 
 /* Replaces one index item by another. An empty key stands for no item. */
@@ -147,6 +149,16 @@ static enum tl_err add_lease_keys(struct kv_apply *apply, struct kv_deletion *de
     return err;
 }
 
+/* Returns whether a key of the deletion is locked, from the index `first` on. */
+static bool has_locked_key(const struct kv_apply *apply, const struct kv_deletion *deletion,
+                           uint32_t first)
+{
+    for (uint32_t i = first; i < deletion->count && apply->group.intents_count > 0; i++) {
+        if (lock_set_has(&apply->attempts->locks, deletion->rows[i].key)) return true;
+    }
+    return false;
+}
+
 /* Deletes the lease if all of its keys are being deleted. Otherwise marks it as ended, so that
  * later ticks delete the remaining keys. */
 static void end_lease(struct kv_apply *apply, const struct kv_lease *old, bool is_whole,
@@ -199,8 +211,8 @@ static void renew(struct kv_apply *apply, const struct kv_lease *old, struct kv_
 static enum tl_err renew_list(struct kv_apply *apply, const struct command *command,
                               struct kv_result *result)
 {
-    buf_release(*apply->results);
-    struct buf *ttls = *apply->results = buf_create(command->value.count);
+    struct buf *ttls = buf_create(command->value.count);
+    kv_apply_set_results(apply, ttls, result);
     struct command single = *command;
     for (uint32_t i = 0; i < renew_count(command); i++) {
         single.lease = renew_lease(command, i);
@@ -213,7 +225,6 @@ static enum tl_err renew_list(struct kv_apply *apply, const struct command *comm
         write_u64(ttls, (uint64_t)renewed.number);
     }
     result->results = buf_bytes(ttls);
-    result->results_buf = ttls;
     return TL_OK;
 }
 
@@ -223,6 +234,11 @@ static enum tl_err revoke(struct kv_apply *apply, const struct kv_lease *old,
     struct kv_deletion *deletion = kv_deletion_create();
     bool is_whole;
     enum tl_err err = add_lease_keys(apply, deletion, old->lease.id, false, &is_whole);
+    if (err == TL_OK && has_locked_key(apply, deletion, 0)) {
+        result->status = KV_LOCKED;
+        free(deletion);
+        return TL_OK;
+    }
     if (err == TL_OK) err = kv_deletion_execute(apply, deletion);
     if (err == TL_OK) end_lease(apply, old, is_whole, true);
     result->status = KV_DELETED;
@@ -250,7 +266,8 @@ enum tl_err kv_lease_do(struct kv_apply *apply, const struct command *command,
 
 struct tick {
     struct kv_apply *apply;
-    uint64_t next_us; /* a lower bound on the deadlines after those in `due` */
+    uint64_t next_us;   /* a lower bound on the deadlines after those in `due` */
+    uint64_t locked_us; /* the first deadline that was skipped because of a lock */
     uint32_t skipped_count;
     bool is_damaged;
     uint32_t due_count;
@@ -271,6 +288,11 @@ static bool on_deadline(void *context, struct bytes env_key, struct bytes value)
     if (tick->is_damaged) return false;
     bool is_due = deadline.time_us <= tick->apply->group.lease_time_us;
     if (is_deleted && (is_due || ++tick->skipped_count < SKIPPED_MAX)) return true;
+    if (is_due && deadline.lease == 0 &&
+        lock_set_has(&tick->apply->attempts->locks, deadline.key)) {
+        tick->locked_us = TL_MIN(tick->locked_us, deadline.time_us);
+        return true;
+    }
     if (!is_due || tick->due_count == KV_DELETION_KEYS_MAX) {
         tick->next_us = deadline.time_us;
         return false;
@@ -284,7 +306,7 @@ static enum tl_err find_due(struct kv_apply *apply, struct tick *tick)
     uint8_t start[1 + sizeof(uint64_t)] = {ENV_KEY_DEADLINE};
     put_u64_be(start + 1, apply->first_deadline_us); /* L3 */
     tick->apply = apply;
-    tick->next_us = UINT64_MAX;
+    tick->next_us = tick->locked_us = UINT64_MAX;
     enum tl_err err =
         kv_table_walk(apply->table, bytes_make(start, sizeof start), on_deadline, tick);
     return err == TL_OK && tick->is_damaged ? kv_apply_corrupt(apply, "a deadline failed its check")
@@ -293,17 +315,24 @@ static enum tl_err find_due(struct kv_apply *apply, struct tick *tick)
 
 /* Expires a lease. Its keys are deleted in a single revision if they fit, even if that means
  * waiting for the next tick. */
-static enum tl_err expire_lease(struct kv_apply *apply, struct kv_deletion *deletion, uint64_t id,
+static enum tl_err expire_lease(struct tick *tick, struct kv_deletion *deletion, uint64_t id,
                                 bool *out_is_done)
 {
+    struct kv_apply *apply = tick->apply;
     struct kv_lease old;
     enum tl_err err = kv_lease_read(apply, id, &old);
     if (err != TL_OK) return err;
     if (!old.exists) return kv_apply_corrupt(apply, "the lease of a deadline is missing");
     uint32_t count_before = deletion->count;
+    size_t bytes_before = deletion->bytes;
     err = add_lease_keys(apply, deletion, id, !old.lease.is_revoked, out_is_done);
     if (err != TL_OK) return err;
-    if (!*out_is_done && count_before > 0) {
+    if (has_locked_key(apply, deletion, count_before)) {
+        deletion->count = count_before;
+        deletion->bytes = bytes_before;
+        tick->locked_us = TL_MIN(tick->locked_us, old.lease.deadline_us);
+        *out_is_done = true;
+    } else if (!*out_is_done && count_before > 0) {
         deletion->count = count_before;
     } else {
         end_lease(apply, &old, *out_is_done, old.lease.is_revoked);
@@ -311,7 +340,7 @@ static enum tl_err expire_lease(struct kv_apply *apply, struct kv_deletion *dele
     return TL_OK;
 }
 
-static enum tl_err expire_due(struct kv_apply *apply, const struct tick *tick,
+static enum tl_err expire_due(struct kv_apply *apply, struct tick *tick,
                               struct kv_deletion *deletion)
 {
     apply->first_deadline_us = tick->next_us;
@@ -319,13 +348,15 @@ static enum tl_err expire_due(struct kv_apply *apply, const struct tick *tick,
         const struct deadline *deadline = &tick->due[i];
         bool is_done;
         enum tl_err err = deadline->lease != 0
-                              ? expire_lease(apply, deletion, deadline->lease, &is_done)
+                              ? expire_lease(tick, deletion, deadline->lease, &is_done)
                               : kv_deletion_add(apply, deletion, deadline->key, true, &is_done);
         if (err != TL_OK) return err;
         if (is_done) continue;
         apply->first_deadline_us = TL_MIN(apply->first_deadline_us, deadline->time_us); /* L3 */
         break;
     }
+    apply->tick_deadline_us = apply->first_deadline_us;
+    apply->first_deadline_us = TL_MIN(apply->first_deadline_us, tick->locked_us); /* L3 */
     return kv_deletion_execute(apply, deletion);
 }
 

@@ -39,6 +39,8 @@ static enum reads reads_of(const struct buf *entry)
         if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
         return renew_count(&command) <= SMALL_TXN_KEYS_MAX ? READS_FEW_KEYS : READS_MANY_KEYS;
     case COMMAND_TXN:
+    case COMMAND_PREPARE:
+    case COMMAND_DECIDE:
         if (command_decode(entry_payload(entry), &command) != TL_OK) return READS_FEW_KEYS;
         return reads_of_txn(&command);
     default:
@@ -172,7 +174,8 @@ void kv_prefetch_add(const struct kv_state *state, const struct buf *entry,
     } else if (command.type == COMMAND_RENEW) {
         for (uint32_t i = 0; i < renew_count(&command); i++)
             add_op(prefetch, &(struct txn_op){.lease = renew_lease(&command, i)});
-    } else if (command.type == COMMAND_TXN) {
+    } else if (command.type == COMMAND_TXN || command.type == COMMAND_PREPARE ||
+               command.type == COMMAND_DECIDE) {
         add_txn(prefetch, &command);
     } else if (command.type == COMMAND_LOAD) {
         add_load(prefetch, command.value);

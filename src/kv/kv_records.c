@@ -243,13 +243,15 @@ enum tl_err kv_records_write(struct kv_apply *apply, const struct command *comma
         .fingerprint = command->fingerprint,
         .sequence = command->sequence,
         .status = (uint8_t)result->status,
-        .result_flags = result->flags,
+        .result_flags = result->flags & KV_RESULT_ELSE,
         .revision = result->revision,
         .version = result->version,
         .number = result->number,
     };
     /* There are many records, and each is kept for minutes, so large results are not stored. */
-    if (result->results.count <= RECORD_RESULTS_BYTES_MAX) record.results = result->results;
+    struct bytes results =
+        apply->recorded_results != NULL ? buf_bytes(apply->recorded_results) : result->results;
+    if (results.count <= RECORD_RESULTS_BYTES_MAX) record.results = results;
     bool has_moved = store(apply, old, &record) && old->exists;
     /* Without this, old records would remain as long as all writes are in existing sessions. */
     return has_moved ? evict_some(apply, NULL) : TL_OK;

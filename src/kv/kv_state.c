@@ -30,6 +30,13 @@ static enum tl_err refuse_entry(struct kv_apply *apply, const char *reason)
     return kv_apply_corrupt(apply, reason);
 }
 
+void kv_apply_set_results(struct kv_apply *apply, struct buf *results, struct kv_result *result)
+{
+    buf_release(*apply->results);
+    *apply->results = result->results_buf = results;
+    result->results = buf_bytes(results);
+}
+
 void kv_apply_check(const struct kv_apply *apply)
 {
     const struct group_state *group = &apply->group;
@@ -45,13 +52,15 @@ static void kv_state_check(const struct kv_state *state)
 
 void kv_state_init(struct kv_state *state, const struct group_state *from)
 {
-    *state = (struct kv_state){.group = *from};
+    *state = (struct kv_state){
+        .group = *from, .attempts.is_loaded = from->intents_count + from->commits_count == 0};
     kv_state_check(state);
 }
 
 void kv_state_deinit(struct kv_state *state)
 {
     buf_release(TL_TAKE(&state->results));
+    kv_attempts_clear(&state->attempts);
 }
 
 /* ---- one request ---- */
@@ -119,7 +128,8 @@ static enum tl_err do_request(struct kv_apply *apply, const struct command *comm
     case COMMAND_DELETE_RANGE:
         return kv_delete_range(apply, command, result);
     default:
-        return do_key_request(apply, command, result);
+        return command->type >= COMMAND_PREPARE ? kv_attempt_do(apply, command, result)
+                                                : do_key_request(apply, command, result);
     }
 }
 
@@ -164,7 +174,10 @@ static enum tl_err do_keyed_request(struct kv_apply *apply, const struct command
     if (!old.exists) err = kv_records_admit(apply, command, result);
     if (err != TL_OK || result->status == KV_TOO_MANY_RECORDS) return err;
     err = do_request(apply, command, result);
-    return err == TL_OK ? kv_records_write(apply, command, &old, result) : err;
+    if (err == TL_OK && kv_status_is_recorded(result->status))
+        err = kv_records_write(apply, command, &old, result);
+    buf_release(TL_TAKE(&apply->recorded_results));
+    return err;
 }
 
 /* Sets the compacted revision. The watch history is not truncated, because its size is limited
@@ -180,6 +193,12 @@ static void compact(struct kv_apply *apply, uint64_t revision, struct kv_result 
 static enum tl_err do_command(struct kv_apply *apply, const struct command *command,
                               struct kv_result *result)
 {
+    if (kv_is_blocked(&apply->group, apply->attempts, command)) {
+        result->status = KV_LOCKED;
+        return TL_OK;
+    }
+    apply->has_unblocked = command->type == COMMAND_FINISH || command->type >= COMMAND_HOLD ||
+                           command->type == COMMAND_TICK;
     switch (command->type) {
     case COMMAND_MARK:
         /* The mark that enables watch events gets a revision of its own, so that a watch can always
@@ -258,6 +277,8 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
 {
     kv_state_check(state);
     TL_ASSERT(entry_index(entry) == state->group.index + 1);
+    enum tl_err err = kv_state_load(state, table);
+    if (err != TL_OK) return err;
 
     struct kv_apply apply = {
         .table = table,
@@ -268,7 +289,9 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
         .results = &state->results,
         .history = state->history,
         .deletions = state->deletions,
+        .attempts = &state->attempts,
         .first_deadline_us = state->first_deadline_us,
+        .tick_deadline_us = state->tick_deadline_us,
         .oldest_record_position = state->oldest_record_position,
     };
     apply.group.index = apply.index;
@@ -276,7 +299,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     apply.group.time_us = apply.time_us;
     apply.group.chain_hash = entry_hash(entry);
     kv_apply_check(&apply);
-    enum tl_err err = apply_entry(&apply, entry, out_result);
+    err = apply_entry(&apply, entry, out_result);
     if (err != TL_OK) {
         state->fault_reason = apply.fault_reason;
         state->is_entry_invalid = apply.is_entry_invalid;
@@ -289,7 +312,9 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     state->cost_bytes = apply.cost_bytes;
     state->is_stamped = apply.is_stamped;
     state->expired_count = apply.expired_count;
+    state->has_unblocked = apply.has_unblocked;
     state->first_deadline_us = apply.first_deadline_us;
+    state->tick_deadline_us = apply.tick_deadline_us;
     state->oldest_record_position = apply.oldest_record_position;
     kv_table_publish(table, apply.index);
     kv_state_check(state);

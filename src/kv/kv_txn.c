@@ -39,6 +39,7 @@ struct span {
 struct plan {
     struct kv_apply *apply;
     const struct command *command;
+    bool is_dry; /* true if the writes are not executed */
     uint32_t compared_ranges_count;
     uint32_t compared_rows_count;
     size_t compared_bytes;
@@ -370,20 +371,30 @@ static enum tl_err do_step(const struct plan *plan, struct step *step)
     return err;
 }
 
-static struct bytes encode_results(struct kv_apply *apply, const struct plan *plan)
+/* Sets the result that do_step() would set for a step of a part, except for the revision. */
+static void predict_step(struct step *step)
+{
+    if (step->op->type == COMMAND_DELETE) {
+        step->result.status = step->old.exists ? KV_DELETED : KV_NOT_FOUND;
+    } else if (step->op->type != COMMAND_GET) {
+        step->result.version = step->old.header.version + 1;
+        step->result.number = step->value.number;
+    }
+}
+
+static struct buf *encode_results(struct kv_apply *apply, const struct plan *plan)
 {
     TL_ASSERT(apply->needs_results); /* otherwise plan_get() has read no values */
     size_t total = 0;
     for (uint32_t i = 0; i < plan->steps_count; i++)
         total += txn_result_bytes(&plan->steps[i].result);
-    buf_release(*apply->results);
-    *apply->results = buf_create(total);
+    struct buf *results = buf_create(total);
     for (uint32_t i = 0; i < plan->steps_count; i++) {
-        txn_result_encode(&plan->steps[i].result, *apply->results);
+        txn_result_encode(&plan->steps[i].result, results);
     }
-    TL_ASSERT((*apply->results)->count == total);
+    TL_ASSERT(results->count == total);
     apply->cost_bytes += total;
-    return buf_bytes(*apply->results);
+    return results;
 }
 
 static enum tl_err execute(struct plan *plan, struct kv_result *result)
@@ -398,15 +409,30 @@ static enum tl_err execute(struct plan *plan, struct kv_result *result)
     if (err != TL_OK) return err;
     if (plan->branch == TXN_ELSE) result->flags |= KV_RESULT_ELSE;
     for (uint32_t i = 0; i < plan->steps_count && result->status == KV_TXN; i++) {
-        err = do_step(plan, &plan->steps[i]);
+        if (plan->is_dry) {
+            predict_step(&plan->steps[i]);
+        } else {
+            err = do_step(plan, &plan->steps[i]);
+        }
         if (err != TL_OK) return err;
     }
     if (result->status == KV_TXN && apply->needs_results) {
-        result->results = encode_results(apply, plan);
-        result->results_buf = *apply->results;
+        kv_apply_set_results(apply, encode_results(apply, plan), result);
     }
     kv_apply_check(apply);
     return TL_OK;
+}
+
+static enum tl_err run(struct plan *plan, const struct txn *txn, struct kv_result *result)
+{
+    plan->steps = malloc(TL_MAX(txn_traits(txn).steps_max, 1u) * sizeof plan->steps[0]);
+    TL_ASSERT(plan->steps != NULL);
+    enum tl_err err = choose_steps(plan, txn, &plan->branch);
+    if (err == TL_OK) err = execute(plan, result);
+    free(plan->deleted);
+    free(plan->deletion);
+    free(plan->steps);
+    return err;
 }
 
 enum tl_err kv_txn_do(struct kv_apply *apply, const struct command *command,
@@ -414,15 +440,33 @@ enum tl_err kv_txn_do(struct kv_apply *apply, const struct command *command,
 {
     TL_ASSERT(command->type == COMMAND_TXN);
     struct txn *txn = txn_of_command(command);
-    struct plan plan = {.apply = apply, .command = command};
-    plan.steps = malloc(TL_MAX(txn_traits(txn).steps_max, 1u) * sizeof plan.steps[0]);
-    TL_ASSERT(plan.steps != NULL);
-    enum tl_err err = choose_steps(&plan, txn, &plan.branch);
-    if (err == TL_OK) err = execute(&plan, result);
+    enum tl_err err = run(&(struct plan){.apply = apply, .command = command}, txn, result);
     result->revision = apply->group.revision;
-    free(plan.deleted);
-    free(plan.deletion);
-    free(plan.steps);
     txn_destroy(txn);
+    return err;
+}
+
+/* ---- the parts of a transaction across tablets ---- */
+
+enum tl_err kv_txn_choose(struct kv_apply *apply, const struct command *command,
+                          const struct txn *part, enum txn_branch *out_branch)
+{
+    const struct txn conditions = {.conditions_count = part->conditions_count,
+                                   .conditions = part->conditions};
+    *out_branch = TXN_ELSE;
+    return choose_steps(&(struct plan){.apply = apply, .command = command}, &conditions,
+                        out_branch);
+}
+
+enum tl_err kv_txn_run(struct kv_apply *apply, const struct command *command,
+                       struct kv_branch *branch, struct kv_result *result)
+{
+    const struct txn ops = {.ops_count[TXN_THEN] = branch->ops_count, .ops[TXN_THEN] = branch->ops};
+    struct plan plan = {.apply = apply,
+                        .command = command,
+                        .is_dry = branch->is_dry,
+                        .effect_bytes = branch->effect_bytes};
+    enum tl_err err = run(&plan, &ops, result);
+    branch->effect_bytes = plan.effect_bytes;
     return err;
 }

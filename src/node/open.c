@@ -282,6 +282,7 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     prng_init(&node->watches.prng, node->incarnation);
     node->histories.bytes_max = options->history_bytes;
     node->histories.block_bytes = (size_t)node_limit(node, HISTORY_BLOCK_BYTES);
+    node->attempts.check_ns = NODE_NEVER;
     node->deletions.bytes_max = (size_t)node_limit(node, NODE_DELETIONS_BYTES);
     node->deletions.block_bytes = node->histories.block_bytes;
     node_enter(node);
@@ -339,6 +340,7 @@ void node_close(struct node *node)
     if (node->flush.has_drain_index && !node->is_failed) node_reads_record_stop(node);
     node->is_failed = true; /* so that nothing is sent while the requests are ended */
     node_writes_close(node);
+    node_recovery_close(node);
     node_forwards_close(node);
     node_watches_close(node);
     node_fetches_close(node);

@@ -2,9 +2,9 @@
 
 #include "trilith/wire/command.h"
 
+#include "trilith/wire/attempt.h"
 #include "trilith/wire/formats.h"
 #include "trilith/wire/restore.h"
-#include "trilith/wire/txn.h"
 
 #define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
 #define FLAGS_AT 3u
@@ -60,6 +60,11 @@ static bool fits_renew_list(struct bytes list)
 
 static bool lengths_are_valid(const struct command *command)
 {
+    if (command->type >= COMMAND_PREPARE) {
+        return command->key.count == 0 && command->content_type.count == 0 &&
+               command->value.count <= VALUE_BYTES_MAX &&
+               (command->type == COMMAND_DECIDE || !command->has_idempotency_key);
+    }
     if (is_renew_list(command)) {
         return command->key.count == 0 && command->content_type.count == 0 &&
                fits_renew_list(command->value) && !command->has_idempotency_key;
@@ -92,6 +97,10 @@ static bool enums_are_valid(const struct command *command)
     if (command->is_compound && (command->type != COMMAND_TXN || !command->is_extended))
         return false;
     if (is_for_key(command)) return command->condition <= CONDITION_ABSENT;
+    if (command->type >= COMMAND_PREPARE) {
+        return command->type <= COMMAND_RELEASE && !command->is_extended &&
+               command->condition == CONDITION_NONE;
+    }
     enum command_type last = command->is_extended ? COMMAND_COMPACT : COMMAND_DELETE_RANGE;
     return command->type >= COMMAND_TXN && command->type <= last && command->type != COMMAND_GET &&
            command->condition == CONDITION_NONE;
@@ -129,6 +138,8 @@ static bool timing_is_valid(const struct command *command)
         return command->is_timed && !has_ttl && !has_lease;
     case COMMAND_TXN:
     case COMMAND_LOAD:
+    case COMMAND_DECIDE:
+    case COMMAND_FINISH:
         return !has_ttl && !has_lease; /* body_is_valid() checks is_timed */
     default:
         return !command->is_timed && !has_ttl && !has_lease;
@@ -171,7 +182,7 @@ static bool body_is_valid(const struct command *command)
     case COMMAND_SEAL:
         return seal_decode(command->value, &seal) == TL_OK;
     default:
-        return true;
+        return command->type < COMMAND_PREPARE || attempt_command_is_valid(command);
     }
 }
 
@@ -234,7 +245,10 @@ struct buf *command_encode(const struct command *command)
     if (command->has_idempotency_key) {
         uint8_t keyed[KEYED_BYTES];
         hash_put(keyed, command->idempotency_key);
-        hash_put(keyed + HASH_BYTES, command_fingerprint(command));
+        /* A DECIDE has the fingerprint of the whole transaction. */
+        hash_put(keyed + HASH_BYTES, command->type == COMMAND_DECIDE
+                                         ? command->fingerprint
+                                         : command_fingerprint(command));
         write_bytes(entry, bytes_make(keyed, sizeof keyed));
     }
     if (command->sequence != 0) write_u64(entry, command->sequence);
@@ -262,6 +276,12 @@ void command_set_stamp(struct buf *entry, uint64_t stamp_us)
 uint8_t command_type_of(struct bytes payload)
 {
     return payload.count > TYPE_AT ? payload.data[TYPE_AT] : 0;
+}
+
+bool command_is_urgent(const struct buf *entry)
+{
+    uint8_t type = command_type_of(entry_payload(entry));
+    return type > COMMAND_PREPARE;
 }
 
 bool command_is_renewal(const struct buf *entry)
@@ -323,6 +343,7 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
 
 uint32_t command_required_formats(const struct command *command)
 {
+    if (command->type >= COMMAND_PREPARE) return FORMATS_ATTEMPTS;
     if (command->sequence != 0 || command->has_records) return FORMATS_SESSIONS;
     if (command->type == COMMAND_SEAL && command->value.count == SEAL_BYTES_MAX)
         return FORMATS_SEAL_TIME;
@@ -340,6 +361,7 @@ uint32_t command_formats(struct bytes payload)
     if (payload.count < HEAD_BYTES) return 0;
     uint8_t type = payload.data[TYPE_AT];
     if (type == COMMAND_MARK) return (uint32_t)TL_MIN(get_u64(payload.data + BY_AT), FORMATS_MAX);
+    if (type >= COMMAND_PREPARE && type <= COMMAND_RELEASE) return FORMATS_ATTEMPTS;
     if ((payload.data[FLAGS_AT] & (FLAG_SEQUENCE | FLAG_RECORDS)) != 0) return FORMATS_SESSIONS;
     if (type == COMMAND_SEAL && payload.count == HEAD_BYTES + SEAL_BYTES_MAX)
         return FORMATS_SEAL_TIME;
@@ -396,6 +418,8 @@ bool kv_result_is_valid(const struct kv_result *result)
         return false;
     }
     if (result->status == KV_TXN) return txn_results_are_valid(result->results);
+    struct vote votes[TXN_BRANCHES_COUNT];
+    if (result->status == KV_PREPARED) return votes_decode(result->results, votes);
     if (result->status == KV_REPLACED) return fits_renew_list(result->results);
     return result->results.count <= (result->status == KV_DELETED ? KEY_BYTES_MAX : 0);
 }

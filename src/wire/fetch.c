@@ -101,7 +101,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     if (has_range && fetch->is_reverse) flags |= FLAG_REVERSE;
     if ((is_page || is_events) && fetch->has_no_values) flags |= FLAG_NO_VALUES;
     if (is_events && fetch->has_previous) flags |= FLAG_PREVIOUS;
-    if (is_events && fetch->is_probe) flags |= FLAG_PROBE;
+    if ((is_events || fetch->kind == FETCH_COUNT) && fetch->is_probe) flags |= FLAG_PROBE;
     if (is_page && fetch->omits_large_values) flags |= FLAG_NO_LARGE_VALUES;
     struct buf *frame = frame_begin(FETCH_BYTES_MAX);
     write_u64(frame, fetch->request_id);
@@ -146,7 +146,7 @@ static bool is_of_kind(const struct fetch *fetch, uint8_t flags)
         return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES | FLAG_NO_LARGE_VALUES)) == 0 &&
                fetch->rows_max > 0;
     case FETCH_COUNT:
-        return (flags & ~FLAG_REVERSE) == 0 && fetch->rows_max == 0;
+        return (flags & ~(FLAG_REVERSE | FLAG_PROBE)) == 0 && fetch->rows_max == 0;
     case FETCH_EVENTS:
         return (flags & ~(FLAG_NO_VALUES | FLAG_PREVIOUS | FLAG_PROBE)) == 0 &&
                fetch->rows_max == 0;

@@ -1,5 +1,6 @@
 noinst_LIBRARIES += libwire.a
-libwire_a_SOURCES = src/wire/command.c src/wire/conf_entry.c src/wire/digest_report.c \
+libwire_a_SOURCES = src/wire/attempt.c include/trilith/wire/attempt.h \
+    src/wire/command.c src/wire/conf_entry.c src/wire/digest_report.c \
     src/wire/entry.c src/wire/fetch.c src/wire/formats.c src/wire/frame.c src/wire/frame_parts.c \
     src/wire/genesis.c src/wire/restore.c include/trilith/wire/formats.h \
     include/trilith/wire/restore.h \

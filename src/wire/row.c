@@ -78,9 +78,14 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_RECORD_HOLES_COUNT 160u
 #define STATE_AT_SESSIONS_COUNT 168u
 #define STATE_AT_RECORDS_RESTORED 176u
-#define STATE_AT_ZERO_184 184u
+#define STATE_AT_INTENTS_COUNT 184u
+#define STATE_AT_COMMITS_COUNT 192u
+#define STATE_AT_FENCE 200u
+#define STATE_AT_HOLD 208u
+#define STATE_AT_ZERO_216 216u
 #define STATE_EXTENSION_BYTES 64u
-_Static_assert(STATE_AT_TAIL + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
+#define STATE_LONG_EXTENSION_BYTES 128u /* from FORMATS_ATTEMPTS on */
+_Static_assert(STATE_AT_TAIL + STATE_LONG_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
                    GROUP_STATE_BYTES_MAX,
                "state and configuration fit");
 
@@ -142,6 +147,8 @@ bool env_key_is_valid(struct bytes env_key, struct bytes value)
                matches_key_checksum(env_key, value);
     case ENV_KEY_RECORD:
         return env_key.count == RECORD_KEY_BYTES && matches_key_checksum(env_key, value);
+    case ENV_KEY_INTENT:
+    case ENV_KEY_COMMIT:
     case ENV_KEY_DEADLINE:
     case ENV_KEY_LEASE:
     case ENV_KEY_HISTORY:
@@ -346,6 +353,7 @@ bool group_state_records_are_valid(const struct group_state *state)
 
 static size_t extension_bytes_of(uint64_t formats)
 {
+    if (formats >= FORMATS_ATTEMPTS) return STATE_LONG_EXTENSION_BYTES;
     return formats >= FORMATS_WATCH ? STATE_EXTENSION_BYTES : 0;
 }
 
@@ -380,6 +388,12 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
         put_u64(out_bytes + STATE_AT_SESSIONS_COUNT, state->sessions_count);
         put_u64(out_bytes + STATE_AT_RECORDS_RESTORED, state->records_restored_us);
     }
+    if (state->formats >= FORMATS_ATTEMPTS) {
+        put_u64(out_bytes + STATE_AT_INTENTS_COUNT, state->intents_count);
+        put_u64(out_bytes + STATE_AT_COMMITS_COUNT, state->commits_count);
+        put_u64(out_bytes + STATE_AT_FENCE, state->fence_us);
+        put_u64(out_bytes + STATE_AT_HOLD, state->hold_id);
+    }
     if (conf.count > 0) {
         memcpy(out_bytes + STATE_AT_TAIL + extension_bytes, conf.data, conf.count);
     }
@@ -401,7 +415,7 @@ static enum tl_err decode_tail(struct bytes source, struct group_state *state,
     const uint8_t *at = source.data;
     size_t zero_at = STATE_AT_COMPACTED;
     if (state->formats >= FORMATS_ETCD) zero_at = STATE_AT_RECORD_HOLES_COUNT;
-    if (state->formats >= FORMATS_SESSIONS) zero_at = STATE_AT_ZERO_184;
+    if (state->formats >= FORMATS_SESSIONS) zero_at = STATE_AT_ZERO_216;
     if (!is_zero(at + zero_at, conf_at - zero_at)) return TL_ERR_NEWER_FORMAT;
     state->compacted_revision = get_u64(at + STATE_AT_COMPACTED);
     state->record_holes_count = get_u64(at + STATE_AT_RECORD_HOLES_COUNT);
@@ -410,6 +424,12 @@ static enum tl_err decode_tail(struct bytes source, struct group_state *state,
     state->lease_time_us = get_u64(at + STATE_AT_LEASE_TIME);
     state->deadlines_count = get_u64(at + STATE_AT_DEADLINES_COUNT);
     state->leases_count = get_u64(at + STATE_AT_LEASES_COUNT);
+    if (state->formats >= FORMATS_ATTEMPTS) {
+        state->intents_count = get_u64(at + STATE_AT_INTENTS_COUNT);
+        state->commits_count = get_u64(at + STATE_AT_COMMITS_COUNT);
+        state->fence_us = get_u64(at + STATE_AT_FENCE);
+        state->hold_id = get_u64(at + STATE_AT_HOLD);
+    }
     return state->lease_time_us < LEASE_TIME_LIMIT ? TL_OK : TL_ERR_CORRUPT;
 }
 

@@ -4,6 +4,8 @@
 
 #include <stdlib.h>
 
+#include "trilith/wire/attempt.h"
+
 #define HEAD_BYTES 8u
 #define CONDITION_HEAD_BYTES 16u
 #define OP_HEAD_BYTES 20u
@@ -443,9 +445,12 @@ enum tl_err txn_decode(struct bytes source, struct txn **out_txn)
 
 struct txn *txn_of_command(const struct command *command)
 {
+    bool has_part = command->type == COMMAND_PREPARE || command->type == COMMAND_DECIDE;
+    if (command->type != COMMAND_TXN && !has_part) return NULL;
     struct txn *txn = NULL;
     uint32_t items_count = 0;
-    bool is_valid = decode_txn(command->value, 1, &items_count, &txn);
+    bool is_valid = decode_txn(has_part ? attempt_step_of(command).part : command->value, 1,
+                               &items_count, &txn);
     TL_ASSERT(is_valid);
     return txn;
 }
@@ -478,6 +483,8 @@ static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             const struct txn_op *op = &txn->ops[branch][i];
             traits->is_timed |= is_timed(op);
+            traits->may_write |= op->type != COMMAND_GET && op->type != COMMAND_TXN;
+            traits->has_leases |= op->lease != 0;
             traits->is_extended |= op->keeps_value || op->keeps_expiry ||
                                    op->type == COMMAND_DELETE_RANGE || op->type == COMMAND_TXN;
             traits->is_compound |= op->type == COMMAND_TXN && txn->ops_count[branch] > 1;

@@ -44,7 +44,8 @@
     X(TL_ERR_MAP_FULL, -27, "the table or the log has reached its size limit")         \
     X(TL_ERR_DENIED, -28, "the path is not accessible or not usable")                  \
     X(TL_ERR_OTHER_CLUSTER, -29, "the address belongs to a member of another cluster") \
-    X(TL_ERR_DAMAGED, -30, "the replica's table is damaged")
+    X(TL_ERR_DAMAGED, -30, "the replica's table is damaged")                           \
+    X(TL_ERR_LOCKED, -31, "a transaction across tablets or a checkpoint has locked the key")
 
 enum tl_err {
 #define TL_ERR_ENUM(name, number, text) name = number,

@@ -13,7 +13,8 @@
 #ifndef TL_KV_STATE_H
 #define TL_KV_STATE_H
 
-#include "trilith/wire/command.h"
+#include "trilith/kv/lock_set.h"
+#include "trilith/wire/attempt.h"
 #include "trilith/store/history.h"
 #include "trilith/store/kv_table.h"
 
@@ -27,6 +28,10 @@
  * the total size of their values. */
 #define KV_DELETION_KEYS_MAX 1024u
 #define KV_DELETION_BYTES_MAX (4u * 1024u * 1024u)
+/* Limits of a tablet's intents, of the total size of their parts, and of its commit records. */
+#define KV_INTENTS_MAX 1024u
+#define KV_INTENTS_BYTES_MAX (2u * 1024u * 1024u)
+#define KV_COMMITS_MAX 8192u
 
 /* Returns how many of a group's records may belong to plain keys. The last eighth is reserved for
  * sessions, so that a flood of plain keys does not keep other clients from beginning a session. */
@@ -34,6 +39,26 @@ static inline uint64_t records_plain_max(uint64_t records_max)
 {
     return records_max - records_max / 8;
 }
+
+/* An intent or a commit record in memory. */
+struct kv_attempt {
+    struct attempt_item item; /* without the part */
+    /* Two times for the caller's recovery of abandoned attempts; initially 0. */
+    uint64_t seen_ns;
+    uint64_t recovery_ns;
+    struct kv_attempt *next;
+    struct kv_attempt *previous;
+};
+
+/* The index of a tablet's intents and commit records. It is read-only outside src/kv. */
+struct kv_attempts {
+    bool is_loaded;           /* false until the items of the table have been indexed */
+    struct kv_attempt *first; /* the list in the order in which they were indexed */
+    struct kv_attempt *last;
+    void *tree; /* the same by kind and id, for tsearch() */
+    struct lock_set locks;
+    size_t parts_bytes;
+};
 
 struct kv_state {
     struct group_state group;
@@ -48,6 +73,11 @@ struct kv_state {
     uint32_t expired_count; /* number of expired keys that the last entry deleted */
     /* A lower bound on all deadlines. It differs between replicas, and affects no result. */
     uint64_t first_deadline_us;
+    /* A lower bound on the deadlines that a tick would not skip because of a lock. It affects no
+     * result. */
+    uint64_t tick_deadline_us;
+    bool has_unblocked; /* true if the last entry has changed what a waiting command waits for */
+    struct kv_attempts attempts;
     /* A lower bound on the queue positions of all idempotency records. It affects no result. */
     uint64_t oldest_record_position;
     /* The watch history, which gets an event for each changed row. Set and owned by the caller;
@@ -59,6 +89,20 @@ struct kv_state {
 /* Initializes the state machine from the group state that belongs to the table. */
 void kv_state_init(struct kv_state *state, const struct group_state *from);
 void kv_state_deinit(struct kv_state *state);
+
+/* Indexes the intents and commit records of the table, between kv_table_begin() and kv_table_end(),
+ * unless that is done. kv_state_apply() calls this function too. */
+TL_MUST_CHECK enum tl_err kv_state_load(struct kv_state *state, struct kv_table *table);
+
+/* Returns whether the command would certainly get KV_LOCKED now. Intents count only once they are
+ * indexed. */
+bool kv_is_blocked(const struct group_state *group, const struct kv_attempts *attempts,
+                   const struct command *command);
+/* Returns whether a held tablet executes the command. */
+bool kv_passes_hold(const struct command *command);
+/* Returns whether an intent that was stored at or before `index` may still write the key, so that a
+ * linearizable read must wait. With an empty key, returns whether any such intent exists. */
+bool kv_state_may_change(const struct kv_state *state, struct bytes key, raft_index index);
 
 /* Applies and publishes the entry state->group.index + 1, between kv_table_begin() and
  * kv_table_end(). ENTRY_GENESIS sets the revision to 1; ENTRY_NOOP and ENTRY_CONF change only

@@ -15,8 +15,9 @@
 /* Separate limits for requests of group 0, which change the membership. */
 #define NODE_ADMIN_REQUESTS_MAX 64u
 #define NODE_ADMIN_REQUEST_BYTES_MAX (4u * 1024u * 1024u)
-/* The number of lease touches and renewals that are accepted in addition to the other requests, so
- * that a busy node does not let leases expire. */
+/* The number of lease touches and renewals, and of commands that end locks, that are accepted in
+ * addition to the other requests, so that a busy node neither lets leases expire nor keeps
+ * locks. */
 #define NODE_RENEWALS_MAX 1024u
 /* The longest time that a request without is_patient waits for a leader. */
 #define NODE_LEADER_WAIT_NS 800000000ull
@@ -27,6 +28,13 @@
 #define NODE_CAUSAL_TOKEN_AHEAD_US 10000000ull
 
 /* ---- writes and reads ---- */
+
+/* The group of a COMMAND_TXN whose keys are in several tablets. It must not be extended, or use a
+ * lease. The cluster needs FORMATS_ATTEMPTS. */
+#define NODE_ACROSS_TABLETS (TABLETS_COUNT + 1)
+/* Returns the set of the tablets with keys of a transaction that is not extended; bit n is tablet
+ * n. */
+uint32_t node_tablets_of_txn(const struct txn *txn);
 
 /* A write request. It is in the caller's memory until on_done or node_write_cancel(). */
 struct node_write {
@@ -54,8 +62,11 @@ struct node_write {
     uint64_t committed_ns;
     /* Private to the node. */
     uint32_t state;
-    bool is_inbound; /* true if a peer forwarded the write */
-    bool is_relayed; /* true if a peer has asked this node to pass the write on to the leader */
+    struct coordinator *coordinator; /* NULL except for a transaction across tablets */
+    bool is_internal; /* true if the write is a step of a transaction or of a checkpoint */
+    bool was_locked;  /* true if the write has waited for a lock or a hold */
+    bool is_inbound;  /* true if a peer forwarded the write */
+    bool is_relayed;  /* true if a peer has asked this node to pass the write on to the leader */
     bool has_renewal_slot;
     bool may_be_executed; /* true if the write was sent to a leader and the connection was lost */
     int32_t outcome;      /* the enum tl_err for on_done; set when the request ends */
@@ -87,9 +98,14 @@ struct node_write {
  *   TL_ERR_MAP_FULL (the leader, or too many voters, have reached table_map_bytes or
  *   log_map_bytes), TL_ERR_STALLED (the leader cannot freeze a memtable before a flush ends),
  *   TL_ERR_DIVERGED (this replica's state differs from that of the others),
- *   TL_ERR_DAMAGED (this replica is damaged, and no other replica leads).
+ *   TL_ERR_DAMAGED (this replica is damaged, and no other replica leads),
+ *   TL_ERR_LOCKED (a transaction across tablets or a checkpoint has not ended in time).
  * May return TL_ERR_FULL, TL_ERR_STARTING, TL_ERR_STOPPING or TL_ERR_DIVERGED; on_done is then
- * never called, and the caller keeps the entry. on_done may start and cancel requests. */
+ * never called, and the caller keeps the entry. on_done may start and cancel requests.
+ *
+ * A transaction across tablets may also return TL_ERR_NO_QUORUM. Its result has no revision, a
+ * write in its results has the revision 0 if that is unknown, and the results are empty if they are
+ * lost. */
 TL_MUST_CHECK enum tl_err node_write(struct node *node, struct node_write *write);
 /* Cancels a write whose client has disconnected, so that on_done will not be called. The write may
  * still be executed. */
@@ -113,6 +129,11 @@ struct node_read {
     /* True for a local read that saves the data of a group without a quorum. A replica that has not
      * caught up serves it, after replaying the entries that it knows to be committed. */
     bool accepts_rollback;
+    /* True if the read is for rows: for `key`, which is borrowed, or for any if that is empty. A
+     * linearizable read then waits for the transactions across tablets that may be writing them,
+     * and ends with TL_ERR_LOCKED at its deadline. */
+    bool reads_rows;
+    struct bytes key;
     uint64_t seen_us;
     void (*on_ready)(struct node_read *read, enum tl_err err);
     void *context;
@@ -254,6 +275,7 @@ struct node_fetch {
     uint64_t retry_ns;
     uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
+    bool was_locked; /* true if a replica has ended the read with TL_ERR_LOCKED */
     /* the members whose damaged replicas could not serve the fetch, as bits of their positions */
     uint32_t damaged_at;
     struct node_read read; /* the local read, while this node executes the fetch */

@@ -247,6 +247,13 @@ struct node_metrics {
     uint64_t watches_count;        /* watches that are open now */
     uint64_t watch_messages_count; /* batches of events delivered to watches */
     uint64_t watch_proofs_count; /* resumptions below the history that a replica here has allowed */
+    /* Transactions across tablets that this node has coordinated, their attempts that have met a
+     * lock or a hold, and all their attempts after the first. */
+    uint64_t cross_transactions_count;
+    uint64_t cross_conflicts_count;
+    uint64_t cross_retries_count;
+    uint64_t cross_recoveries_count; /* recoveries of abandoned intents and commit records */
+    uint64_t lock_waits_count; /* commands that have waited for a lock or a hold on this leader */
     uint64_t writes_ok_count;
     uint64_t writes_refused_count; /* writes refused at once with TL_ERR_FULL */
     uint64_t writes_failed_count;  /* writes that failed and were certainly not executed */

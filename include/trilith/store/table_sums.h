@@ -18,6 +18,8 @@ struct table_sums {
     uint64_t queue_items_count;
     uint64_t deadlines_count;
     uint64_t leases_count;
+    uint64_t intents_count;
+    uint64_t commits_count;
     uint64_t bytes; /* total size of keys and values */
     struct hash128 rows_digest;
     struct hash128 records_digest;

@@ -56,6 +56,18 @@ enum command_type {
     /* Compaction, which raises the group's compacted_revision to `by`. is_extended is always
      * set. */
     COMMAND_COMPACT = 17,
+    /* The following commands need FORMATS_ATTEMPTS, and have no key or condition. The first five
+     * are the steps of a transaction across tablets, with their arguments in `value` (attempt.h).
+     * Only COMMAND_DECIDE can have an idempotency key. COMMAND_PREPARE, COMMAND_DECIDE and
+     * COMMAND_HOLD must not be repeated, unless the earlier copy was certainly not executed. */
+    COMMAND_PREPARE = 18,
+    COMMAND_DECIDE = 19,
+    COMMAND_FINISH = 20,
+    COMMAND_RESOLVE = 21,
+    COMMAND_FORGET = 22, /* deletion of the commit records whose ids are in `value` */
+    /* The beginning and the end of the hold for the checkpoint with the id `by`, which is not 0. */
+    COMMAND_HOLD = 23,
+    COMMAND_RELEASE = 24,
 };
 
 enum command_condition {
@@ -74,7 +86,8 @@ struct command {
     struct hash128 idempotency_key; /* hash of the client's Idempotency-Key */
     /* the request's Trilith-Sequence, if the key names a session; 0 for a plain key or no key */
     uint64_t sequence;
-    struct hash128 fingerprint; /* command_fingerprint(); set by command_encode() */
+    struct hash128
+        fingerprint; /* command_fingerprint(); set by command_encode(), except for a DECIDE */
     int64_t by;      /* the increment (INCR), format version (MARK) or revision (COMPACT) */
     uint64_t origin; /* raft_id of the node that received the request */
     uint64_t causal_token_us; /* the latest entry time that the client has seen; 0 if none */
@@ -114,6 +127,9 @@ void command_set_stamp(struct buf *entry, uint64_t stamp_us);
 /* Returns the type byte of a command without checking the command, or 0 if the payload is too
  * short. */
 uint8_t command_type_of(struct bytes payload);
+/* Returns whether an entry from command_encode() is a command after COMMAND_PREPARE. Other requests
+ * wait for these commands, so they must not be refused for overload. */
+bool command_is_urgent(const struct buf *entry);
 /* Returns whether an entry from command_encode() is a COMMAND_TOUCH or COMMAND_RENEW. */
 bool command_is_renewal(const struct buf *entry);
 
@@ -167,8 +183,13 @@ enum kv_status {
     KV_NO_LEASE = 15,       /* HTTP 404: the lease does not exist, or has ended */
     KV_NOT_OWNER = 16,      /* HTTP 403: the lease was granted to another access token */
     KV_STALE_SEQUENCE = 17, /* HTTP 409: the session has a later request; not recorded */
+    /* The following statuses are not recorded, and no client gets them. */
+    KV_LOCKED = 18,   /* a lock or a hold has refused the command, which has had no effect */
+    KV_PREPARED = 19, /* a PREPARE has stored its intent; `results` has the votes */
+    KV_FENCED = 20,   /* a DECIDE or RESOLVE has found that the attempt cannot commit any more */
+    KV_TOO_MANY_ATTEMPTS = 21, /* the tablet has reached its limit of intents or commit records */
 };
-#define KV_STATUS_LAST KV_STALE_SEQUENCE
+#define KV_STATUS_LAST KV_TOO_MANY_ATTEMPTS
 
 /* Returns whether the status is valid as the result of a whole command. */
 static inline bool kv_status_is_valid(enum kv_status status)
@@ -180,12 +201,13 @@ static inline bool kv_status_is_valid(enum kv_status status)
 static inline bool kv_status_is_recorded(enum kv_status status)
 {
     return kv_status_is_valid(status) && status != KV_KEY_REUSED && status != KV_TOO_MANY_RECORDS &&
-           status != KV_STALE_SEQUENCE;
+           status < KV_STALE_SEQUENCE;
 }
 
-#define KV_RESULT_REPLAYED 1u /* the recorded result of an earlier request */
-#define KV_RESULT_ELSE 2u     /* a condition of the transaction failed: `else` was executed */
-#define KV_RESULT_FLAGS_ALL (KV_RESULT_REPLAYED | KV_RESULT_ELSE)
+#define KV_RESULT_REPLAYED 1u  /* the recorded result of an earlier request */
+#define KV_RESULT_ELSE 2u      /* a condition of the transaction failed: `else` was executed */
+#define KV_RESULT_COMMITTED 4u /* the attempt of a DECIDE or RESOLVE has a commit record */
+#define KV_RESULT_FLAGS_ALL (KV_RESULT_REPLAYED | KV_RESULT_ELSE | KV_RESULT_COMMITTED)
 #define KV_RESULT_BYTES 64u /* encoded size, excluding the results of a transaction */
 
 struct kv_result {
@@ -203,6 +225,8 @@ struct kv_result {
      * - a retried PUT or DELETE: the entry time of the original (0 from an older version)
      * - GRANT: the lease id
      * - RENEW: the TTL
+     * - KV_FENCED: the fence
+     * - HOLD, RELEASE: the number of intents
      * - REVOKE, TICK, DELETE_RANGE: the number of deleted keys */
     int64_t number;
     uint64_t time_us;        /* time of the log entry, which is the client's causal token */

@@ -44,7 +44,10 @@ struct fetch {
     /* Arguments of FETCH_EVENTS, which also uses start, end and has_no_values. */
     uint64_t position;
     bool has_previous;
-    bool is_probe; /* true to check only that the history contains the next revision */
+    /* FETCH_EVENTS: true to check only that the history contains the next revision. FETCH_COUNT:
+     * true if only the revision is needed, so that the read ignores intents; needs
+     * FORMATS_ATTEMPTS. */
+    bool is_probe;
 };
 
 struct fetch fetch_of_events(raft_group group, const struct event_filter *filter,

@@ -81,7 +81,10 @@ struct hash128 row_element(struct bytes key, struct bytes row);
  * of each kind reads: rest of the key -> value. */
 #define ENV_KEY_BYTES_MAX (10u + KEY_BYTES_MAX) /* the longest key: the deadline item of a row */
 enum env_key_kind {
-    ENV_KEY_META = 'm',   /* nothing -> struct group_state */
+    ENV_KEY_META = 'm', /* nothing -> struct group_state */
+    /* The values of these two kinds begin with env_key_checksum() (attempt.h). */
+    ENV_KEY_INTENT = 'n', /* id of an attempt -> intent */
+    ENV_KEY_COMMIT = 'o', /* id of an attempt -> commit record */
     ENV_KEY_QUEUE = 'q',  /* u64 big-endian sequence -> struct queue_item */
     ENV_KEY_ROW = 'r',    /* the user's key -> row */
     ENV_KEY_RECORD = 's', /* 16-byte hash of an idempotency key -> struct record */
@@ -136,8 +139,8 @@ static inline uint64_t record_queue_time_us(const struct record *record)
 /* Encodes the record into out_bytes, which must have space for record_bytes(record). */
 void record_encode(const struct record *record, uint8_t *out_bytes);
 TL_MUST_CHECK enum tl_err record_decode(struct bytes source, struct record *out_record);
-/* Returns the contribution of an idempotency record or a lease to the group's records_digest.
- * `env_key` is the whole key, with the kind byte. */
+/* Returns the contribution of an idempotency record, lease, intent or commit record to the group's
+ * records_digest. `env_key` is the whole key, with the kind byte. */
 struct hash128 record_element(struct bytes env_key, struct bytes record);
 
 /* The value of an ENV_KEY_QUEUE key: the key and the time of a record, so that eviction can decide
@@ -177,6 +180,11 @@ struct group_state {
     uint64_t record_holes_count;  /* positions in the queue whose item has moved to the end */
     uint64_t sessions_count;      /* records that belong to sessions */
     uint64_t records_restored_us; /* log time of a restore's seal; 0 if there was none */
+    /* These fields are 0 before FORMATS_ATTEMPTS. */
+    uint64_t intents_count;
+    uint64_t commits_count; /* number of commit records */
+    uint64_t fence_us;      /* the start time below which no attempt can commit in this tablet */
+    uint64_t hold_id;       /* the checkpoint that holds the tablet, or 0 */
 };
 static inline uint64_t group_state_records_count(const struct group_state *state)
 {

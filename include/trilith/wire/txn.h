@@ -116,8 +116,10 @@ enum txn_validity txn_check(const struct txn *txn);
 /* The features that a transaction uses in any branch, including nested transactions. */
 struct txn_traits {
     bool is_timed; /* true if an operation has a TTL or a lease */
+    bool has_leases;
     bool is_extended;
     bool is_compound;
+    bool may_write;    /* true if an operation is not a get */
     bool may_grow;     /* true if an operation writes a value */
     bool has_ranges;   /* true if a condition or an operation has a range */
     uint32_t list_max; /* the length of the longest list */
@@ -134,8 +136,9 @@ struct buf *txn_encode(const struct txn *txn);
 /* Decodes a transaction from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. After TL_OK the
  * caller calls txn_destroy(). */
 TL_MUST_CHECK enum tl_err txn_decode(struct bytes source, struct txn **out_txn);
-/* Returns the transaction of a COMMAND_TXN that command_decode() has accepted, without checking it
- * again. The caller calls txn_destroy(). */
+/* Returns the transaction of a COMMAND_TXN, or the part of a COMMAND_PREPARE or COMMAND_DECIDE,
+ * that command_decode() has accepted, without checking it again. Returns NULL for any other
+ * command. The caller calls txn_destroy(). */
 struct txn *txn_of_command(const struct command *command);
 
 /* The result of one operation. A DELETE_RANGE yields KV_DELETED with the number of keys. A nested

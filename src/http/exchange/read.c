@@ -192,6 +192,8 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view)
         .consistency = exchange->options.consistency,
         .causal_token_us = exchange->options.causal_token_us,
         .accepts_rollback = exchange->options.accepts_rollback,
+        .reads_rows = exchange->key.count > 0, /* scans of tablets use fetches, or are local */
+        .key = exchange->key,
         .is_patient = exchange->is_patient,
         .may_be_tentative = exchange->is_causal,
         .seen_us = exchange->seen_time_us,

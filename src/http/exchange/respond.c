@@ -317,6 +317,10 @@ static void respond_failure_and(struct exchange *exchange, const struct failure 
 
 void respond_failure(struct exchange *exchange, const struct failure *failure)
 {
+    if (exchange->is_of_tablet && failure == failure_of_err(TL_ERR_LOCKED)) {
+        respond_failure_with(exchange, failure, "tablet", exchange->group);
+        return;
+    }
     respond_failure_and(exchange, failure, bytes_make(NULL, 0));
 }
 

@@ -37,7 +37,8 @@ static void start_write(struct exchange *exchange, const struct command *command
     TL_ASSERT(exchange->is_authorized);
     exchange->on_written = on_written;
     exchange->write = (struct node_write){
-        .group = exchange->group,
+        .group = exchange->txn != NULL && exchange->group == GROUP_NONE ? NODE_ACROSS_TABLETS
+                                                                        : exchange->group,
         .entry = command_encode(command),
         .deadline_ns = exchange_deadline(exchange),
         .causal_token_us = command->causal_token_us,

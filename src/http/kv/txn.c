@@ -61,7 +61,11 @@ static void add_result_tail(struct txn_response *response)
     default:
         break;
     }
-    if (result->revision != 0) item_add_number(text, ",\"revision\":", result->revision);
+    if (result->revision != 0) {
+        item_add_number(text, ",\"revision\":", result->revision);
+    } else if (result->status != KV_NOT_FOUND) {
+        text_add_string(text, ",\"revision\":null"); /* a write in another tablet than the home */
+    }
     if (result->version != 0) item_add_number(text, ",\"version\":", result->version);
     if (result->status == KV_CREATED) text_add_string(text, ",\"replaced\":false");
     if (result->status == KV_REPLACED) text_add_string(text, ",\"replaced\":true");
@@ -191,7 +195,8 @@ static void begin_response(struct exchange *exchange, const struct kv_result *re
         .ops_count = exchange->txn->ops_count[branch],
     };
     exchange->txn_response = response;
-    /* The request is a repeat, and its results were too large for the idempotency record. */
+    /* The request is a repeat whose results were too large for the idempotency record, or the
+     * results of a transaction across tablets were lost. */
     if (result->results.count == 0 && response->ops_count > 0) {
         respond_without_results(exchange);
         return;
@@ -226,29 +231,13 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     begin_response(exchange, result);
 }
 
-static bool is_in_group(const struct exchange *exchange, raft_group *group, struct bytes key)
-{
-    raft_group found = node_group_of_key(exchange->server->node, key);
-    if (*group == GROUP_NONE) *group = found;
-    return *group == found;
-}
-
 /* Returns the group that holds all keys of the transaction, or GROUP_NONE if they are in
  * several. */
 static raft_group group_of(const struct exchange *exchange)
 {
-    const struct txn *txn = exchange->txn;
-    if (!http_is_sharded(exchange->server)) return NODE_DATA_GROUP;
-    raft_group group = GROUP_NONE;
-    for (uint32_t i = 0; i < txn->conditions_count; i++) {
-        if (!is_in_group(exchange, &group, txn->conditions[i].key)) return GROUP_NONE;
-    }
-    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
-        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
-            if (!is_in_group(exchange, &group, txn->ops[branch][i].key)) return GROUP_NONE;
-        }
-    }
-    return group != GROUP_NONE ? group : NODE_DATA_GROUP; /* without keys any group will do */
+    uint32_t tablets = http_is_sharded(exchange->server) ? node_tablets_of_txn(exchange->txn) : 0;
+    if (tablets == 0) return NODE_DATA_GROUP; /* without keys any group will do */
+    return __builtin_popcount(tablets) == 1 ? (raft_group)__builtin_ctz(tablets) : GROUP_NONE;
 }
 
 static bool has_lease(const struct txn *txn)
@@ -264,8 +253,12 @@ static bool has_lease(const struct txn *txn)
 static void start_write(struct exchange *exchange)
 {
     raft_group group = group_of(exchange);
-    if (group == GROUP_NONE || (http_is_sharded(exchange->server) && has_lease(exchange->txn))) {
-        respond_refusal(exchange, group == GROUP_NONE ? REFUSAL_CROSS_SHARD : REFUSAL_SHARDED);
+    if (http_is_sharded(exchange->server) && has_lease(exchange->txn)) {
+        respond_refusal(exchange, REFUSAL_SHARDED);
+        return;
+    }
+    if (group == GROUP_NONE && node_formats(exchange->server->node) < FORMATS_ATTEMPTS) {
+        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
         return;
     }
     struct buf *body = txn_encode(exchange->txn);
@@ -273,7 +266,7 @@ static void start_write(struct exchange *exchange)
     struct command command = {.type = COMMAND_TXN,
                               .value = buf_bytes(body),
                               .is_timed = txn_traits(exchange->txn).is_timed};
-    exchange_set_tablet(exchange, group, true);
+    if (group != GROUP_NONE) exchange_set_tablet(exchange, group, true);
     exchange_write_in(exchange, group, &command, on_written);
     buf_release(body);
 }

@@ -235,7 +235,10 @@ static void read_revisions(struct exchange *exchange)
     const struct node_watch *node_watch = &exchange->watch->node_watch;
     struct fetch fetches[TABLETS_COUNT];
     for (uint32_t i = 0; i < node_watch->groups_count; i++) {
-        fetches[i] = (struct fetch){.kind = FETCH_COUNT, .group = node_watch->first_group + i};
+        fetches[i] =
+            (struct fetch){.kind = FETCH_COUNT,
+                           .group = node_watch->first_group + i,
+                           .is_probe = node_formats(exchange->server->node) >= FORMATS_ATTEMPTS};
     }
     exchange_fetch(exchange, fetches, node_watch->groups_count, on_revision);
 }

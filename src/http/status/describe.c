@@ -119,6 +119,20 @@ const char *describe_op(enum command_type type)
         return "compact";
     case COMMAND_DELETE_RANGE:
         return "delete_range";
+    case COMMAND_PREPARE:
+        return "prepare";
+    case COMMAND_DECIDE:
+        return "decide";
+    case COMMAND_FINISH:
+        return "finish";
+    case COMMAND_RESOLVE:
+        return "resolve";
+    case COMMAND_FORGET:
+        return "forget";
+    case COMMAND_HOLD:
+        return "hold";
+    case COMMAND_RELEASE:
+        return "release";
     }
     return "unknown";
 }

@@ -162,8 +162,6 @@ struct failure {
     X(REFUSAL_TXN_LARGE, 413, "txn_too_large", "the transaction is larger than 1 MiB")             \
     X(REFUSAL_TXN_CONDITION, 400, "bad_request",                                                   \
       "If-Match and If-None-Match do not apply to a transaction; put conditions in its body")      \
-    X(REFUSAL_CROSS_SHARD, 409, "cross_shard",                                                     \
-      "the keys of the transaction are in several tablets; give them the same {tag}")              \
     X(REFUSAL_GROUP_BODY, 400, "bad_request",                                                      \
       "the body must be a JSON object with one field, group")                                      \
     X(REFUSAL_EMPTY_BODY, 400, "bad_request", "the body must be empty, or an empty JSON object")   \

@@ -81,10 +81,8 @@ static void schedule_check(struct node *node, uint64_t time_ns)
 
 static void take_place(struct node *node, const struct node_fetch *fetch)
 {
-    bool has_place = node_begin_request(node, fetch->fetch.group, 0);
-    /* The limit on waiting requests cannot be exceeded: the wait for a read index was counted as a
-     * request in place of this fetch, and has just ended. */
-    TL_ASSERT(has_place);
+    /* The wait for a read index was counted as a request in place of this fetch, and has ended. */
+    node_continue_request(node, fetch->fetch.group);
 }
 
 static struct node_fetch **slot_of(struct node *node, uint64_t request_id)
@@ -213,6 +211,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->retry_ns = 0;
     fetch->compacted_count = 0;
     fetch->is_compacted_here = false;
+    fetch->was_locked = false;
     fetch->damaged_at = 0;
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
@@ -409,6 +408,7 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
 {
     struct node_fetch *fetch = TL_CONTAINER_OF(read, struct node_fetch, read);
     struct node *node = read->context;
+    fetch->was_locked |= err == TL_ERR_LOCKED;
     if (err == TL_OK) {
         make_ready(node, fetch);
     } else if (fetch->is_inbound || err == TL_ERR_STOPPING || err == TL_ERR_DIVERGED) {
@@ -430,6 +430,8 @@ static void read_here(struct node *node, struct node_fetch *fetch)
         .deadline_ns = TL_MIN(fetch->deadline_ns, node->now_ns + node->options.election_timeout_ns),
         .is_patient = true,
         .accepts_damage = true,
+        .reads_rows = fetch->fetch.kind != FETCH_RECORD && !fetch->fetch.is_probe,
+        .key = fetch->fetch.key,
         .on_ready = on_read_ready,
         .context = node,
     };
@@ -668,7 +670,7 @@ static void expire_one(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state != FETCH_ENDING);
     if (node->now_ns >= fetch->deadline_ns) {
-        finish_later(node, fetch, TL_ERR_TIMEOUT);
+        finish_later(node, fetch, fetch->was_locked ? TL_ERR_LOCKED : TL_ERR_TIMEOUT);
         return;
     }
     schedule_check(node, fetch->deadline_ns);
@@ -735,6 +737,7 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
         fetch->compacted_count++;
         take_compacted(node, fetch);
     } else {
+        fetch->was_locked |= reply.err == TL_ERR_LOCKED;
         if (reply.err == TL_ERR_DAMAGED) fetch->damaged_at |= bit_of(node, peer);
         try_again(node, fetch);
     }

@@ -699,6 +699,12 @@ struct group_writes {
     struct write_list queued;
     struct write_list proposed; /* proposed writes, ordered by term, then index */
     struct write_list forwarded;
+    struct write_list
+        locked; /* the writes that wait for a lock or a hold, in the order of arrival */
+    uint32_t locked_count;
+    struct lock_set claims; /* the locks that these writes need, unless recheck_ns has passed */
+    uint64_t claims_all_ns; /* the time until which a waiting write claims all keys */
+    uint64_t recheck_ns;    /* when to check next which of them can be proposed */
     uint64_t turn_bytes; /* bytes of writes proposed or forwarded in this turn of the event loop */
     /* true if writes remain queued, but the limit for one turn of the event loop is reached */
     bool has_more;
@@ -738,6 +744,12 @@ struct group_reads {
     raft_index first_index; /* the read index of first_round; 0 until it is confirmed */
 };
 
+/* The hold of a checkpoint that this replica has seen last (requests/recovery.c). */
+struct group_hold {
+    uint64_t id;
+    uint64_t release_ns; /* when the leader ends the hold by itself */
+};
+
 struct node_group {
     struct node *node; /* the node that owns this group */
     raft_group id;
@@ -762,6 +774,7 @@ struct node_group {
     struct group_writes writes;
     struct group_reads reads;
     struct group_expiry expiry;
+    struct group_hold hold;
 };
 
 /* The meaning of the last reply from one of the initial member addresses (--view), while this node
@@ -1040,6 +1053,8 @@ struct node_digest_state {
 /* The requests of all groups (requests/). */
 struct node_requests {
     struct node_load clients;
+    struct node_load
+        shares[NODE_ACROSS_TABLETS + 1]; /* the part of `clients` that each group has */
     struct node_load admin; /* the requests of the metadata group 0, which have separate limits */
     /* the number of waiting lease renewals that count against their own limit, NODE_RENEWALS_MAX,
      * instead of the limit for other requests */
@@ -1049,6 +1064,23 @@ struct node_requests {
     bool has_new;
     struct write_list writes_ending;
     struct read_list reads_ending;
+};
+
+/* The ids of commit records that are collected for one COMMAND_FORGET. */
+struct forget_batch {
+    struct buf *ids; /* NULL if there are none */
+    uint64_t due_ns;
+};
+
+/* The state of transactions across tablets (requests/coordinator.c, requests/recovery.c). */
+struct node_attempts {
+    uint64_t count;            /* the attempts that this process has begun */
+    uint32_t recoveries_count; /* the coordinators without a request */
+    size_t results_bytes;      /* the memory of the votes and results of all coordinators */
+    uint64_t check_ns;
+    /* The following arrays are indexed by the home's tablet. */
+    uint64_t fences_us[TABLETS_COUNT + 1]; /* the highest fence seen */
+    struct forget_batch forgotten[TABLETS_COUNT + 1];
 };
 
 struct node {
@@ -1100,6 +1132,7 @@ struct node {
 
     struct node_requests requests;
     struct node_forwards forwards;
+    struct node_attempts attempts;
     struct node_fetches fetches;
     struct node_watches watches;
     struct history_pool histories;

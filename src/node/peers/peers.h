@@ -90,6 +90,9 @@ raft_id node_group_find_relay(const struct node_group *group);
 /* Returns true if this node can reach a leader of the group that has a quorum, directly or through
  * another member. The group need not have a replica on this node. */
 bool node_group_reaches_leader(const struct node_group *group);
+/* Returns true if this node has reached no leader of the tablet for longer than a request waits for
+ * one. */
+bool node_tablet_lacks_quorum(const struct node *node, raft_group tablet);
 /* Returns true if this node has a replica of the group that may serve client reads. */
 bool node_group_serves(const struct node_group *group);
 /* Returns true if the voters of the tablet (data group) are exactly the replicas that the cluster

@@ -195,6 +195,14 @@ bool node_group_reaches_leader(const struct node_group *group)
     return has_leader_contact(group) || node_group_find_relay(group) != RAFT_ID_NONE;
 }
 
+bool node_tablet_lacks_quorum(const struct node *node, raft_group tablet)
+{
+    const struct node_group *group = node_find_route(node, tablet);
+    uint64_t known_ns = TL_MAX(group->leader.since_ns, group->report.received_ns);
+    return node->now_ns >= known_ns + node->options.election_timeout_ns + NODE_LEADER_WAIT_NS &&
+           !node_group_reaches_leader(group);
+}
+
 bool node_group_serves(const struct node_group *group)
 {
     const struct node *node = group->node;

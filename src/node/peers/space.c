@@ -134,8 +134,15 @@ bool node_command_may_grow(raft_group group, const struct command *command)
     case COMMAND_RENEW:
     case COMMAND_REVOKE:
     case COMMAND_COMPACT:
+    case COMMAND_FINISH:
+    case COMMAND_RESOLVE:
+    case COMMAND_FORGET:
+    case COMMAND_HOLD:
+    case COMMAND_RELEASE:
         return false;
     case COMMAND_TXN:
+    case COMMAND_PREPARE:
+    case COMMAND_DECIDE:
         break;
     default:
         return true;

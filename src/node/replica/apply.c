@@ -240,8 +240,7 @@ static bool apply_next(struct node_group *group)
         CRASH_POINT("conf-applied");
         node_member_wake(node);
     }
-    node_group_writes_applied(group, index, entry_term(entry),
-                              is_command && is_awaited ? &result : NULL);
+    node_group_writes_applied(group, entry, is_command && is_awaited ? &result : NULL);
     if (index % node->options.digest_interval == 0) {
         node_group_record_digest(group);
         if (node->digests.is_diverged) node_refuse_requests(node);
@@ -295,13 +294,19 @@ void node_group_apply(struct node_group *group, uint64_t limit_ns)
     node_group_check(group);
     raft_index applied = group->state.group.index;
     group->apply.has_more = false;
-    if (applied == group->core.applicable || !node_group_may_apply(group)) return;
+    bool is_idle = applied == group->core.applicable && group->state.attempts.is_loaded;
+    if (is_idle || !node_group_may_apply(group)) return;
     enum tl_err err = kv_table_begin(group->storage.kv);
     if (err != TL_OK) {
         node_group_fail(group, err, kv_table_fault(group->storage.kv));
         return;
     }
-    apply_batch(group, limit_ns);
+    err = kv_state_load(&group->state, group->storage.kv);
+    if (err == TL_OK) {
+        apply_batch(group, limit_ns);
+    } else {
+        apply_failed(group, applied, err);
+    }
     kv_table_end(group->storage.kv);
     if (group->node->is_failed) return;
     if (group->state.group.index == applied) return;

@@ -466,7 +466,7 @@ struct table *node_group_vacate(struct node_group *group)
 {
     TL_ASSERT(group->replica.is_muted);
     TL_ASSERT(group->snapshot.installing == NULL);
-    TL_ASSERT(group->writes.proposed.first == NULL);
+    TL_ASSERT(group->writes.proposed.first == NULL && group->writes.locked.first == NULL);
     TL_ASSERT(group->reads.linearizable.first == NULL);
     TL_ASSERT(group->reads.causal.first == NULL);
     const struct node_group without = {

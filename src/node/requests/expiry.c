@@ -96,14 +96,15 @@ uint64_t node_lease_time_us(const struct node *node, raft_group id)
 
 static bool may_tick(const struct node_group *group)
 {
-    return node_group_may_stamp(group) && is_running(group) && !group->repair.is_damaged;
+    return node_group_may_stamp(group) && is_running(group) && !group->repair.is_damaged &&
+           group->state.group.hold_id == 0;
 }
 
 /* Returns the lease clock time at which the leader should next propose a tick, the command that
  * deletes expired keys and leases. */
 static uint64_t tick_due_us(const struct node_group *group)
 {
-    uint64_t first_us = group->state.first_deadline_us;
+    uint64_t first_us = group->state.tick_deadline_us;
     if (first_us >= group->expiry.record_us) return group->expiry.record_us;
     return (first_us + DEADLINE_STEP_US - 1) / DEADLINE_STEP_US * DEADLINE_STEP_US;
 }

@@ -124,6 +124,7 @@ static enum reply_meaning classify_reply(enum tl_err err)
     case TL_ERR_REPLACED:
     case TL_ERR_TIMEOUT:
     case TL_ERR_AHEAD:
+    case TL_ERR_LOCKED:
         return REPLY_DEFINITE;
     default:
         return REPLY_UNKNOWN; /* includes error codes that only newer versions of the server send */

@@ -281,6 +281,14 @@ void node_group_begin_reads(struct node_group *group)
     begin_list(group, &group->reads.causal, &round);
 }
 
+/* Returns whether the read waits for an intent. A transaction may have committed in its home before
+ * the read began, and would then be missed. Intents after the read index were not committed yet. */
+static bool is_locked(const struct node_group *group, const struct node_read *read)
+{
+    return read->reads_rows && read->state == READ_CONFIRMED &&
+           kv_state_may_change(&group->state, read->key, read->read_index);
+}
+
 static void ready_list(struct node_group *group, struct read_list *list)
 {
     struct node *node = group->node;
@@ -294,7 +302,8 @@ static void ready_list(struct node_group *group, struct read_list *list)
             read->state = READ_CONFIRMED;
             read->read_index = group->core.read_index;
         }
-        bool is_ready = read->state == READ_CONFIRMED && applied >= read->read_index;
+        bool is_ready =
+            read->state == READ_CONFIRMED && applied >= read->read_index && !is_locked(group, read);
         if (is_ready || is_covered(group, read)) {
             /* Reject the read if the timestamp that the client claims to have seen is far ahead of
              * the log. This replica has caught up far enough for the read, so replication lag
@@ -342,7 +351,7 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
         uint64_t abort_ns =
             read->is_patient ? read->deadline_ns : read->submitted_ns + NODE_LEADER_WAIT_NS;
         if (node->now_ns >= read->deadline_ns) {
-            finish_later(node, read, TL_ERR_TIMEOUT);
+            finish_later(node, read, is_locked(group, read) ? TL_ERR_LOCKED : TL_ERR_TIMEOUT);
         } else if (may_serve_alone(group, read, check_ns)) {
             read->is_tentative = true;
             bind_to_replica(read, group);

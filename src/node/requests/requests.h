@@ -7,6 +7,21 @@
 
 #define NODE_FORWARD_RETRY_NS 20000000ull /* delay before a refused write is sent again */
 
+/* ---- coordinator.c ---- */
+/* These functions implement node_write() and node_write_cancel() for NODE_ACROSS_TABLETS. */
+TL_MUST_CHECK enum tl_err node_coordinate(struct node *node, struct node_write *request);
+void node_coordinator_cancel(struct node_write *request);
+/* Starts to end the attempt of an intent or a commit record in the tablet. */
+void node_recover_attempt(struct node *node, raft_group tablet, const struct attempt_item *item);
+
+/* ---- recovery.c ---- */
+/* Deletes a commit record soon, together with others. All writers must have applied its FINISH. */
+void node_forget_later(struct node *node, raft_group home, struct attempt_id id);
+void node_recovery_step(struct node *node);
+/* Returns for how long the replica has had its oldest intent, or 0 if it has none. */
+uint64_t node_group_intent_age_ns(const struct node_group *group);
+void node_recovery_close(struct node *node);
+
 /* ---- expiry.c ---- */
 /* Sets the replica's lease clock, which decides when keys and leases expire, to the time stored in
  * the applied state. Called after a start or a snapshot. */
@@ -91,14 +106,19 @@ TL_MUST_CHECK enum tl_err node_admit_request(const struct node *node);
 /* Counts a new waiting request and the bytes of its log entry. Returns false if that would exceed
  * the limits on waiting requests. */
 bool node_begin_request(struct node *node, raft_group group, size_t bytes);
+/* Counts a request again in the place of one that has just ended. */
+void node_continue_request(struct node *node, raft_group group);
 void node_end_request(struct node *node, raft_group group, size_t bytes);
 
 /* ---- write.c ---- */
 void node_group_push_writes(struct node_group *group);
-/* Completes the proposed writes whose outcome is decided now that the entry (index, term) has been
+/* Completes the proposed writes whose outcome is decided now that the entry has been
  * applied. `result` is NULL unless the entry is a command. */
-void node_group_writes_applied(struct node_group *group, raft_index index, raft_term term,
+void node_group_writes_applied(struct node_group *group, const struct buf *entry,
                                const struct kv_result *result);
+/* Counts the outcome of a client's write in the metrics. */
+void node_count_write(struct node *node, const struct node_write *write, enum tl_err err,
+                      const struct kv_result *result);
 /* Returns true if a proposed write may be waiting for the result of the entry at `index`. */
 bool node_group_awaits(const struct node_group *group, raft_index index);
 void node_group_writes_committed(struct node_group *group);

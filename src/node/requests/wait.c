@@ -19,17 +19,38 @@ enum tl_err node_admit_request(const struct node *node)
     return node_is_claimed(node) ? TL_ERR_OTHER_CLUSTER : TL_OK;
 }
 
-bool node_begin_request(struct node *node, raft_group group, size_t bytes)
+static void add_request(struct node *node, raft_group group, size_t bytes)
 {
     struct node_load *load = group == 0 ? &node->requests.admin : &node->requests.clients;
+    load->count++;
+    load->bytes += bytes;
+    load_check(load, group == 0 ? NODE_ADMIN_REQUESTS_MAX : NODE_REQUESTS_MAX);
+    node->requests.shares[group].count++;
+    node->requests.shares[group].bytes += bytes;
+}
+
+bool node_begin_request(struct node *node, raft_group group, size_t bytes)
+{
+    const struct node_load *load = group == 0 ? &node->requests.admin : &node->requests.clients;
+    const struct node_load *share = &node->requests.shares[group];
     uint32_t count_max = group == 0 ? NODE_ADMIN_REQUESTS_MAX : NODE_REQUESTS_MAX;
     size_t bytes_max = group == 0 ? NODE_ADMIN_REQUEST_BYTES_MAX
                                   : (size_t)node_limit(node, NODE_REQUEST_BYTES_MAX);
     if (load->count == count_max || (bytes > 0 && load->bytes + bytes > bytes_max)) return false;
-    load_check(load, count_max);
-    load->count++;
-    load->bytes += bytes;
+    /* A tablet gets no more than is left for the others, so that tablets whose requests wait for
+     * locks cannot take everything. */
+    if (group != 0 && node_is_sharded(node) &&
+        (share->count >= count_max - load->count ||
+         (bytes > 0 && share->bytes > bytes_max - load->bytes))) {
+        return false;
+    }
+    add_request(node, group, bytes);
     return true;
+}
+
+void node_continue_request(struct node *node, raft_group group)
+{
+    add_request(node, group, 0);
 }
 
 void node_end_request(struct node *node, raft_group group, size_t bytes)
@@ -39,5 +60,7 @@ void node_end_request(struct node *node, raft_group group, size_t bytes)
     TL_ASSERT(load->bytes >= bytes);
     load->count--;
     load->bytes -= bytes;
+    node->requests.shares[group].count--;
+    node->requests.shares[group].bytes -= bytes;
     load_check(load, group == 0 ? NODE_ADMIN_REQUESTS_MAX : NODE_REQUESTS_MAX);
 }

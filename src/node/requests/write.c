@@ -7,6 +7,9 @@
  *   PROPOSED   Was appended to the Raft log while this node was the leader, and keeps waiting if
  *              leadership is lost. Succeeds when its entry is applied, and fails if an entry of
  *              another term replaces it. At its deadline the outcome is unknown.
+ *   LOCKED     Waits on the leader for a lock or a hold, which the leader has seen before the
+ *              proposal or in the entry's result. Is proposed again when that has gone. Fails shortly
+ *              before its deadline, so that a peer still learns that it was not executed.
  *   FORWARDED  Was sent to the leader, and waits for the reply. Returns to QUEUED if sending failed
  *              or the receiver refused it. If the connection breaks, a write with an
  *              Idempotency-Key returns to QUEUED; any other has an unknown outcome. At its deadline
@@ -38,8 +41,17 @@ enum write_state {
     WRITE_PROPOSED = 2,  /* appended to the Raft log of this node, which was the leader */
     WRITE_FORWARDED = 3, /* sent to another node; waiting for that node's reply */
     WRITE_ENDING = 4,    /* failed; the event loop has yet to report the error to the caller */
-    WRITE_KEPT = 5, /* accepted without a quorum; waiting to become durable on the local disk */
+    WRITE_KEPT = 5,   /* accepted without a quorum; waiting to become durable on the local disk */
+    WRITE_LOCKED = 6, /* not executed; waiting for the end of a lock or a hold */
 };
+
+#define LOCKED_MAX 512u /* the limit of a tablet's writes in the state LOCKED */
+#define LOCKED_RECHECK_NS 100000000ull
+#define LOCKED_MARGIN_NS 250000000ull /* the longest time before its deadline at which one fails */
+/* The time for which a waiting command on many keys keeps back all PREPAREs of its tablet. */
+#define CLAIMS_ALL_NS 1000000000ull
+/* The size limit of a DECIDE in a reserved place, where its bytes are not counted. */
+#define URGENT_BYTES_MAX 8192u
 
 _Static_assert(NODE_SLOTS_MAX <= UINT16_MAX + 1u, "slots are numbered in 16 bits");
 
@@ -60,6 +72,8 @@ static struct write_list *list_of(struct node *node, const struct node_write *wr
         return &group->writes.proposed;
     case WRITE_FORWARDED:
         return &group->writes.forwarded;
+    case WRITE_LOCKED:
+        return &group->writes.locked;
     case WRITE_KEPT:
         return &node->outbox.writes;
     case WRITE_ENDING:
@@ -102,6 +116,7 @@ static void write_check(const struct node *node, const struct node_write *write)
     TL_ASSERT((write->request_id != 0) == (write->state == WRITE_FORWARDED));
     switch ((enum write_state)write->state) {
     case WRITE_QUEUED:
+    case WRITE_LOCKED:
         TL_ASSERT(write->entry != NULL); /* (1) a write that may still be sent owns its log entry */
         break;
     case WRITE_PROPOSED:
@@ -136,6 +151,10 @@ static void leave_state(struct node *node, struct node_write *write)
 {
     list_remove(list_of(node, write), write);
     if (write->state == WRITE_FORWARDED) free_slot(node, write);
+    if (write->state == WRITE_LOCKED) {
+        struct group_writes *writes = &node_find_route(node, write->group)->writes;
+        if (--writes->locked_count == 0) lock_set_clear(&writes->claims);
+    }
     write->state = WRITE_IDLE;
 }
 
@@ -161,11 +180,12 @@ static void forget(struct node *node, struct node_write *write)
     }
 }
 
-static void count_outcome(struct node *node, const struct node_write *write, enum tl_err err,
-                          const struct kv_result *result)
+void node_count_write(struct node *node, const struct node_write *write, enum tl_err err,
+                      const struct kv_result *result)
 {
     struct node_metrics *metrics = &node->metrics;
-    if (write->is_inbound) return; /* a peer's write is counted in that peer's metrics */
+    /* A peer's write is counted in that peer's metrics. */
+    if (write->is_inbound || write->is_internal) return;
     if (err == TL_OK) {
         metrics->writes_ok_count++;
         if ((result->flags & KV_RESULT_REPLAYED) != 0) metrics->idempotent_retries_count++;
@@ -183,7 +203,7 @@ void node_write_finish(struct node *node, struct node_write *write, enum tl_err 
     TL_ASSERT((err == TL_OK) == (result != NULL));
     if (err != TL_OK && write->may_be_executed) err = TL_ERR_UNKNOWN;
     forget(node, write);
-    count_outcome(node, write, err, result);
+    node_count_write(node, write, err, result);
     write->on_done(write, err, result);
 }
 
@@ -237,19 +257,32 @@ void node_deliver_kept(struct node *node)
 
 /* ---- arrival ---- */
 
+/* Counts the write as a waiting request. A renewal prefers a reserved place, and a command that
+ * ends locks takes one if no other is left. */
+static bool take_place(struct node *node, struct node_write *write)
+{
+    bool has_reserve = node->requests.renewals_count < NODE_RENEWALS_MAX;
+    write->has_renewal_slot = command_is_renewal(write->entry) && has_reserve;
+    if (!write->has_renewal_slot && !node_begin_request(node, write->group, write->entry->count)) {
+        write->has_renewal_slot = has_reserve && command_is_urgent(write->entry) &&
+                                  write->entry->count <= URGENT_BYTES_MAX;
+        if (!write->has_renewal_slot) return false;
+    }
+    node->requests.renewals_count += write->has_renewal_slot;
+    return true;
+}
+
 enum tl_err node_write_submit(struct node *node, struct node_write *write)
 {
     enum tl_err err = node_admit_request(node);
-    if (err != TL_OK) return err;
+    /* A stopping node completes the transactions that it coordinates. */
+    bool is_finishing = write->is_internal && !node->is_failed && !node->flush.has_drain_index;
+    if (err != TL_OK && !(err == TL_ERR_STOPPING && is_finishing)) return err;
     TL_ASSERT(node_find_route(node, write->group) != NULL);
     TL_ASSERT(write->entry != NULL);
     TL_ASSERT(write->on_done != NULL);
     TL_ASSERT(write->entry->count > ENTRY_HEADER_BYTES);
-    write->has_renewal_slot =
-        command_is_renewal(write->entry) && node->requests.renewals_count < NODE_RENEWALS_MAX;
-    if (write->has_renewal_slot) {
-        node->requests.renewals_count++;
-    } else if (!node_begin_request(node, write->group, write->entry->count)) {
+    if (!take_place(node, write)) {
         node->metrics.writes_refused_count++;
         return TL_ERR_FULL;
     }
@@ -265,6 +298,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->causal_token_round = 0;
     write->entry_bytes = write->entry->count;
     write->is_tentative = false;
+    write->was_locked = false;
     node->requests.has_new = true;
     uint64_t check_ns = TL_MIN(write->deadline_ns, node->now_ns + NODE_LEADER_WAIT_NS);
     if (write->may_be_tentative) {
@@ -280,13 +314,102 @@ enum tl_err node_write(struct node *node, struct node_write *write)
     node_enter(node);
     write->is_inbound = false;
     write->is_relayed = false;
-    return node_write_submit(node, write);
+    write->is_internal = false;
+    write->coordinator = NULL;
+    if (write->group != NODE_ACROSS_TABLETS) return node_write_submit(node, write);
+    *write = (struct node_write){.group = write->group,
+                                 .entry = write->entry,
+                                 .deadline_ns = write->deadline_ns,
+                                 .on_done = write->on_done,
+                                 .context = write->context};
+    return node_coordinate(node, write);
 }
 
 void node_write_cancel(struct node *node, struct node_write *write)
 {
     node_enter(node);
+    if (write->coordinator != NULL) node_coordinator_cancel(write);
     if (write->state != WRITE_IDLE) forget(node, write);
+}
+
+/* ---- writes that wait for locks ---- */
+
+static struct command command_of(const struct node_write *write)
+{
+    struct command command;
+    enum tl_err err = command_decode(entry_payload(write->entry), &command);
+    /* The command was encoded by this node, or validated when it arrived from a peer. */
+    TL_ASSERT(err == TL_OK);
+    return command;
+}
+
+/* Returns whether the command may wait for what blocks it. An attempt with intents must not wait
+ * for a hold, because the checkpoint waits for these intents. */
+static bool may_wait(const struct node_group *group, const struct command *command)
+{
+    bool is_held = group->state.group.hold_id != 0;
+    if (command->type == COMMAND_HOLD) return false;
+    if (command->type == COMMAND_DECIDE) return !is_held;
+    if (command->type != COMMAND_PREPARE) return true;
+    return attempt_step_of(command).wait >=
+           (is_held ? PREPARE_WAITS_ALWAYS : PREPARE_WAITS_FOR_LOCKS);
+}
+
+/* Returns whether the leader keeps the command back. A PREPARE also yields to the writes that are
+ * waiting, which could otherwise starve. This only saves entries and makes the order fair; the
+ * state machine enforces the locks. */
+static bool is_blocked(const struct node_group *group, const struct command *command)
+{
+    const struct group_writes *writes = &group->writes;
+    if (kv_is_blocked(&group->state.group, &group->state.attempts, command)) return true;
+    return command->type == COMMAND_PREPARE &&
+           (lock_set_conflicts(&writes->claims, command) ||
+            (writes->locked_count > 0 && group->node->now_ns < writes->claims_all_ns));
+}
+
+static void claim(struct node_group *group, const struct node_write *write,
+                  const struct command *command)
+{
+    struct group_writes *writes = &group->writes;
+    lock_set_add(&writes->claims, command, 0);
+    if (command->type == COMMAND_DELETE_RANGE || command->type == COMMAND_REVOKE) {
+        writes->claims_all_ns = TL_MAX(writes->claims_all_ns, write->submitted_ns + CLAIMS_ALL_NS);
+    }
+}
+
+static uint64_t locked_deadline_ns(const struct node_write *write)
+{
+    uint64_t timeout_ns = write->deadline_ns - TL_MIN(write->submitted_ns, write->deadline_ns);
+    return write->deadline_ns - TL_MIN(timeout_ns / 8, LOCKED_MARGIN_NS);
+}
+
+/* Lets a write wait that was certainly not executed, or fails it. */
+static void wait_for_lock(struct node_group *group, struct node_write *write,
+                          const struct command *command)
+{
+    struct node *node = group->node;
+    struct group_writes *writes = &group->writes;
+    if (!may_wait(group, command) || writes->locked_count == LOCKED_MAX) {
+        node_write_finish_later(node, write,
+                                may_wait(group, command) ? TL_ERR_FULL : TL_ERR_LOCKED);
+        return;
+    }
+    leave_state(node, write);
+    write->state = WRITE_LOCKED;
+    struct node_write *previous = writes->locked.last;
+    while (previous != NULL && previous->submitted_ns > write->submitted_ns)
+        previous = previous->previous;
+    write->previous = previous;
+    write->next = previous != NULL ? previous->next : writes->locked.first;
+    *(previous != NULL ? &previous->next : &writes->locked.first) = write;
+    *(write->next != NULL ? &write->next->previous : &writes->locked.last) = write;
+    write_check(node, write);
+    if (writes->locked_count++ == 0) writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;
+    claim(group, write, command);
+    node->metrics.lock_waits_count += !write->was_locked;
+    write->was_locked = true;
+    node->requests.check_ns =
+        TL_MIN(node->requests.check_ns, TL_MIN(writes->recheck_ns, locked_deadline_ns(write)));
 }
 
 /* ---- proposals ---- */
@@ -342,26 +465,25 @@ static bool awaits_entry(const struct node_group *group, const struct node_write
     return command->is_timed && !node_group_may_stamp(group);
 }
 
+/* Proposes a write, or fails it. The write keeps its state if it has to wait for something else
+ * than a lock. */
 static void propose_one(struct node_group *group, struct node_write *write,
-                        const struct proposing *proposing)
+                        const struct command *command, const struct proposing *proposing)
 {
     struct node *node = group->node;
-    TL_ASSERT(write->state == WRITE_QUEUED);
+    TL_ASSERT(write->state == WRITE_QUEUED || write->state == WRITE_LOCKED);
     TL_ASSERT(write->group == group->id);
     if (group->apply.is_stalled) {
         node_write_finish_later(node, write, TL_ERR_STALLED);
         return;
     }
-    struct command command;
-    enum tl_err err = command_decode(entry_payload(write->entry), &command);
-    /* The command was encoded by this node, or validated when it arrived from a peer. */
-    TL_ASSERT(err == TL_OK);
-    if (awaits_entry(group, write, &command)) {
+    enum tl_err err = TL_OK;
+    if (awaits_entry(group, write, command)) {
         group->writes.awaits_entry = true;
         return;
     }
-    if (proposing->space[1] != TL_OK && !node_command_is_placement(group->id, &command)) {
-        err = proposing->space[node_command_may_grow(group->id, &command) ? 1 : 0];
+    if (proposing->space[1] != TL_OK && !node_command_is_placement(group->id, command)) {
+        err = proposing->space[node_command_may_grow(group->id, command) ? 1 : 0];
     }
     if (err != TL_OK) {
         node->metrics.writes_without_space_count++;
@@ -369,9 +491,9 @@ static void propose_one(struct node_group *group, struct node_write *write,
         return;
     }
     uint64_t time_us = proposing->time_us;
-    if (!take_time(group, write, command.causal_token_us, &time_us)) return;
-    node_stamp_records(node, write->entry, &command);
-    if (command.is_timed) node_group_stamp(group, write->entry);
+    if (!take_time(group, write, command->causal_token_us, &time_us)) return;
+    node_stamp_records(node, write->entry, command);
+    if (command->is_timed) node_group_stamp(group, write->entry);
     raft_index index = 0;
     raft_term term = 0;
     err = raft_propose(group->raft, write->entry, time_us, &index, &term);
@@ -392,6 +514,54 @@ static void propose_one(struct node_group *group, struct node_write *write,
     write->proposed_ns = node->now_ns;
     leave_state(node, write);
     enter_state(node, write, WRITE_PROPOSED);
+}
+
+static void propose_queued(struct node_group *group, struct node_write *write,
+                           const struct proposing *proposing)
+{
+    const struct command command = command_of(write);
+    if (is_blocked(group, &command)) {
+        wait_for_lock(group, write, &command);
+    } else {
+        propose_one(group, write, &command, proposing);
+    }
+}
+
+/* Proposes the waiting writes that are no longer blocked, in the order of their arrival. Commands
+ * that take no locks go first, because they delay no PREPARE. */
+static void propose_unlocked(struct node_group *group, const struct proposing *proposing)
+{
+    struct node *node = group->node;
+    struct group_writes *writes = &group->writes;
+    if (writes->locked.first == NULL || node->now_ns < writes->recheck_ns) return;
+    writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;
+    node->requests.check_ns = TL_MIN(node->requests.check_ns, writes->recheck_ns);
+    lock_set_clear(&writes->claims);
+    writes->claims_all_ns = 0;
+    for (uint32_t sweep = 0; sweep < 2; sweep++) {
+        for (struct node_write *write = writes->locked.first, *next; write != NULL; write = next) {
+            next = write->next;
+            bool is_prepare = command_type_of(entry_payload(write->entry)) == COMMAND_PREPARE;
+            if (sweep == 0 && is_prepare) continue;
+            const struct command command = command_of(write);
+            bool is_free = is_prepare == (sweep == 1) && !is_blocked(group, &command);
+            if (sweep == 1) claim(group, write, &command);
+            if (is_free) {
+                propose_one(group, write, &command, proposing);
+            } else if (!may_wait(group, &command)) {
+                node_write_finish_later(node, write, TL_ERR_LOCKED);
+            }
+        }
+    }
+}
+
+/* Returns the waiting writes to the queue, because this replica no longer proposes writes. */
+static void requeue_locked(struct node_group *group)
+{
+    for (struct node_write *write; (write = group->writes.locked.first) != NULL;) {
+        leave_state(group->node, write);
+        enter_state(group->node, write, WRITE_QUEUED);
+    }
 }
 
 /* Returns true if the write's causal token (the newest log timestamp that its client has seen) is
@@ -480,8 +650,10 @@ void node_group_push_writes(struct node_group *group)
 {
     group->writes.has_more = false;
     group->writes.awaits_entry = false;
-    if (group->writes.queued.first == NULL) return;
+    if (group->writes.queued.first == NULL && group->writes.locked.first == NULL) return;
     struct node *node = group->node;
+    bool is_leader = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
+    if (!is_leader || group->repair.is_damaged || node->digests.is_diverged) requeue_locked(group);
     TL_ASSERT(!node->is_failed);
     if (node->digests.is_diverged) {
         /* This node's state differs from the other replicas', so it must not serve writes. */
@@ -492,7 +664,6 @@ void node_group_push_writes(struct node_group *group)
         refuse_damaged(group);
         return;
     }
-    bool is_leader = group->raft != NULL && raft_role_of(group->raft) == RAFT_LEADER;
     /* During a leadership transfer the writes wait for the next leader. */
     if (is_leader && raft_transfer_target(group->raft) != RAFT_ID_NONE) return;
     /* A leader with a damaged table proposes nothing, and transfers its leadership if possible. */
@@ -502,6 +673,7 @@ void node_group_push_writes(struct node_group *group)
         proposing.time_us = node_clock_us(node);
         proposing.space[0] = node_group_space(group, false);
         proposing.space[1] = node_group_space(group, true);
+        propose_unlocked(group, &proposing);
     }
     bool is_leader_heard = !is_leader && can_forward(group);
     raft_id relay = is_leader ? RAFT_ID_NONE : node_group_find_relay(group);
@@ -517,7 +689,7 @@ void node_group_push_writes(struct node_group *group)
         }
         write->waits_for_time = false;
         if (is_leader) {
-            propose_one(group, write, &proposing);
+            propose_queued(group, write, &proposing);
         } else if (write->is_inbound && !may_relay(write, is_leader_heard)) {
             node_write_finish_later(node, write, TL_ERR_NOT_LEADER);
         } else if (!write->is_inbound && relay != RAFT_ID_NONE) {
@@ -545,13 +717,37 @@ bool node_group_awaits(const struct node_group *group, raft_index index)
     return group->writes.proposed.first != NULL && group->writes.proposed.first->index <= index;
 }
 
-void node_group_writes_applied(struct node_group *group, raft_index index, raft_term term,
+/* Ends a write whose entry has been applied, unless a lock has refused it. */
+static void take_result(struct node_group *group, struct node_write *write, const struct buf *entry,
+                        const struct kv_result *result)
+{
+    if (result->status == KV_LOCKED) {
+        struct bytes payload = entry_payload(entry);
+        write->entry = entry_create(ENTRY_COMMAND, payload.count);
+        memcpy(write->entry->data + ENTRY_HEADER_BYTES, payload.data, payload.count);
+        write->committed_ns = 0;
+        const struct command command = command_of(write);
+        wait_for_lock(group, write, &command);
+    } else if (result->status == KV_TOO_MANY_ATTEMPTS) {
+        node_write_finish_later(group->node, write, TL_ERR_FULL);
+    } else {
+        node_write_finish(group->node, write, TL_OK, result);
+    }
+}
+
+void node_group_writes_applied(struct node_group *group, const struct buf *entry,
                                const struct kv_result *result)
 {
     struct node *node = group->node;
+    raft_index index = entry_index(entry);
+    raft_term term = entry_term(entry);
     TL_ASSERT(index == group->state.group.index);
     TL_ASSERT(term == group->state.group.term);
     if (group->writes.awaits_entry) node->requests.has_new = true;
+    if (group->state.has_unblocked && group->writes.locked.first != NULL) {
+        group->writes.recheck_ns = 0;
+        node->requests.has_new = true;
+    }
     /* Fail the proposed writes that can no longer commit, now that (index, term) is committed:
      *   - a write proposed at this index in any other term, because a different entry is there;
      *   - a write proposed at a later index in an older term, because terms never decrease along
@@ -567,7 +763,7 @@ void node_group_writes_applied(struct node_group *group, raft_index index, raft_
     if (write == NULL || write->index > index) return;
     TL_ASSERT(write->index == index);
     TL_ASSERT(result != NULL);
-    node_write_finish(node, write, TL_OK, result);
+    take_result(group, write, entry, result);
 }
 
 /* Fails the proposed writes that a newly installed snapshot covers. A snapshot contains the state
@@ -664,7 +860,7 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
         /* A write that may be in a log must not fail with "no leader", which means "not
          * executed". */
         if (write->may_be_executed) abort_ns = NODE_NEVER;
-        if (write->waits_for_time || write->is_patient) abort_ns = NODE_NEVER;
+        if (write->waits_for_time || write->is_patient || write->was_locked) abort_ns = NODE_NEVER;
         /* While the queue has a backlog, the delay comes from earlier writes and not from a missing
          * leader, so the write must not fail with "no leader". */
         if (group->writes.has_more) abort_ns = NODE_NEVER;
@@ -697,8 +893,24 @@ static void expire_sent(struct node *node, struct write_list *list, uint64_t *ch
     }
 }
 
+static void expire_locked(struct node_group *group, uint64_t *check_ns)
+{
+    struct node *node = group->node;
+    for (struct node_write *write = group->writes.locked.first, *next; write != NULL;
+         write = next) {
+        next = write->next;
+        if (node->now_ns >= locked_deadline_ns(write)) {
+            node_write_finish_later(node, write, TL_ERR_LOCKED);
+        } else {
+            *check_ns = TL_MIN(*check_ns,
+                               TL_MIN(locked_deadline_ns(write), node->now_ns + LOCKED_RECHECK_NS));
+        }
+    }
+}
+
 void node_group_expire_writes(struct node_group *group, uint64_t *check_ns)
 {
+    expire_locked(group, check_ns);
     expire_queued(group, check_ns);
     expire_sent(group->node, &group->writes.proposed, check_ns);
     expire_sent(group->node, &group->writes.forwarded, check_ns);
@@ -713,12 +925,14 @@ static void refuse_list(struct node *node, struct write_list *list, enum tl_err 
  * Forwarded writes continue, because their results come from the leader's state. */
 void node_group_refuse_writes(struct node_group *group)
 {
+    requeue_locked(group);
     refuse_list(group->node, &group->writes.queued, TL_ERR_DIVERGED);
     refuse_list(group->node, &group->writes.proposed, TL_ERR_UNKNOWN);
 }
 
 void node_group_lose_writes(struct node_group *group)
 {
+    requeue_locked(group);
     refuse_list(group->node, &group->writes.proposed, TL_ERR_UNKNOWN);
 }
 
@@ -741,6 +955,7 @@ void node_writes_close(struct node *node)
     for (uint32_t i = 0; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
         close_list(node, &group->writes.queued, TL_ERR_STOPPING);
+        close_list(node, &group->writes.locked, TL_ERR_STOPPING);
         close_list(node, &group->writes.proposed, TL_ERR_UNKNOWN);
         close_list(node, &group->writes.forwarded, TL_ERR_UNKNOWN);
     }

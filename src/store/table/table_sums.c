@@ -8,6 +8,7 @@
 #include "trilith/store/table_sums.h"
 
 #include "trilith/base/log.h"
+#include "trilith/wire/attempt.h"
 #include "trilith/wire/event.h"
 
 #define RECORD_KEY_BYTES (1u + HASH_BYTES)
@@ -120,6 +121,19 @@ static enum tl_err add_lease(struct table_sums *sums, struct bytes env_key, stru
     return TL_OK;
 }
 
+static enum tl_err add_attempt_item(struct table_sums *sums, struct bytes env_key,
+                                    struct bytes value, const char **out_reason)
+{
+    struct attempt_item item;
+    if (attempt_item_decode(env_key, value, &item) != TL_OK) {
+        return fail(TL_ERR_CORRUPT, "an intent or a commit record fails its check", out_reason);
+    }
+    sums->intents_count += item.kind == ENV_KEY_INTENT;
+    sums->commits_count += item.kind == ENV_KEY_COMMIT;
+    digest_add(&sums->records_digest, record_element(env_key, value));
+    return TL_OK;
+}
+
 /* Checks a history item. The history differs between replicas, so no digest covers it. */
 static enum tl_err check_history_item(struct bytes env_key, struct bytes value,
                                       const char **out_reason)
@@ -149,6 +163,10 @@ enum tl_err table_sums_add(struct table_sums *sums, struct bytes env_key, struct
         break;
     case ENV_KEY_RECORD:
         err = add_record(sums, env_key, value, out_reason);
+        break;
+    case ENV_KEY_INTENT:
+    case ENV_KEY_COMMIT:
+        err = add_attempt_item(sums, env_key, value, out_reason);
         break;
     case ENV_KEY_QUEUE:
         err = add_queue_item(sums, env_key, value, out_reason);
@@ -202,6 +220,10 @@ const char *table_sums_reason(const struct table_sums *sums, const struct group_
     if (sums->deadlines_count != state->deadlines_count ||
         sums->leases_count != state->leases_count) {
         return "the number of deadlines or leases differs from the table's state";
+    }
+    if (sums->intents_count != state->intents_count ||
+        sums->commits_count != state->commits_count) {
+        return "the number of intents or commit records differs from the table's state";
     }
     if (!hash_equal(sums->index_digest, (struct hash128){0, 0})) {
         return "the deadlines and the keys of leases do not match the rows";
