@@ -9,7 +9,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/peers/disk_state.c src/node/peers/formats.c src/node/peers/reports.c \
     src/node/peers/space.c src/node/replica/apply.c src/node/replica/flush.c \
     src/node/replica/lifecycle.c src/node/requests/expiry.c src/node/requests/forward.c \
-    src/node/requests/coordinator.c src/node/requests/log_damage.c src/node/requests/recovery.c \
+    src/node/fetch/checkpoint.c src/node/requests/coordinator.c src/node/requests/log_damage.c src/node/requests/recovery.c \
     src/node/requests/log_query.c src/node/requests/read.c src/node/requests/tentative.c \
     src/node/requests/wait.c src/node/requests/write.c src/node/rules/interval_tree.c \
     src/node/rules/lease_clock.c src/node/rules/log_time.c src/node/rules/placement_change.c \

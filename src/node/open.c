@@ -344,6 +344,7 @@ void node_close(struct node *node)
     node_forwards_close(node);
     node_watches_close(node);
     node_fetches_close(node);
+    node_checkpoints_close(node);
     node_backups_close(node);
     node_reads_close(node);
     node_prefetches_close(node);

@@ -191,6 +191,7 @@ static uint64_t next_deadline(const struct node *node)
     deadline_ns = TL_MIN(deadline_ns, node->reports.deadline_ns);
     deadline_ns = TL_MIN(deadline_ns, node->changes.check_ns);
     deadline_ns = TL_MIN(deadline_ns, node->attempts.check_ns);
+    deadline_ns = TL_MIN(deadline_ns, node_checkpoints_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_replicas_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_outbox_deadline(node));
     if (node->log_queries.damage_ns != 0)
@@ -243,6 +244,7 @@ static void turn_groups(struct node *node)
     expire_requests(node);
     node_fetches_step(node);
     if (!node->is_failed) node_watches_step(node);
+    if (!node->is_failed) node_checkpoints_step(node);
     node_outbox_step(node);
     if (!node->is_failed) node_recovery_step(node);
     if (node->is_failed) return;

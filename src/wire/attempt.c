@@ -2,8 +2,6 @@
 
 #include "trilith/wire/attempt.h"
 
-#include "trilith/wire/tablet.h"
-
 #define STEP_HEAD_BYTES (ATTEMPT_ID_BYTES + 4u)
 #define VERDICT_HEAD_BYTES 20u
 #define VOTE_HEAD_BYTES 12u
@@ -256,4 +254,25 @@ enum tl_err attempt_item_decode(struct bytes env_key, struct bytes value,
         .writers = get_u32(value.data + ITEM_AT_WRITERS),
     };
     return item_is_valid(out_item) ? TL_OK : TL_ERR_CORRUPT;
+}
+
+/* ---- checkpoints ---- */
+
+struct bytes checkpoint_encode(const struct checkpoint *checkpoint, uint8_t space[CHECKPOINT_BYTES])
+{
+    for (size_t i = 0; i < TABLETS_COUNT; i++) {
+        put_u64(space + 16 * i, checkpoint->revisions[i]);
+        put_u64(space + 16 * i + 8, checkpoint->indexes[i]);
+    }
+    return bytes_make(space, CHECKPOINT_BYTES);
+}
+
+bool checkpoint_decode(struct bytes source, struct checkpoint *out_checkpoint)
+{
+    struct reader reader = reader_make(source);
+    for (size_t i = 0; i < TABLETS_COUNT; i++) {
+        out_checkpoint->revisions[i] = read_u64(&reader);
+        out_checkpoint->indexes[i] = read_u64(&reader);
+    }
+    return reader_is_done(&reader);
 }

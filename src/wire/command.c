@@ -420,6 +420,7 @@ bool kv_result_is_valid(const struct kv_result *result)
     if (result->status == KV_TXN) return txn_results_are_valid(result->results);
     struct vote votes[TXN_BRANCHES_COUNT];
     if (result->status == KV_PREPARED) return votes_decode(result->results, votes);
+    if (result->status == KV_CREATED && result->results.count == CHECKPOINT_BYTES) return true;
     if (result->status == KV_REPLACED) return fits_renew_list(result->results);
     return result->results.count <= (result->status == KV_DELETED ? KEY_BYTES_MAX : 0);
 }

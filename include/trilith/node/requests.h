@@ -64,6 +64,8 @@ struct node_write {
     uint32_t state;
     struct coordinator *coordinator; /* NULL except for a transaction across tablets */
     bool is_internal; /* true if the write is a step of a transaction or of a checkpoint */
+    bool is_served;   /* true if the running checkpoint is for this request */
+    raft_group share; /* the group whose limit of waiting requests applies */
     bool was_locked;  /* true if the write has waited for a lock or a hold */
     bool is_inbound;  /* true if a peer forwarded the write */
     bool is_relayed;  /* true if a peer has asked this node to pass the write on to the leader */
@@ -110,6 +112,14 @@ TL_MUST_CHECK enum tl_err node_write(struct node *node, struct node_write *write
 /* Cancels a write whose client has disconnected, so that on_done will not be called. The write may
  * still be executed. */
 void node_write_cancel(struct node *node, struct node_write *write);
+/* Requests a checkpoint of a sharded cluster with FORMATS_ATTEMPTS: a moment after this call at
+ * which no transaction is incomplete. The caller sets deadline_ns, on_done and context, and zeroes
+ * the rest of the write, which then behaves like that of node_write(). checkpoint_decode() reads
+ * its results. No outcome has a lasting effect.
+ *
+ * `id` is CHECKPOINT_ANY, or else a number above that which no other checkpoint has. With such an
+ * id, the request ends with TL_ERR_LOCKED if its one attempt fails. */
+TL_MUST_CHECK enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_t id);
 
 enum node_consistency { NODE_LINEARIZABLE = 0, NODE_CAUSAL = 1, NODE_LOCAL = 2 };
 

@@ -254,6 +254,11 @@ struct node_metrics {
     uint64_t cross_retries_count;
     uint64_t cross_recoveries_count; /* recoveries of abandoned intents and commit records */
     uint64_t lock_waits_count; /* commands that have waited for a lock or a hold on this leader */
+    /* The checkpoints that this node has taken as the leader of group 0, those that have failed,
+     * and the total time for which they have held the tablets. */
+    uint64_t checkpoints_count;
+    uint64_t checkpoints_failed_count;
+    uint64_t checkpoints_held_ns;
     uint64_t writes_ok_count;
     uint64_t writes_refused_count; /* writes refused at once with TL_ERR_FULL */
     uint64_t writes_failed_count;  /* writes that failed and were certainly not executed */

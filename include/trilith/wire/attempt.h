@@ -14,6 +14,7 @@
 #ifndef TL_ATTEMPT_H
 #define TL_ATTEMPT_H
 
+#include "trilith/wire/tablet.h"
 #include "trilith/wire/txn.h"
 
 #define ATTEMPT_ID_BYTES 16u
@@ -120,5 +121,18 @@ void attempt_item_encode(const struct attempt_item *item, uint8_t *out_bytes);
 /* Decodes and checks an item from untrusted bytes. Returns TL_OK or TL_ERR_CORRUPT. */
 TL_MUST_CHECK enum tl_err attempt_item_decode(struct bytes env_key, struct bytes value,
                                               struct attempt_item *out_item);
+
+/* One moment of all tablets, indexed by the tablet's number minus 1. A COMMAND_HOLD for group 0
+ * requests a checkpoint, and the `results` of its result are this struct. */
+struct checkpoint {
+    uint64_t revisions[TABLETS_COUNT];
+    raft_index indexes[TABLETS_COUNT]; /* the index of the tablet's COMMAND_RELEASE */
+};
+#define CHECKPOINT_BYTES (TABLETS_COUNT * 16u)
+#define CHECKPOINT_ANY 1u /* the id in a request that lets the leader choose the id */
+struct bytes checkpoint_encode(const struct checkpoint *checkpoint,
+                               uint8_t space[CHECKPOINT_BYTES]);
+/* Decodes a checkpoint from untrusted bytes. Returns false if their length is wrong. */
+bool checkpoint_decode(struct bytes source, struct checkpoint *out_checkpoint);
 
 #endif

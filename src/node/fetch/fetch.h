@@ -5,6 +5,11 @@
 
 #include "../requests/requests.h"
 
+/* ---- checkpoint.c ---- */
+void node_checkpoints_step(struct node *node);
+uint64_t node_checkpoints_deadline(const struct node *node);
+void node_checkpoints_close(struct node *node); /* after all writes and fetches have ended */
+
 /* ---- fetch.c ---- */
 /* Chooses the node, this one or a peer, that will execute each unassigned read request (fetch). The
  * event loop calls this in each pass, before it starts Raft read rounds. */

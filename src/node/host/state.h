@@ -1074,13 +1074,20 @@ struct forget_batch {
 
 /* The state of transactions across tablets (requests/coordinator.c, requests/recovery.c). */
 struct node_attempts {
-    uint64_t count;            /* the attempts that this process has begun */
+    uint64_t count;            /* the attempts and checkpoints that this process has begun */
     uint32_t recoveries_count; /* the coordinators without a request */
     size_t results_bytes;      /* the memory of the votes and results of all coordinators */
     uint64_t check_ns;
     /* The following arrays are indexed by the home's tablet. */
     uint64_t fences_us[TABLETS_COUNT + 1]; /* the highest fence seen */
     struct forget_batch forgotten[TABLETS_COUNT + 1];
+};
+
+/* The checkpoints that this node takes as the leader of group 0 (fetch/checkpoint.c). */
+struct node_checkpoints {
+    struct write_list requests;
+    struct checkpoint_run *run; /* the checkpoint that is being taken, or NULL */
+    uint64_t next_ns;           /* the earliest beginning of the next checkpoint */
 };
 
 struct node {
@@ -1133,6 +1140,7 @@ struct node {
     struct node_requests requests;
     struct node_forwards forwards;
     struct node_attempts attempts;
+    struct node_checkpoints checkpoints;
     struct node_fetches fetches;
     struct node_watches watches;
     struct history_pool histories;

@@ -14,6 +14,7 @@
  *              or the receiver refused it. If the connection breaks, a write with an
  *              Idempotency-Key returns to QUEUED; any other has an unknown outcome. At its deadline
  *              the outcome is unknown.
+ *   CHECKPOINT Is a request for a checkpoint, and waits on the leader of group 0 (fetch/checkpoint.c).
  *   KEPT       Was accepted without a quorum (tentative.c). Succeeds once it is on the local disk.
  *
  * If this node cannot reach the leader but another node reports that it can (peers/reports.c), the
@@ -43,6 +44,7 @@ enum write_state {
     WRITE_ENDING = 4,    /* failed; the event loop has yet to report the error to the caller */
     WRITE_KEPT = 5,   /* accepted without a quorum; waiting to become durable on the local disk */
     WRITE_LOCKED = 6, /* not executed; waiting for the end of a lock or a hold */
+    WRITE_CHECKPOINT = 7, /* waiting for a checkpoint; never enters a log */
 };
 
 #define LOCKED_MAX 512u /* the limit of a tablet's writes in the state LOCKED */
@@ -74,6 +76,8 @@ static struct write_list *list_of(struct node *node, const struct node_write *wr
         return &group->writes.forwarded;
     case WRITE_LOCKED:
         return &group->writes.locked;
+    case WRITE_CHECKPOINT:
+        return &node->checkpoints.requests;
     case WRITE_KEPT:
         return &node->outbox.writes;
     case WRITE_ENDING:
@@ -117,6 +121,7 @@ static void write_check(const struct node *node, const struct node_write *write)
     switch ((enum write_state)write->state) {
     case WRITE_QUEUED:
     case WRITE_LOCKED:
+    case WRITE_CHECKPOINT:
         TL_ASSERT(write->entry != NULL); /* (1) a write that may still be sent owns its log entry */
         break;
     case WRITE_PROPOSED:
@@ -176,7 +181,7 @@ static void forget(struct node *node, struct node_write *write)
     if (write->has_renewal_slot) {
         node->requests.renewals_count--;
     } else {
-        node_end_request(node, write->group, write->entry_bytes);
+        node_end_request(node, write->share, write->entry_bytes);
     }
 }
 
@@ -257,13 +262,23 @@ void node_deliver_kept(struct node *node)
 
 /* ---- arrival ---- */
 
+static bool asks_for_checkpoint(const struct node *node, const struct node_write *write)
+{
+    return write->group == 0 && node_is_sharded(node) &&
+           command_type_of(entry_payload(write->entry)) == COMMAND_HOLD;
+}
+
 /* Counts the write as a waiting request. A renewal prefers a reserved place, and a command that
  * ends locks takes one if no other is left. */
 static bool take_place(struct node *node, struct node_write *write)
 {
-    bool has_reserve = node->requests.renewals_count < NODE_RENEWALS_MAX;
+    /* Any client may ask for checkpoints, which must not take the places of administrative
+     * requests. */
+    write->share = asks_for_checkpoint(node, write) ? NODE_ACROSS_TABLETS : write->group;
+    bool has_reserve =
+        node->requests.renewals_count < NODE_RENEWALS_MAX && write->share != NODE_ACROSS_TABLETS;
     write->has_renewal_slot = command_is_renewal(write->entry) && has_reserve;
-    if (!write->has_renewal_slot && !node_begin_request(node, write->group, write->entry->count)) {
+    if (!write->has_renewal_slot && !node_begin_request(node, write->share, write->entry->count)) {
         write->has_renewal_slot = has_reserve && command_is_urgent(write->entry) &&
                                   write->entry->count <= URGENT_BYTES_MAX;
         if (!write->has_renewal_slot) return false;
@@ -298,7 +313,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->causal_token_round = 0;
     write->entry_bytes = write->entry->count;
     write->is_tentative = false;
-    write->was_locked = false;
+    write->was_locked = write->is_served = false;
     node->requests.has_new = true;
     uint64_t check_ns = TL_MIN(write->deadline_ns, node->now_ns + NODE_LEADER_WAIT_NS);
     if (write->may_be_tentative) {
@@ -520,7 +535,10 @@ static void propose_queued(struct node_group *group, struct node_write *write,
                            const struct proposing *proposing)
 {
     const struct command command = command_of(write);
-    if (is_blocked(group, &command)) {
+    if (asks_for_checkpoint(group->node, write)) {
+        leave_state(group->node, write);
+        enter_state(group->node, write, WRITE_CHECKPOINT);
+    } else if (is_blocked(group, &command)) {
         wait_for_lock(group, write, &command);
     } else {
         propose_one(group, write, &command, proposing);
@@ -884,7 +902,7 @@ static void expire_sent(struct node *node, struct write_list *list, uint64_t *ch
     struct node_write *next = NULL;
     for (struct node_write *write = list->first; write != NULL; write = next) {
         next = write->next;
-        TL_ASSERT(write->state == WRITE_PROPOSED || write->state == WRITE_FORWARDED);
+        TL_ASSERT(write->state != WRITE_QUEUED);
         if (node->now_ns >= write->deadline_ns) {
             node_write_finish_later(node, write, TL_ERR_UNKNOWN);
         } else {
@@ -910,6 +928,7 @@ static void expire_locked(struct node_group *group, uint64_t *check_ns)
 
 void node_group_expire_writes(struct node_group *group, uint64_t *check_ns)
 {
+    if (group->id == 0) expire_sent(group->node, &group->node->checkpoints.requests, check_ns);
     expire_locked(group, check_ns);
     expire_queued(group, check_ns);
     expire_sent(group->node, &group->writes.proposed, check_ns);
@@ -952,6 +971,7 @@ void node_writes_close(struct node *node)
     }
     /* Writes accepted without a quorum may already be on disk, so their outcome is unknown. */
     close_list(node, &node->outbox.writes, TL_ERR_UNKNOWN);
+    close_list(node, &node->checkpoints.requests, TL_ERR_UNKNOWN);
     for (uint32_t i = 0; i < node->routes_count; i++) {
         struct node_group *group = node->groups[i];
         close_list(node, &group->writes.queued, TL_ERR_STOPPING);
