@@ -37,7 +37,7 @@ extern "C" {
  * the changes after its position, and the others are unavailable. */
 #define TRILITH_CODE_PARTLY_COMPACTED "partly_compacted"
 
-#define TRILITH_POSITION_BYTES 512 /* size of a watch position, including the NUL */
+#define TRILITH_POSITION_BYTES 512 /* size of a position, including the NUL */
 
 struct trilith_client;
 struct trilith_credentials;
@@ -196,6 +196,16 @@ void trilith_response_clear(struct trilith_response *response);
 enum trilith_status trilith_get(struct trilith_client *client, const void *key, size_t key_bytes,
                                 const char *consistency, struct trilith_response *out_response);
 
+/* Takes a checkpoint: one moment of the whole cluster, at which keys can be read, and after which a
+ * watch can begin. The position is tied to the cluster, and is set only for TRILITH_OK. */
+enum trilith_status trilith_checkpoint(struct trilith_client *client,
+                                       char out_position[TRILITH_POSITION_BYTES],
+                                       struct trilith_response *out_response);
+/* Reads a key as it was at the position of a checkpoint or of a watch. Returns TRILITH_ERROR with
+ * the code "compacted" if the cluster's history no longer reaches the position. */
+enum trilith_status trilith_get_at(struct trilith_client *client, const void *key, size_t key_bytes,
+                                   const char *position, struct trilith_response *out_response);
+
 struct trilith_write_options {
     const char *content_type;    /* NULL for application/octet-stream */
     const char *idempotency_key; /* NULL to use the client's session */
@@ -248,6 +258,8 @@ struct trilith_scan_options {
     bool has_content_types;
     uint32_t group;          /* the only tablet to scan; 0 for all tablets */
     const char *consistency; /* NULL for a linearizable read */
+    /* The position at which to read, as for trilith_get_at(), or NULL. It excludes `consistency`. */
+    const char *at;
 };
 /* Reads one page, which trilith_scan_result() decodes. A page may have fewer items than the limit,
  * or none, although more pages follow. */

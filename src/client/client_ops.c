@@ -109,6 +109,40 @@ enum trilith_status trilith_get(struct trilith_client *client, const void *key, 
     return kv_request(client, "GET", key, key_bytes, "", NULL, 0, headers, false, out_response);
 }
 
+enum trilith_status trilith_get_at(struct trilith_client *client, const void *key, size_t key_bytes,
+                                   const char *position, struct trilith_response *out_response)
+{
+    if (strlen(position) >= TRILITH_POSITION_BYTES) {
+        return client_fail(out_response, TRILITH_USAGE, "the position is too long");
+    }
+    char suffix[sizeof "?at=" + 3 * TRILITH_POSITION_BYTES] = "?at=";
+    *client_escape(suffix + strlen(suffix), position, strlen(position)) = '\0';
+    const struct trilith_header headers[] = {{NULL, NULL}};
+    return kv_request(client, "GET", key, key_bytes, suffix, NULL, 0, headers, false, out_response);
+}
+
+enum trilith_status trilith_checkpoint(struct trilith_client *client,
+                                       char out_position[TRILITH_POSITION_BYTES],
+                                       struct trilith_response *out_response)
+{
+    const struct trilith_header headers[] = {{"Trilith-Tie-Positions", "true"}, {NULL, NULL}};
+    /* A checkpoint changes no key, so it is repeated like a read. */
+    enum trilith_status status =
+        trilith_request(client, "POST", "/v1/checkpoints", "", 0, headers, false, out_response);
+    if (status != TRILITH_OK) return status;
+    json_t *root = json_loadb((const char *)out_response->body, out_response->body_bytes, 0, NULL);
+    const char *position = json_string_value(json_object_get(root, "position"));
+    if (position != NULL && strlen(position) < TRILITH_POSITION_BYTES) {
+        memcpy(out_position, position, strlen(position) + 1);
+    } else {
+        (void)snprintf(out_response->message, sizeof out_response->message,
+                       "the response names no position");
+        status = TRILITH_ERROR;
+    }
+    json_decref(root);
+    return status;
+}
+
 /* Sends a write of one key. `op` is the start of the URL's query, such as "?op=append", or "". */
 static enum trilith_status kv_write(struct trilith_client *client, const char *method,
                                     const void *key, size_t key_bytes, const char *op,
@@ -197,7 +231,8 @@ char *client_scan_path(const struct trilith_scan_options *options)
 {
     size_t keys_bytes =
         options->prefix_bytes + options->start_bytes + options->end_bytes + options->after_bytes;
-    char *path = malloc(SCAN_FIXED_BYTES + keys_bytes * 3);
+    size_t at_bytes = options->at != NULL ? strlen(options->at) : 0;
+    char *path = malloc(SCAN_FIXED_BYTES + (keys_bytes + at_bytes) * 3);
     if (path == NULL) {
         return NULL;
     }
@@ -211,6 +246,7 @@ char *client_scan_path(const struct trilith_scan_options *options)
     at = add_key(at, "&start=", options->start, options->start_bytes);
     at = add_key(at, "&end=", options->end, options->end_bytes);
     at = add_key(at, "&after=", options->after, options->after_bytes);
+    at = add_key(at, "&at=", options->at, at_bytes);
     if (options->reverse) at = add_text(at, "&reverse=1");
     if (options->keys_only) at = add_text(at, "&keys_only=1");
     if (options->count_only) at = add_text(at, "&count_only=1");

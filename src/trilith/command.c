@@ -40,6 +40,7 @@ const struct argp_option command_options[] = {
 
     {"consistency", OPTION_CONSISTENCY, "LEVEL", 0, "linearizable (the default), causal or local",
      0},
+    {"at", OPTION_AT, "POSITION", 0, "read the state at this position of a checkpoint or watch", 0},
     {"type", OPTION_TYPE, "MEDIA-TYPE", 0, "the content type of the value", 0},
     {"by", OPTION_BY, "N", 0, "the amount to add (1)", 0},
     {"if-match", OPTION_IF_MATCH, "REVISION", 0, "only if the key has this revision", 0},
@@ -408,6 +409,9 @@ static void set_own_option(struct command *command, int key, const struct value 
     case OPTION_SINCE:
         cli->since = value->text;
         break;
+    case OPTION_AT:
+        cli->scan.at = value->text;
+        break;
     case OPTION_GROUP:
         cli->group = parse_number(value, 0, UINT32_MAX);
         break;
@@ -463,6 +467,9 @@ static bool check_options(struct command *command)
     if (cli->is_confirmed && !cli->is_all) return command_refuse(command, "--yes requires --all");
     if (cli->count && cli->limit != 0) {
         return command_refuse(command, "--count and --limit exclude each other");
+    }
+    if (cli->scan.at != NULL && cli->consistency != NULL) {
+        return command_refuse(command, "--at and --consistency exclude each other");
     }
     if (cli->write.if_match != 0 && cli->write.if_absent) {
         return command_refuse(command, "--if-match and --if-absent exclude each other");

@@ -18,8 +18,9 @@
 #define OPTIONS_WATCH                                                                   \
     (OPTIONS_RANGE | BIT(OPTION_SINCE) | BIT(OPTION_PREVIOUS) | BIT(OPTION_KEYS_ONLY) | \
      BIT(OPTION_LIMIT))
+#define OPTIONS_READ (BIT(OPTION_CONSISTENCY) | BIT(OPTION_AT))
 #define OPTIONS_SCAN                                                                     \
-    (BIT(OPTION_CONSISTENCY) | OPTIONS_RANGE | BIT(OPTION_LIMIT) | BIT(OPTION_REVERSE) | \
+    (OPTIONS_READ | OPTIONS_RANGE | BIT(OPTION_LIMIT) | BIT(OPTION_REVERSE) | \
      BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
 #define OPTIONS_BENCH                                                                      \
     (BIT(OPTION_MODE) | BIT(OPTION_CONNECTIONS) | BIT(OPTION_SECONDS) | BIT(OPTION_KEYS) | \
@@ -38,7 +39,7 @@ static int run_version(struct cli *cli)
 
 /* Rows with the same name are adjacent, and a row without an action comes first among them. */
 const struct verb verbs[] = {
-    {"get", NULL, "KEY", "print a value", cli_get, 1, 1, .options = BIT(OPTION_CONSISTENCY),
+    {"get", NULL, "KEY", "print a value", cli_get, 1, 1, .options = OPTIONS_READ,
      .heading = "Keys"},
     {"put", NULL, "KEY [VALUE|-]", "store a value", cli_put, 1, 2,
      .options = OPTIONS_EXPIRING | BIT(OPTION_TYPE)},
@@ -57,6 +58,8 @@ const struct verb verbs[] = {
      .options = BIT(OPTION_IDEMPOTENCY_KEY)},
     {"watch", NULL, "[KEY]", "print the changes of a key, of a range or of all keys", cli_watch, 0,
      1, .options = OPTIONS_WATCH},
+    {"checkpoint", NULL, "", "print the position of the present state, for --at and --since",
+     cli_checkpoint, 0, 0, .options = 0},
 
     {"lease", "grant", "", "create a lease with --ttl, and print its id", cli_lease, 1, 1,
      .options = BIT(OPTION_TTL) | BIT(OPTION_IDEMPOTENCY_KEY), .heading = "Leases and locks"},

@@ -7,6 +7,7 @@
 #define FLAG_PREVIOUS 4u
 #define FLAG_PROBE 8u
 #define FLAG_NO_LARGE_VALUES 16u
+#define FLAG_AT 32u
 #define REPLY_HEAD_BYTES 48u
 #define REPLY_RECORD_BYTES 32u
 #define REPLY_FLAG_LAST 1u
@@ -103,6 +104,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     if (is_events && fetch->has_previous) flags |= FLAG_PREVIOUS;
     if (is_events && fetch->is_probe) flags |= FLAG_PROBE;
     if (is_page && fetch->omits_large_values) flags |= FLAG_NO_LARGE_VALUES;
+    if (fetch->is_at) flags |= FLAG_AT;
     struct buf *frame = frame_begin(FETCH_BYTES_MAX);
     write_u64(frame, fetch->request_id);
     write_u32(frame, fetch->group);
@@ -114,7 +116,6 @@ struct buf *fetch_encode(const struct fetch *fetch)
     if (is_events) {
         write_key(frame, fetch->start);
         write_key(frame, fetch->end);
-        write_u64(frame, fetch->position);
     } else if (!has_range) {
         write_key(frame, fetch->key);
     } else {
@@ -123,6 +124,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
         write_key(frame, fetch->end);
         write_key(frame, fetch->after);
     }
+    if (is_events || fetch->is_at) write_u64(frame, fetch->position);
     frame_seal(frame, FRAME_FETCH);
     return frame;
 }
@@ -139,14 +141,14 @@ static bool is_of_kind(const struct fetch *fetch, uint8_t flags)
 {
     switch (fetch->kind) {
     case FETCH_ROW:
-        return flags == 0 && fetch->rows_max == 0 && fetch->key.count > 0;
+        return (flags & ~FLAG_AT) == 0 && fetch->rows_max == 0 && fetch->key.count > 0;
     case FETCH_RECORD:
         return flags == 0 && fetch->rows_max == 0 && fetch->key.count == HASH_BYTES;
     case FETCH_PAGE:
-        return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES | FLAG_NO_LARGE_VALUES)) == 0 &&
+        return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES | FLAG_NO_LARGE_VALUES | FLAG_AT)) == 0 &&
                fetch->rows_max > 0;
     case FETCH_COUNT:
-        return (flags & ~FLAG_REVERSE) == 0 && fetch->rows_max == 0;
+        return (flags & ~(FLAG_REVERSE | FLAG_AT)) == 0 && fetch->rows_max == 0;
     case FETCH_EVENTS:
         return (flags & ~(FLAG_NO_VALUES | FLAG_PREVIOUS | FLAG_PROBE)) == 0 &&
                fetch->rows_max == 0;
@@ -171,7 +173,6 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     if (fetch.kind == FETCH_EVENTS) {
         fetch.start = read_key(&reader);
         fetch.end = read_key(&reader);
-        fetch.position = read_u64(&reader);
     } else if (!fetch_has_range(&fetch)) {
         fetch.key = read_key(&reader);
     } else {
@@ -180,6 +181,8 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
         fetch.end = read_key(&reader);
         fetch.after = read_key(&reader);
     }
+    fetch.is_at = (flags & FLAG_AT) != 0;
+    if (fetch.kind == FETCH_EVENTS || fetch.is_at) fetch.position = read_u64(&reader);
     if (!reader_is_done(&reader) || fetch.group == 0 || !is_of_kind(&fetch, flags)) {
         return TL_ERR_INVALID;
     }
@@ -294,6 +297,7 @@ bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *resul
 {
     bool has_rows = result->rows.count > 0;
     if (result->has_record != (fetch->kind == FETCH_RECORD)) return false;
+    if (fetch->is_at && result->revision != fetch->position) return false;
     if (result->has_events != (fetch->kind == FETCH_EVENTS)) return false;
     switch (fetch->kind) {
     case FETCH_ROW:

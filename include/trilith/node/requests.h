@@ -18,6 +18,8 @@
 /* The number of lease touches and renewals that are accepted in addition to the other requests, so
  * that a busy node does not let leases expire. */
 #define NODE_RENEWALS_MAX 1024u
+/* The memory in which fetches at past revisions keep the rows that have changed since. */
+#define NODE_UNDO_BYTES_MAX (32u * 1024u * 1024u)
 /* The longest time that a request without is_patient waits for a leader. */
 #define NODE_LEADER_WAIT_NS 800000000ull
 /* With --tentative-writes, the time without contact to a quorum after which a replica serves
@@ -254,6 +256,7 @@ struct node_fetch {
     uint64_t retry_ns;
     uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
+    bool has_read_index; /* true if `read` has succeeded since the fetch last chose a node */
     /* the members whose damaged replicas could not serve the fetch, as bits of their positions */
     uint32_t damaged_at;
     struct node_read read; /* the local read, while this node executes the fetch */
@@ -261,6 +264,7 @@ struct node_fetch {
     uint64_t rows_count; /* the rows counted so far */
     uint32_t seen_bytes; /* length of `seen`, the last key that this node has read; 0 if none */
     uint8_t seen[KEY_BYTES_MAX];
+    struct past_read *past; /* the progress of a fetch with is_at, between two steps; or NULL */
     /* The progress of the proof that a range is unchanged since a position below the history. */
     struct fetch_proof {
         uint64_t revision; /* the applied revision at the beginning; 0 if no proof is running */
@@ -276,7 +280,11 @@ struct node_fetch {
  * next node with a replica, until the deadline. Without a quorum of the replicas it ends with
  * TL_ERR_NO_QUORUM, like a read. If all reachable replicas are damaged, each is tried once, and the
  * fetch ends with TL_ERR_DAMAGED if none can serve it. Returns the same errors as node_read().
- * on_done is never called before this function returns. */
+ * on_done is never called before this function returns.
+ *
+ * A fetch with is_at needs no quorum if a replica has applied its revision. It ends with
+ * TL_ERR_AHEAD if the group has not reached that revision, with TL_ERR_COMPACTED if no reachable
+ * replica has the later events, and with TL_ERR_FULL if NODE_UNDO_BYTES_MAX is exceeded. */
 TL_MUST_CHECK enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
 void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
 

@@ -3,7 +3,8 @@
  * Role:       A table has only the newest rows, and a long scan must not keep a view. So the scan
  *             runs in slices, each with a new view. Before each slice it reads the events that are
  *             newer than its revision. The previous row of a key's first such event goes into the
- *             undo set, which overrides the view.
+ *             undo set, which overrides the view. If the undo set has a limit, the range is read in
+ *             windows, and the events are read again for each window.
  * Thread:     the loop thread, so that the view and the history have the same revision.
  * Ownership:  the bounds are borrowed until revision_scan_deinit().
  */
@@ -19,12 +20,17 @@ struct revision_scan {
     struct bytes start; /* inclusive lower bound; not empty */
     struct bytes end;   /* exclusive upper bound; empty for none */
     bool is_single;     /* true if `start` is the only possible key of the range */
+    bool is_reverse;
+    bool has_no_values; /* true if on_row accepts a row that ends before its value */
+    /* The approximate limit of revision_scan_bytes(), or 0 for none. The undo set may exceed it by
+     * a few rows. */
+    size_t undo_bytes_max;
     uint64_t revision;
     /* The number of events of the next revision that the scan also sees, as a get within a
      * transaction does. */
     uint32_t events_count;
-    /* Callback for each row, in key order; key and row are borrowed. The row's value has not been
-     * checked, and the callback returns false if it is damaged. */
+    /* Callback for each row, in the scan's order; key and row are borrowed. The row's value has
+     * not been checked, and the callback returns false if it is damaged. */
     bool (*on_row)(void *context, struct bytes key, struct bytes row);
     /* Callback after each step, which returns true to end the slice. */
     bool (*is_time_up)(void *context);
@@ -32,9 +38,15 @@ struct revision_scan {
     /* These fields are private. */
     uint64_t undone_count; /* number of revisions after `revision` whose events have been read */
     struct memtable *undo;
+    size_t kept_bytes;  /* the size of the undo set after the window was last narrowed */
+    size_t limit_bytes; /* length of `limit`, the first key after the window; 0 if there is none */
+    uint8_t limit[KEY_BYTES_MAX];
     size_t last_bytes; /* length of `last`, the last key scanned; 0 if none yet */
     uint8_t last[KEY_BYTES_MAX];
 };
+
+/* Makes a new scan begin after `key`, in its direction. An empty key has no effect. */
+void revision_scan_skip(struct revision_scan *scan, struct bytes key);
 
 /* Runs a slice, between view_begin() and view_end(). `applied` is the revision of the view and of
  * the history, and is never lower than before or than scan->revision.

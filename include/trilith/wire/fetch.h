@@ -1,8 +1,8 @@
 /* fetch.h - the encoding of a read that another node executes, and of its result.
  *
  * Role:       A node without a replica of a tablet asks a node that has one for a row, a page of
- *             rows or a count (src/wire/FORMAT.md 7). Such a read is always linearizable, and the
- *             receiver never forwards it.
+ *             rows or a count (src/wire/FORMAT.md 7). Such a read is linearizable unless it names a
+ *             revision, and the receiver never forwards it.
  * Thread:     pure.
  */
 
@@ -41,6 +41,9 @@ struct fetch {
     /* FETCH_PAGE: true if values above FETCH_SMALL_VALUE_BYTES may be omitted. They still count
      * toward FETCH_PAGE_BYTES. The flag is sent only to peers with HELLO_FEATURE_SESSIONS. */
     bool omits_large_values;
+    /* True to read a row, a page or a count as of the revision `position`, which requires
+     * FORMATS_READ_AT. The result has that revision. */
+    bool is_at;
     /* Arguments of FETCH_EVENTS, which also uses start, end and has_no_values. */
     uint64_t position;
     bool has_previous;
@@ -114,7 +117,7 @@ void fetch_row_write_ttl(struct buf *rows, const struct row_header *header);
 
 /* The size of the fixed part of a FRAME_FETCH payload, and the limit of the whole payload. */
 #define FETCH_HEAD_BYTES 24u
-#define FETCH_BYTES_MAX (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX))
+#define FETCH_BYTES_MAX (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX) + 8u)
 
 /* Returns a sealed frame. Fields that the kind does not use are not encoded. */
 struct buf *fetch_encode(const struct fetch *fetch);

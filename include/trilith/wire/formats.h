@@ -18,6 +18,7 @@
 #define FORMATS_TAIL 4u        /* the log's tail, which all groups share (log_store.h) */
 #define FORMATS_SESSIONS 5u    /* sessions, and idempotency records in a load (command.h) */
 #define FORMATS_TOKEN_TIMES 5u /* tokens with a creation time, an expiry or earlier texts */
+#define FORMATS_READ_AT 5u     /* fetches of rows at a past revision (fetch.h) */
 #define FORMATS_DELETIONS 5u   /* the history of deletions in the table */
 #define FORMATS_SEAL_TIME 5u   /* a seal with the time of its backup (restore.h) */
 #define FORMATS_RENEW_LIST 5u  /* a renewal of several leases (command.h) */

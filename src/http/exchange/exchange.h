@@ -55,6 +55,7 @@ enum http_family {
     FAMILY_SCAN,
     FAMILY_TXN,
     FAMILY_WATCH,
+    FAMILY_CHECKPOINTS,
     FAMILY_LEASES,
     FAMILY_ETCD,
     FAMILY_KEYS,
@@ -307,6 +308,8 @@ struct request_options {
     uint64_t sequence;         /* Trilith-Sequence; 0 if the request has none */
     struct bytes content_type; /* empty if the request has none */
     bool has_content_type;
+    /* The revisions at which rows are read, indexed by group - 1; NULL for the present. */
+    const uint64_t *at;
 };
 
 #define GROUP_NONE 0u /* stands for no group, because group 0 stores no client keys */
@@ -805,7 +808,7 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view);
  * Call it from on_view. */
 void exchange_pause_view(struct exchange *exchange);
 /* Starts 1 to TABLETS_COUNT fetches from data groups. on_fetched is called for each
- * of them. The keys are borrowed until then. */
+ * of them. The keys are borrowed until then. The fetches read at exchange->options.at. */
 void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
                     exchange_on_fetched on_fetched);
 /* Cancels the fetches that have not ended yet. May be called from on_fetched. */

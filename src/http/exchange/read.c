@@ -62,12 +62,12 @@ bool exchange_is_elsewhere(const struct exchange *exchange)
     return http_has_cluster(server) && !node_serves(server->node, exchange->group);
 }
 
-/* Returns true if a row should be fetched: its group is elsewhere, or a peer's table is verified
- * and the local table is not. */
+/* Returns true if a row should be fetched: it is read at a position, its group is elsewhere, or a
+ * peer's table is verified and the local table is not. */
 static bool should_fetch(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
-    return exchange_is_elsewhere(exchange) ||
+    return exchange->options.at != NULL || exchange_is_elsewhere(exchange) ||
            (http_has_cluster(server) && node_defers_reads(server->node, exchange->group));
 }
 
@@ -253,6 +253,10 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
             .on_done = on_fetch_done,
             .context = exchange,
         };
+        if (exchange->options.at != NULL) {
+            fetching->all[i].fetch.is_at = true;
+            fetching->all[i].fetch.position = exchange->options.at[fetches[i].group - 1];
+        }
         err = node_fetch(server->node, &fetching->all[i]);
         if (err != TL_OK) break;
         fetching->is_left[i] = true;
@@ -405,7 +409,8 @@ static void on_header_fetched(struct exchange *exchange, enum tl_err err, uint32
 static void fetch_row(struct exchange *exchange)
 {
     exchange->is_without_quorum = false;
-    if (has_memory_for_any_row(exchange->server)) {
+    /* At a position, a page may need more of the history than the row itself. */
+    if (has_memory_for_any_row(exchange->server) || exchange->options.at != NULL) {
         fetch_whole_row(exchange);
         return;
     }

@@ -73,7 +73,7 @@ struct params {
     struct query_param all[PARAMS_COUNT];
 };
 
-/* Parses the query, the key and the options. Responds and returns false if one is invalid. */
+/* Parses the query, key and options of a write. Responds and returns false if one is invalid. */
 static bool take_request(struct exchange *exchange, struct params *params, struct command *command)
 {
     *params = (struct params){{{.name = "consistency"},
@@ -185,7 +185,7 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
         return;
     }
     if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
+        respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
     respond_etag(exchange, row->header.revision);
@@ -207,9 +207,19 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
 
 static void serve_get(struct exchange *exchange)
 {
-    struct params params;
-    if (!take_request(exchange, &params, NULL)) return;
-    exchange_read(exchange, on_row);
+    struct query_param params[] = {{.name = "consistency"}, {.name = "at"}};
+    if (!exchange_take_query(exchange, params, TL_COUNT_OF(params))) return;
+    const struct failure *failure = exchange_take_key(exchange, PREFIX);
+    if (failure == NULL) failure = exchange_take_options(exchange, &params[0]);
+    if (failure == NULL && params[1].is_present) {
+        raft_group group = node_group_of_key(exchange->server->node, exchange->key);
+        failure = kv_take_at(exchange, &params[1], group);
+    }
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
+    } else {
+        exchange_read(exchange, on_row);
+    }
 }
 
 void kv_serve(struct exchange *exchange)

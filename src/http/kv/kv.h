@@ -1,7 +1,7 @@
 /* kv.h - the key/value API under /v1.
  *
- * Role:       Serves keys, scans, transactions, watches and leases. Each handler responds now or
- *             later.
+ * Role:       Serves keys, scans, transactions, watches, checkpoints and leases. Each handler
+ *             responds now or later.
  * Thread:     the loop thread.
  */
 
@@ -15,6 +15,7 @@ void scan_serve(struct exchange *exchange);
 void delete_range_serve(struct exchange *exchange);
 void txn_serve(struct exchange *exchange);
 void watch_serve(struct exchange *exchange);
+void checkpoint_serve(struct exchange *exchange);
 #define LEASES_PREFIX "/v1/leases/"
 void leases_serve(struct exchange *exchange);
 void lease_serve(struct exchange *exchange);
@@ -30,5 +31,19 @@ const struct failure *kv_take_range(const struct query_param params[3],
 /* Sets the command's ttl_s, lease and is_timed. */
 const struct failure *kv_take_expiry(struct exchange *exchange, const struct query_param *ttl,
                                      const struct query_param *lease, struct command *command);
+/* Parses a position for the groups_count data groups from first_group on, and writes their
+ * revisions to out_revisions. A position of all tablets is also valid for one tablet. Sets
+ * *out_is_tied if the position names its cluster. */
+const struct failure *kv_take_position(struct exchange *exchange, struct bytes text,
+                                       raft_group first_group, uint32_t groups_count,
+                                       uint64_t *out_revisions, bool *out_is_tied);
+/* Sets *out_is_tied if the request has the header Trilith-Tie-Positions. */
+const struct failure *kv_take_tie(const struct exchange *exchange, bool *out_is_tied);
+/* Sets exchange->options.at for a read of `group`, or of all tablets if that is GROUP_NONE. Must be
+ * called after exchange_take_options(). */
+const struct failure *kv_take_at(struct exchange *exchange, const struct query_param *at,
+                                 raft_group group);
+/* Returns the failure for the error of a read or watch that may have a position. */
+const struct failure *kv_failure_of_read(const struct exchange *exchange, enum tl_err err);
 
 #endif

@@ -1,6 +1,7 @@
 /* params.c - parses query parameters that several handlers of this folder share. */
 
 #include "kv.h"
+#include "watch_lines.h"
 
 const struct failure *kv_take_flag(struct exchange *exchange, const struct query_param *param,
                                    bool *out_is_set)
@@ -39,4 +40,81 @@ const struct failure *kv_take_expiry(struct exchange *exchange, const struct que
     }
     command->is_timed = ttl->is_present || lease->is_present;
     return NULL;
+}
+
+/* ---- positions ---- */
+
+/* Checks and removes the cluster's id at the end of a tied position. A position of another cluster
+ * is well-formed if it fits any cluster, with or without shards. */
+static const struct failure *take_cluster(const struct exchange *exchange, struct bytes *position,
+                                          bool *out_is_tied)
+{
+    const uint8_t *sign = position->count > 0 ? memchr(position->data, '@', position->count) : NULL;
+    if (sign == NULL) return NULL;
+    size_t revisions_bytes = (size_t)(sign - position->data);
+    struct bytes cluster = bytes_skip(*position, revisions_bytes + 1);
+    struct bytes revisions = bytes_make(position->data, revisions_bytes);
+    uint64_t numbers[TABLETS_COUNT];
+    bool is_valid = cluster.count == RAFT_ID_TEXT_BYTES - 1 && parse_hex_u64(cluster, numbers) &&
+                    (watch_position_parse(revisions, 1, numbers) ||
+                     watch_position_parse(revisions, TABLETS_COUNT, numbers));
+    if (!is_valid) return failure_of_refusal(REFUSAL_POSITION);
+    char own[RAFT_ID_TEXT_BYTES];
+    raft_id_format(exchange->server->cluster_number, own);
+    if (!text_is(cluster, own)) return failure_of_refusal(REFUSAL_WRONG_CLUSTER);
+    *out_is_tied = true;
+    position->count = revisions_bytes;
+    return NULL;
+}
+
+const struct failure *kv_take_position(struct exchange *exchange, struct bytes text,
+                                       raft_group first_group, uint32_t groups_count,
+                                       uint64_t *out_revisions, bool *out_is_tied)
+{
+    const struct failure *failure = take_cluster(exchange, &text, out_is_tied);
+    if (failure != NULL) return failure;
+    if (watch_position_parse(text, groups_count, out_revisions)) return NULL;
+    uint64_t all[TABLETS_COUNT];
+    if (!http_is_sharded(exchange->server) || !watch_position_parse(text, TABLETS_COUNT, all)) {
+        return failure_of_refusal(REFUSAL_POSITION);
+    }
+    *out_revisions = all[first_group - 1];
+    return NULL;
+}
+
+const struct failure *kv_take_tie(const struct exchange *exchange, bool *out_is_tied)
+{
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (!text_is(field->name, "trilith-tie-positions")) continue;
+        *out_is_tied = text_is(text_trim(field->value), "true");
+        if (!*out_is_tied) return failure_of_refusal(REFUSAL_TIE_POSITIONS);
+    }
+    return NULL;
+}
+
+const struct failure *kv_take_at(struct exchange *exchange, const struct query_param *at,
+                                 raft_group group)
+{
+    if (!at->is_present) return NULL;
+    if (exchange->options.has_consistency) return failure_of_refusal(REFUSAL_AT_CONSISTENCY);
+    if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);
+    if (node_formats(exchange->server->node) < FORMATS_READ_AT) {
+        return failure_of_refusal(REFUSAL_NOT_ENABLED);
+    }
+    uint64_t *revisions = exchange_alloc(exchange, TABLETS_COUNT * sizeof *revisions);
+    raft_group first = group != GROUP_NONE ? group : NODE_DATA_GROUP;
+    bool is_tied;
+    exchange->options.at = revisions;
+    return kv_take_position(exchange, at->value, first, group != GROUP_NONE ? 1 : TABLETS_COUNT,
+                            &revisions[first - 1], &is_tied);
+}
+
+const struct failure *kv_failure_of_read(const struct exchange *exchange, enum tl_err err)
+{
+    if (err == TL_ERR_COMPACTED) return failure_of_refusal(REFUSAL_COMPACTED);
+    if (err == TL_ERR_AHEAD && exchange->options.at != NULL) {
+        return failure_of_refusal(REFUSAL_POSITION_AHEAD);
+    }
+    return failure_of_err(err);
 }

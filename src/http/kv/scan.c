@@ -9,6 +9,9 @@
  * fetches omit large values, because most of the rows that they return may lie after a page that
  * ends at its limit of bytes. If the page lacks a value, a second pass then reads exactly the
  * page's part of the range, with all values.
+ *
+ * A scan at a position uses fetches in both kinds of cluster, because another replica may have a
+ * longer history.
  */
 
 #include "kv.h"
@@ -56,6 +59,7 @@ enum {
     PARAM_COUNT_ONLY,
     PARAM_GROUP,
     PARAM_CONTENT_TYPES,
+    PARAM_AT,
     PARAMS_COUNT
 };
 
@@ -128,12 +132,13 @@ static bool take_request(struct exchange *exchange, struct scan *scan)
         {.name = "consistency"}, {.name = "prefix"},        {.name = "start"},
         {.name = "end"},         {.name = "after"},         {.name = "limit"},
         {.name = "reverse"},     {.name = "keys_only"},     {.name = "count_only"},
-        {.name = "group"},       {.name = "content_types"},
+        {.name = "group"},       {.name = "content_types"}, {.name = "at"},
     };
     if (!exchange_take_query(exchange, params, PARAMS_COUNT)) return false;
     const struct failure *failure = exchange_take_options(exchange, &params[PARAM_CONSISTENCY]);
     if (failure == NULL) failure = take_params(exchange, params, scan);
     if (failure == NULL) failure = take_group(exchange, &params[PARAM_GROUP]);
+    if (failure == NULL) failure = kv_take_at(exchange, &params[PARAM_AT], exchange->group);
     if (failure != NULL) respond_failure(exchange, failure);
     return failure == NULL;
 }
@@ -273,7 +278,7 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
 static void on_all_counted(struct exchange *exchange, enum tl_err err, uint64_t count)
 {
     if (err != TL_OK) {
-        respond_failure(exchange, failure_of_err(err));
+        respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
     exchange->scan->page.is_last = true;
@@ -442,7 +447,7 @@ static void on_tablet_page(struct exchange *exchange, enum tl_err err, uint32_t 
     if (err == TL_OK && !reserve_for_merge(exchange, result->rows)) err = TL_ERR_FULL;
     if (err != TL_OK) {
         exchange_cancel_fetches(exchange);
-        respond_failure(exchange, failure_of_err(err));
+        respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
     exchange_keep(exchange,
@@ -462,6 +467,8 @@ static void serve_tablets(struct exchange *exchange)
 {
     struct scan *scan = exchange->scan;
     uint32_t tablets = exchange->group != GROUP_NONE ? 1u << exchange->group : TABLETS_ALL;
+    if (exchange->options.at != NULL && exchange->group != GROUP_NONE)
+        exchange->revision = exchange->options.at[exchange->group - 1];
     exchange->group = GROUP_NONE; /* the response does not come from the local replica */
     if (scan->is_count) {
         exchange_count(exchange, tablets, &scan->page.range, on_all_counted);
@@ -478,6 +485,7 @@ static void serve_tablets(struct exchange *exchange)
 static bool is_read_here(const struct exchange *exchange)
 {
     struct http_server *server = exchange->server;
+    if (exchange->options.at != NULL) return false;
     if (!http_is_sharded(server)) return !node_defers_reads(server->node, exchange->group);
     return exchange->group != GROUP_NONE && exchange->options.consistency == NODE_LOCAL &&
            is_filled_here(exchange);

@@ -28,11 +28,6 @@ struct watch {
     const struct failure *failure;
 };
 
-static const struct failure *failure_of(enum tl_err err)
-{
-    return err == TL_ERR_COMPACTED ? failure_of_refusal(REFUSAL_COMPACTED) : failure_of_err(err);
-}
-
 /* ---- sending ---- */
 
 /* Builds a piece with `add` and sends it. The piece uses a temporary pool, because the exchange's
@@ -140,7 +135,8 @@ static void on_events(struct node_watch *node_watch, uint32_t place, struct byte
 
 static void on_end(struct node_watch *node_watch, enum tl_err err)
 {
-    fail(TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC), failure_of(err));
+    struct exchange *exchange = TL_CAST(exchange, node_watch->context, EXCHANGE_MAGIC);
+    fail(exchange, kv_failure_of_read(exchange, err));
 }
 
 static void on_tick(struct exchange *exchange)
@@ -165,7 +161,7 @@ static void open_stream(struct exchange *exchange)
     enum tl_err err =
         node_watch_open(exchange->server->node, &watch->node_watch, watch->lines.positions);
     if (err != TL_OK) {
-        respond_failure(exchange, failure_of(err));
+        respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
     /* An older node would refuse a tied position, so there is none before the upgrade is
@@ -185,7 +181,7 @@ static void on_probed(struct exchange *exchange, enum tl_err err, uint32_t at,
     (void)at;
     (void)result;
     if (err != TL_OK) {
-        respond_failure(exchange, failure_of(err));
+        respond_failure(exchange, kv_failure_of_read(exchange, err));
     } else if (exchange->waiting == EXCHANGE_IDLE) {
         open_stream(exchange);
     }
@@ -214,7 +210,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
 {
     struct watch *watch = exchange->watch;
     if (err != TL_OK) {
-        respond_failure(exchange, failure_of(err));
+        respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
     uint64_t *position = &watch->lines.positions[at];
@@ -281,48 +277,25 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
     return NULL;
 }
 
-/* Checks and removes the cluster's id at the end of a tied position. A position of another cluster
- * is well-formed if it fits any cluster, with or without shards. */
-static const struct failure *take_cluster(struct exchange *exchange, struct bytes *position)
-{
-    const uint8_t *sign = position->count > 0 ? memchr(position->data, '@', position->count) : NULL;
-    if (sign == NULL) return NULL;
-    size_t revisions_bytes = (size_t)(sign - position->data);
-    struct bytes cluster = bytes_skip(*position, revisions_bytes + 1);
-    struct bytes revisions = bytes_make(position->data, revisions_bytes);
-    uint64_t numbers[TABLETS_COUNT];
-    bool is_valid = cluster.count == RAFT_ID_TEXT_BYTES - 1 && parse_hex_u64(cluster, numbers) &&
-                    (watch_position_parse(revisions, 1, numbers) ||
-                     watch_position_parse(revisions, TABLETS_COUNT, numbers));
-    if (!is_valid) return failure_of_refusal(REFUSAL_POSITION);
-    struct watch_lines *lines = &exchange->watch->lines;
-    raft_id_format(exchange->server->cluster_number, lines->cluster);
-    if (!text_is(cluster, lines->cluster)) return failure_of_refusal(REFUSAL_WRONG_CLUSTER);
-    lines->is_tied = true;
-    position->count = revisions_bytes;
-    return NULL;
-}
-
 static const struct failure *take_since(struct exchange *exchange, struct query_param since)
 {
     struct watch *watch = exchange->watch;
+    struct watch_lines *lines = &watch->lines;
     for (size_t i = 0; i < exchange->request.fields_count; i++) {
         const struct http_field *field = &exchange->request.fields[i];
-        if (text_is(field->name, "trilith-tie-positions")) {
-            watch->lines.is_tied = text_is(text_trim(field->value), "true");
-            if (!watch->lines.is_tied) return failure_of_refusal(REFUSAL_TIE_POSITIONS);
-        }
         if (!text_is(field->name, "last-event-id")) continue;
         since = (struct query_param){.is_present = true, .value = text_trim(field->value)};
     }
     watch->has_since = since.is_present;
-    watch->lines.positions_count = watch->node_watch.groups_count;
-    if (!since.is_present) return NULL;
-    const struct failure *failure = take_cluster(exchange, &since.value);
-    if (failure != NULL) return failure;
-    bool is_valid =
-        watch_position_parse(since.value, watch->lines.positions_count, watch->lines.positions);
-    return is_valid ? NULL : failure_of_refusal(REFUSAL_POSITION);
+    lines->positions_count = watch->node_watch.groups_count;
+    const struct failure *failure = kv_take_tie(exchange, &lines->is_tied);
+    if (failure != NULL || !since.is_present) return failure;
+    bool is_tied = false;
+    failure = kv_take_position(exchange, since.value, watch->node_watch.first_group,
+                               lines->positions_count, lines->positions, &is_tied);
+    if (is_tied) raft_id_format(exchange->server->cluster_number, lines->cluster);
+    lines->is_tied |= is_tied;
+    return failure;
 }
 
 static const struct failure *take_request(struct exchange *exchange)

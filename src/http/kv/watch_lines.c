@@ -16,16 +16,21 @@ bool watch_position_parse(struct bytes text, uint32_t count, uint64_t *out_posit
     return parse_u64(text, &out_positions[count - 1]);
 }
 
+void watch_position_add(struct text *text, const uint64_t *positions, uint32_t count,
+                        const char *cluster)
+{
+    for (uint32_t i = 0; i < count; i++) item_add_number(text, i > 0 ? "." : "", positions[i]);
+    if (cluster[0] == '\0') return;
+    text_add_string(text, "@");
+    text_add_string(text, cluster);
+}
+
 /* ---- lines ---- */
 
 static void add_position(const struct watch_lines *lines, bool is_tied, struct text *text)
 {
-    for (uint32_t i = 0; i < lines->positions_count; i++) {
-        item_add_number(text, i > 0 ? "." : "", lines->positions[i]);
-    }
-    if (!is_tied || lines->cluster[0] == '\0') return;
-    text_add_string(text, "@");
-    text_add_string(text, lines->cluster);
+    watch_position_add(text, lines->positions, lines->positions_count,
+                       is_tied ? lines->cluster : "");
 }
 
 static void begin_line(const struct watch_lines *lines, struct text *text)

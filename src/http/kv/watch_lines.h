@@ -37,6 +37,10 @@ struct watch_lines {
 /* Parses a position: `count` revisions joined by dots. Returns false if the text is invalid. */
 bool watch_position_parse(struct bytes text, uint32_t count, uint64_t *out_positions);
 
+/* Adds a position. `cluster` is the id to which it is tied, or "". */
+void watch_position_add(struct text *text, const uint64_t *positions, uint32_t count,
+                        const char *cluster);
+
 /* Starts encoding the events of whole revisions of one group, whose index in `positions` is
  * `place`. The events must have been validated, and are borrowed until the last step. */
 void watch_lines_begin(struct watch_lines *lines, uint32_t place, struct bytes events);

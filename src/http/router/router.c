@@ -49,6 +49,7 @@ static const struct route routes[] = {
     {"/v1/kv/", true, FAMILY_KV, NEED_KEYS, kv_serve},
     {"/v1/txn", false, FAMILY_TXN, NEED_KEYS, txn_serve},
     {"/v1/watch", false, FAMILY_WATCH, NEED_KEYS, watch_serve},
+    {"/v1/checkpoints", false, FAMILY_CHECKPOINTS, NEED_KEYS, checkpoint_serve},
     {"/v1/leases", false, FAMILY_LEASES, NEED_KEYS, leases_serve},
     {LEASES_PREFIX, true, FAMILY_LEASES, NEED_KEYS, lease_serve},
     {"/v3/", true, FAMILY_ETCD, NEED_KEYS, etcd_serve},

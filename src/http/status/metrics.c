@@ -511,6 +511,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
         [FAMILY_TXN] = "txn",
         [FAMILY_ETCD] = "etcd",
         [FAMILY_WATCH] = "watch",
+        [FAMILY_CHECKPOINTS] = "checkpoints",
         [FAMILY_LEASES] = "leases",
         [FAMILY_KV] = "kv",
         [FAMILY_KEYS] = "keys",

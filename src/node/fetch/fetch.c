@@ -26,10 +26,14 @@
  * events, the fetch goes from READY to SCANNING, to prove that its range had none (view.c). It
  * fails with TL_ERR_COMPACTED if no reachable replica has the events or can prove that.
  *
+ * A fetch at a past revision (past.c) skips READING if the replica has applied that revision.
+ * Otherwise the read index shows whether the revision exists. Like a fetch of events, it tries the
+ * other replicas before it fails with TL_ERR_COMPACTED.
+ *
  * Invariants, checked by fetch_check() when a fetch enters a state and when it ends:
  *   1. a fetch that was sent to a peer is in fetches.slots, where the reply finds it by request id.
  *   2. a fetch from a peer is never forwarded to a third node.
- *   3. only key ranges are read in several steps.
+ *   3. only key ranges and past revisions are read in several steps.
  */
 
 #include "../host/list.h"
@@ -107,7 +111,8 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
         TL_ASSERT(!node_fetch_is_scan(fetch)); /* (3) key ranges are not read in one step */
         break;
     case FETCH_SCANNING:
-        TL_ASSERT(node_fetch_is_scan(fetch)); /* (3) only key ranges are read in time slices */
+        /* (3) Only key ranges and past revisions are read in time slices. */
+        TL_ASSERT(node_fetch_is_scan(fetch) || fetch->fetch.is_at);
         break;
     case FETCH_ENDING:
         TL_ASSERT(!fetch_has_result(fetch->outcome));
@@ -147,6 +152,7 @@ static void forget(struct node *node, struct node_fetch *fetch)
 {
     fetch_check(node, fetch);
     leave_state(node, fetch);
+    past_read_end(node, fetch);
     node_end_request(node, fetch->fetch.group, 0);
 }
 
@@ -178,6 +184,8 @@ static void try_again(struct node *node, struct node_fetch *fetch)
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
     fetch->proof.revision = 0;
+    fetch->has_read_index = false;
+    past_read_end(node, fetch);
     fetch->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
     schedule_check(node, fetch->retry_ns);
     enter_state(node, fetch, FETCH_SEEKING);
@@ -213,6 +221,8 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->retry_ns = 0;
     fetch->compacted_count = 0;
     fetch->is_compacted_here = false;
+    fetch->has_read_index = false;
+    fetch->past = NULL;
     fetch->damaged_at = 0;
     fetch->rows_count = 0;
     fetch->seen_bytes = 0;
@@ -251,6 +261,7 @@ static uint32_t bit_of(struct node *node, raft_id store)
 static bool is_damaged_here(const struct node_group *group, const struct node_fetch *fetch)
 {
     bool has_failed = (fetch->damaged_at & bit_of(group->node, group->node->self)) != 0;
+    if (fetch->fetch.is_at) return group->repair.is_damaged; /* it has no history */
     return group->repair.is_damaged && (has_failed || !group->repair.is_readable);
 }
 
@@ -410,6 +421,7 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
     struct node_fetch *fetch = TL_CONTAINER_OF(read, struct node_fetch, read);
     struct node *node = read->context;
     if (err == TL_OK) {
+        fetch->has_read_index = true;
         make_ready(node, fetch);
     } else if (fetch->is_inbound || err == TL_ERR_STOPPING || err == TL_ERR_DIVERGED) {
         finish_later(node, fetch, err);
@@ -495,7 +507,12 @@ void node_fetches_seek(struct node *node)
         const struct node_group *group = node_find_group(node, fetch->fetch.group);
         if (fetch->fetch.kind == FETCH_EVENTS) {
             seek_events(node, fetch);
-        } else if (group != NULL && is_fresh(group) && !is_damaged_here(group, fetch)) {
+        } else if (fetch->fetch.is_at && past_read_is_possible(group, fetch)) {
+            make_ready(node, fetch);
+        } else if (fetch->fetch.is_at && is_compacted_everywhere(node, fetch)) {
+            finish_later(node, fetch, TL_ERR_COMPACTED);
+        } else if (group != NULL && is_fresh(group) && !is_damaged_here(group, fetch) &&
+                   !fetch->is_compacted_here) {
             read_here(node, fetch);
         } else if (fetch->is_inbound && group == NULL) {
             finish_later(node, fetch, TL_ERR_FOREIGN);
@@ -521,7 +538,8 @@ static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err
                         const struct fetch_result *result)
 {
     raft_group group = fetch->fetch.group;
-    bool is_own_row = !fetch->is_inbound && fetch->fetch.kind == FETCH_ROW && fetch_has_result(err);
+    bool is_own_row = !fetch->is_inbound && fetch->fetch.kind == FETCH_ROW && !fetch->fetch.is_at &&
+                      fetch_has_result(err);
     if (is_own_row && group < NODE_GROUPS_MAX && result->applied < node->outbox.executed[group]) {
         try_again(node, fetch);
     } else {
@@ -529,7 +547,7 @@ static void take_result(struct node *node, struct node_fetch *fetch, enum tl_err
     }
 }
 
-/* Restarts a request for watch events that one replica could not supply. The next peer is asked at
+/* Restarts a request for which one replica lacks the events. The next peer is asked at
  * once. */
 static void take_compacted(struct node *node, struct node_fetch *fetch)
 {
@@ -602,6 +620,13 @@ static void execute_events(struct node *node, struct node_fetch *fetch, uint64_t
     take_compacted(node, fetch);
 }
 
+/* Returns whether a read index has shown that the fetch's revision does not exist yet. */
+static bool is_ahead(const struct node *node, const struct node_fetch *fetch)
+{
+    return fetch->fetch.is_at && fetch->has_read_index && node_read_is_valid(node, &fetch->read) &&
+           node_applied_revision(node, fetch->fetch.group) < fetch->fetch.position;
+}
+
 static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)
 {
     TL_ASSERT(fetch->state == FETCH_READY || fetch->state == FETCH_SCANNING);
@@ -610,7 +635,12 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         return;
     }
     struct node_group *group = node_find_group(node, fetch->fetch.group);
-    bool is_valid = node_read_is_valid(node, &fetch->read);
+    if (is_ahead(node, fetch)) {
+        finish_later(node, fetch, TL_ERR_AHEAD);
+        return;
+    }
+    bool is_valid = fetch->fetch.is_at ? past_read_is_possible(group, fetch)
+                                       : node_read_is_valid(node, &fetch->read);
     if (node->digests.is_diverged || (!is_valid && fetch->is_inbound)) {
         finish_later(node, fetch, node->digests.is_diverged ? TL_ERR_DIVERGED : TL_ERR_FOREIGN);
         return;
@@ -628,6 +658,11 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
     if (err == TL_ERR_DAMAGED && !fetch->is_inbound) {
         fetch->damaged_at |= bit_of(node, node->self);
         try_again(node, fetch);
+        return;
+    }
+    if (err == TL_ERR_COMPACTED && !fetch->is_inbound) {
+        fetch->is_compacted_here = true;
+        take_compacted(node, fetch);
         return;
     }
     if (err != TL_OK || is_done) {
@@ -731,6 +766,8 @@ enum tl_err node_on_fetch_reply(struct node *node, raft_id peer, struct bytes pa
         if (fetch->is_substitute && group != NULL)
             group->reads.fetched_index = TL_MAX(group->reads.fetched_index, reply.result.applied);
         take_result(node, fetch, reply.err, &reply.result);
+    } else if (reply.err == TL_ERR_AHEAD && fetch->fetch.is_at) {
+        finish(node, fetch, reply.err, NULL);
     } else if (reply.err == TL_ERR_COMPACTED) {
         fetch->compacted_count++;
         take_compacted(node, fetch);

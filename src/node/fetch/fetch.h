@@ -18,18 +18,32 @@ TL_MUST_CHECK enum tl_err node_on_fetch_reply(struct node *node, raft_id peer,
 void node_fetches_link_lost(struct node *node, raft_id peer);
 void node_fetches_close(struct node *node);
 
+/* ---- past.c ---- */
+/* Returns whether the group, which may be NULL, can execute the next step of a fetch with is_at:
+ * its replica is healthy, and has applied all revisions that the fetch has seen. */
+bool past_read_is_possible(const struct node_group *group, const struct node_fetch *fetch);
+/* Executes a step of a fetch with is_at in a view of the group, and appends the rows to `rows`.
+ * *out_is_last is set if the range has no further rows. Returns TL_ERR_NOT_FOUND if there is no such
+ * row, TL_ERR_FULL if NODE_UNDO_BYTES_MAX is exceeded, and the errors of revision_scan_run(). */
+TL_MUST_CHECK enum tl_err past_read_step(struct node_group *group, struct node_fetch *fetch,
+                                         struct view_reader *reader, uint64_t limit_ns,
+                                         struct buf *rows, bool *out_is_done, bool *out_is_last,
+                                         struct tl_fault *out_fault);
+/* Frees the progress of a fetch with is_at. Does nothing if there is none. */
+void past_read_end(struct node *node, struct node_fetch *fetch);
+
 /* ---- view.c ---- */
-/* Returns whether the fetch reads a range of rows from the local replica, in several steps. */
+/* Returns whether the fetch reads from the local replica in several steps. */
 static inline bool node_fetch_is_scan(const struct node_fetch *fetch)
 {
-    return fetch_has_range(&fetch->fetch) || fetch->proof.revision != 0;
+    return fetch_has_range(&fetch->fetch) || fetch->proof.revision != 0 || fetch->past != NULL;
 }
 /* Adds what the next node_group_fetch() will read to a prefetch. `request` belongs to a fetch. */
 void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch);
 /* Reads the rows for a read request until node_monotonic_ns() reaches limit_ns. If *out_is_done is
  * false, the next call continues after the last key read. The result is valid until the next call.
  * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if the group's LMDB table has too
- * many readers, and TL_ERR_DAMAGED if it cannot be read; that error may also stop the node. */
+ * many readers, and TL_ERR_DAMAGED if it cannot be read; that error may also stop the node. A fetch with is_at also has the errors of past_read_step(). */
 TL_MUST_CHECK enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
                                            uint64_t limit_ns, struct fetch_result *out_result,
                                            bool *out_is_done);

@@ -135,18 +135,18 @@ static void page_init(struct scan_page *page, const struct node_fetch *fetch)
     };
 }
 
-/* Returns whether the fetch counts all rows. That needs no scan, because the replica maintains the
+/* Returns whether the fetch counts all present rows. That needs no scan, because the replica maintains the
  * total. */
 static bool is_count_of_all(const struct node_fetch *fetch)
 {
     const struct scan_range range = range_of(fetch);
-    return fetch->fetch.kind == FETCH_COUNT && scan_range_is_all(&range);
+    return fetch->fetch.kind == FETCH_COUNT && !fetch->fetch.is_at && scan_range_is_all(&range);
 }
 
 void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch)
 {
     const struct node_fetch *fetch = TL_CONTAINER_OF(request, struct node_fetch, prefetch);
-    if (!node_fetch_is_scan(fetch)) {
+    if (fetch->fetch.kind == FETCH_ROW || !node_fetch_is_scan(fetch)) {
         uint8_t buffer[ENV_KEY_BYTES_MAX];
         enum env_key_kind kind = fetch->fetch.kind == FETCH_ROW ? ENV_KEY_ROW : ENV_KEY_RECORD;
         prefetch_add_key(prefetch, env_key_make(kind, fetch->fetch.key, buffer));
@@ -196,7 +196,10 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
     err = view_begin(reader, &applied, out_fault);
     if (err == TL_OK) {
         TL_ASSERT(applied == group->state.group.index);
-        if (fetch->fetch.kind == FETCH_ROW) {
+        if (fetch->fetch.is_at) {
+            err = past_read_step(group, fetch, reader, slice->limit_ns, slice->rows, out_is_done,
+                                 &slice->page.is_last, out_fault);
+        } else if (fetch->fetch.kind == FETCH_ROW) {
             err = read_row(reader, fetch, slice, out_fault);
         } else if (fetch->fetch.kind == FETCH_RECORD) {
             err = read_record(reader, fetch, &slice->record, out_fault);
@@ -229,6 +232,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     } else {
         err = read_view(group, fetch, &slice, out_is_done, &fault);
     }
+    if (err == TL_ERR_COMPACTED) return err;
     if (err != TL_OK && err != TL_ERR_NOT_FOUND && err != TL_ERR_FULL) {
         node_group_fail(group, err, &fault);
         return TL_ERR_DAMAGED;
@@ -236,7 +240,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     if (slice.has_newer_row) return TL_ERR_COMPACTED;
     *out_result = (struct fetch_result){
         .applied = state->index,
-        .revision = state->revision,
+        .revision = fetch->fetch.is_at ? fetch->fetch.position : state->revision,
         .time_us = state->time_us,
         .rows_count = fetch->rows_count,
         .is_last = fetch->fetch.kind == FETCH_PAGE && slice.page.is_last,

@@ -223,6 +223,7 @@ struct node_fetches {
     struct node_fetch *slots[NODE_SLOTS_MAX]; /* reads sent to a peer, indexed by request_id */
     uint64_t check_ns; /* the earliest deadline, retry time or peer timeout of any waiting read */
     struct buf *rows;  /* buffer for the rows that local reads return; NULL until first used */
+    size_t undo_bytes; /* the memory that reads at past revisions hold between their steps */
     struct {
         raft_id peer;
         /* the number of the peer's reads that this node is executing; 0 if the slot is free */

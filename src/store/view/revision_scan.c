@@ -1,13 +1,21 @@
 /* revision_scan.c - merges a view with the undo set.
  *
- * Invariant: after undo_events() has succeeded, a key in the rest of the range is in the undo set
+ * Invariant: after undo_events() has succeeded, a key in the rest of the window is in the undo set
  * if and only if an event has changed it since the scan's revision.
+ *
+ * The window is the whole range until the undo set becomes too large. Then the far half of the undo
+ * set is dropped, and the window ends at the first dropped key. The next window begins with an empty
+ * undo set.
  *
  * A scan of a single key reads no events if the key's row is old enough, and otherwise stops at the
  * key's first event.
  */
 
 #include "trilith/store/revision_scan.h"
+
+#include "../memtable/memtable_internal.h"
+
+#define UNDO_ROW_OVERHEAD_BYTES 96u /* about the memory of a memtable's node and version */
 
 struct slice {
     struct revision_scan *scan;
@@ -22,35 +30,118 @@ static struct bytes last_of(const struct revision_scan *scan)
     return bytes_make(scan->last, scan->last_bytes);
 }
 
-static struct bytes rest_start(const struct revision_scan *scan)
+static bool precedes(const struct revision_scan *scan, struct bytes key, struct bytes other)
 {
-    return scan->last_bytes > 0 ? last_of(scan) : scan->start;
+    int order = bytes_compare(key, other);
+    return scan->is_reverse ? order > 0 : order < 0;
 }
 
-/* ---- the undo set ---- */
+/* Returns whether the key is in the rest of the window. */
+static bool is_ahead(const struct revision_scan *scan, struct bytes key)
+{
+    struct bytes limit = bytes_make(scan->limit, scan->limit_bytes);
+    return bytes_are_within(key, scan->start, scan->end) &&
+           (scan->last_bytes == 0 || precedes(scan, last_of(scan), key)) &&
+           (limit.count == 0 || precedes(scan, key, limit));
+}
 
-/* Returns whether the event's previous row is available and intact. A write does not check the
- * value that it replaces, so a previous row may be damaged. */
-static bool has_previous(const struct event *event)
+/* Returns the env key at which a walk over the rest of the range begins. */
+static struct bytes rest_start(const struct revision_scan *scan, uint8_t space[ENV_KEY_BYTES_MAX])
+{
+    struct bytes bound = scan->is_reverse ? scan->end : scan->start;
+    if (scan->last_bytes > 0) bound = last_of(scan);
+    if (bound.count > 0) return env_key_make(ENV_KEY_ROW, bound, space);
+    space[0] = ENV_KEY_ROW + 1;
+    return bytes_make(space, 1);
+}
+
+static void set_last(struct revision_scan *scan, struct bytes key)
+{
+    memcpy(scan->last, key.data, key.count);
+    scan->last_bytes = key.count;
+}
+
+void revision_scan_skip(struct revision_scan *scan, struct bytes key)
+{
+    TL_ASSERT(key.count <= KEY_BYTES_MAX);
+    struct bytes bound = scan->is_reverse ? scan->end : scan->start;
+    if (key.count > 0 && (bound.count == 0 || !precedes(scan, key, bound))) set_last(scan, key);
+}
+
+/* ---- the undo set, whose keys are env keys ---- */
+
+/* Sets the cursor to the first key of the undo set after scan->last. Returns false if there is
+ * none. */
+static bool seek_undone(const struct revision_scan *scan, struct memtable_cursor *cursor)
+{
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    if (scan->undo == NULL || !memtable_cursor_seek(cursor, scan->undo, rest_start(scan, space),
+                                                    scan->is_reverse, memtable_last(scan->undo))) {
+        return false;
+    }
+    return !bytes_equal(bytes_skip(cursor->env_key, 1), last_of(scan)) ||
+           memtable_cursor_next(cursor);
+}
+
+static void add_undone(struct memtable *undo, struct bytes env_key, struct bytes row)
+{
+    raft_index index = memtable_last(undo) + 1;
+    uint8_t *copy = memtable_put(undo, index, env_key, row.count, 0, row.count == 0);
+    if (row.count > 0) memcpy(copy, row.data, row.count);
+    memtable_publish(undo, index);
+}
+
+/* Reduces the undo set to its next rows, which take about half of its limit. At least one row is
+ * kept, so that every window advances the scan. */
+static void narrow_window(struct revision_scan *scan)
+{
+    struct memtable *kept = memtable_create(0);
+    struct memtable_cursor cursor;
+    bool is_there = seek_undone(scan, &cursor);
+    for (size_t bytes = 0; is_there && bytes <= scan->undo_bytes_max / 2;) {
+        add_undone(kept, cursor.env_key, cursor.version.value);
+        bytes += UNDO_ROW_OVERHEAD_BYTES + cursor.env_key.count + cursor.version.value.count;
+        is_there = memtable_cursor_next(&cursor);
+    }
+    if (is_there) {
+        scan->limit_bytes = cursor.env_key.count - 1;
+        memcpy(scan->limit, cursor.env_key.data + 1, scan->limit_bytes);
+    }
+    memtable_destroy(scan->undo);
+    scan->undo = kept;
+    scan->kept_bytes = memtable_bytes(kept);
+}
+
+/* Gets the part of the event's previous row that the scan needs. Returns false unless that part is
+ * available and intact. A write does not check the value that it replaces, so a previous row may be
+ * damaged. */
+static bool get_previous(const struct revision_scan *scan, const struct event *event,
+                         struct bytes *out_row)
 {
     struct row_header header;
+    *out_row = event->previous;
     if (event->is_previous_dropped) return false;
-    return event->previous.count == 0 || (row_decode(event->previous, true, &header) == TL_OK &&
-                                          row_value_is_valid(event->previous, &header));
+    if (out_row->count == 0) return true;
+    if (row_decode(*out_row, true, &header) != TL_OK) return false;
+    if (!scan->has_no_values) return row_value_is_valid(*out_row, &header);
+    out_row->count -= header.value_bytes;
+    return true;
 }
 
 static enum tl_err undo_event(struct revision_scan *scan, const struct event *event)
 {
-    if (!bytes_are_within(event->key, rest_start(scan), scan->end)) return TL_OK;
+    if (!is_ahead(scan, event->key)) return TL_OK;
     if (scan->undo == NULL) scan->undo = memtable_create(0);
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, event->key, space);
     struct memtable_version version;
-    if (memtable_find_tip(scan->undo, event->key, &version)) return TL_OK;
-    if (!has_previous(event)) return TL_ERR_COMPACTED;
-    struct bytes row = event->previous;
-    raft_index index = memtable_last(scan->undo) + 1;
-    uint8_t *copy = memtable_put(scan->undo, index, event->key, row.count, 0, row.count == 0);
-    if (row.count > 0) memcpy(copy, row.data, row.count);
-    memtable_publish(scan->undo, index);
+    if (memtable_find_tip(scan->undo, env_key, &version)) return TL_OK;
+    struct bytes row;
+    if (!get_previous(scan, event, &row)) return TL_ERR_COMPACTED;
+    add_undone(scan->undo, env_key, row);
+    /* Waiting until the size has doubled keeps a large row from being copied for each event. */
+    size_t bytes_max = TL_MAX(scan->undo_bytes_max, 2 * scan->kept_bytes);
+    if (scan->undo_bytes_max > 0 && memtable_bytes(scan->undo) > bytes_max) narrow_window(scan);
     return TL_OK;
 }
 
@@ -87,21 +178,13 @@ static enum tl_err undo_events(struct slice *slice, struct history *history, uin
     return TL_OK;
 }
 
-static bool on_undone(void *context, struct bytes key, const struct memtable_version *version)
-{
-    struct slice *slice = context;
-    if (bytes_equal(key, last_of(slice->scan))) return true;
-    slice->undone_key = key;
-    slice->undone_row = version->value;
-    return false;
-}
-
 static void find_undone(struct slice *slice)
 {
-    const struct revision_scan *scan = slice->scan;
+    struct memtable_cursor cursor;
     slice->undone_key = bytes_make(NULL, 0);
-    if (scan->undo == NULL) return;
-    memtable_walk(scan->undo, rest_start(scan), memtable_last(scan->undo), on_undone, slice);
+    if (!seek_undone(slice->scan, &cursor)) return;
+    slice->undone_key = bytes_skip(cursor.env_key, 1);
+    slice->undone_row = cursor.version.value;
 }
 
 /* ---- rows ---- */
@@ -112,8 +195,7 @@ static bool pass(struct slice *slice, struct bytes key, struct bytes row)
 {
     struct revision_scan *scan = slice->scan;
     slice->is_damaged = row.data != NULL && !scan->on_row(scan->context, key, row);
-    memcpy(scan->last, key.data, key.count);
-    scan->last_bytes = key.count;
+    set_last(scan, key);
     slice->is_cut = scan->is_time_up(scan->context);
     return !slice->is_damaged && !slice->is_cut;
 }
@@ -123,7 +205,7 @@ static bool pass(struct slice *slice, struct bytes key, struct bytes row)
 static bool pass_undone(struct slice *slice, struct bytes key)
 {
     while (slice->undone_key.count > 0 &&
-           (key.count == 0 || bytes_compare(slice->undone_key, key) <= 0)) {
+           (key.count == 0 || !precedes(slice->scan, key, slice->undone_key))) {
         if (!pass(slice, slice->undone_key, slice->undone_row)) return false;
         find_undone(slice);
     }
@@ -138,8 +220,8 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     struct bytes key = bytes_skip(env_key, 1);
     slice->is_damaged = key.count == 0 || key.count > KEY_BYTES_MAX;
     if (slice->is_damaged) return false;
-    if (scan->end.count > 0 && bytes_compare(key, scan->end) >= 0) return false;
-    if (!pass_undone(slice, key)) return false;
+    if (bytes_equal(key, last_of(scan))) return true;
+    if (!is_ahead(scan, key) || !pass_undone(slice, key)) return false;
     return bytes_equal(key, last_of(scan)) || pass(slice, key, row);
 }
 
@@ -157,15 +239,19 @@ static enum tl_err read_single(struct slice *slice, struct view_reader *reader,
 static enum tl_err read_rows(struct slice *slice, struct view_reader *reader,
                              struct tl_fault *out_fault)
 {
+    struct revision_scan *scan = slice->scan;
     uint8_t space[ENV_KEY_BYTES_MAX];
-    struct bytes env_key = env_key_make(ENV_KEY_ROW, rest_start(slice->scan), space);
+    struct bytes env_key = rest_start(scan, space);
     find_undone(slice);
-    if (slice->scan->is_single) return read_single(slice, reader, env_key, out_fault);
-    enum tl_err err = view_walk(reader, env_key, false, on_item, slice, out_fault);
-    if (err == TL_OK && !slice->is_cut && !slice->is_damaged) {
-        (void)pass_undone(slice, bytes_make(NULL, 0));
+    if (scan->is_single) return read_single(slice, reader, env_key, out_fault);
+    enum tl_err err = view_walk(reader, env_key, scan->is_reverse, on_item, slice, out_fault);
+    if (err != TL_OK || slice->is_cut || slice->is_damaged) return err;
+    if (pass_undone(slice, bytes_make(NULL, 0)) && scan->limit_bytes > 0) {
+        revision_scan_deinit(scan); /* the next slice begins the next window */
+        scan->undone_count = scan->kept_bytes = scan->limit_bytes = 0;
+        slice->is_cut = true;
     }
-    return err;
+    return TL_OK;
 }
 
 /* Returns whether the view has a row of the scan's single key that is not newer than the scan. */
@@ -184,6 +270,7 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
                               struct tl_fault *out_fault)
 {
     TL_ASSERT(scan->start.count >= 1 && scan->start.count <= KEY_BYTES_MAX);
+    TL_ASSERT(!scan->is_single || !scan->is_reverse);
     TL_ASSERT(scan->revision + scan->undone_count <= applied);
     struct slice slice = {.scan = scan};
     bool needs_events =

@@ -94,6 +94,7 @@ int cli_incr(struct cli *cli);
 int cli_delete(struct cli *cli);
 int cli_touch(struct cli *cli);
 int cli_watch(struct cli *cli);
+int cli_checkpoint(struct cli *cli);
 int cli_lease(struct cli *cli);
 int cli_lock(struct cli *cli);
 int cli_scan(struct cli *cli);
@@ -130,6 +131,10 @@ int cli_help(struct cli *cli);
 int cli_watch_key(struct cli *cli, const void *key, size_t key_bytes);
 int cli_lock_key(struct cli *cli, const void *key, size_t key_bytes);
 int cli_delete_range(struct cli *cli);
+
+/* Reads a key with the options --at and --consistency. */
+enum trilith_status cli_read_key(const struct cli *cli, const void *key, size_t key_bytes,
+                                 struct trilith_response *out_response);
 
 /* Returns the range of --prefix, --start and --end. */
 struct trilith_range cli_range(const struct cli *cli);

@@ -1,4 +1,4 @@
-/* kv.c - the verbs get, put, append, incr, touch and delete. */
+/* kv.c - the verbs get, checkpoint, put, append, incr, touch and delete. */
 
 #include <jansson.h>
 #include <stdio.h>
@@ -107,14 +107,39 @@ static int print_value(const struct cli *cli, const char *key,
     return TRILITH_OK;
 }
 
+enum trilith_status cli_read_key(const struct cli *cli, const void *key, size_t key_bytes,
+                                 struct trilith_response *out_response)
+{
+    if (cli->scan.at != NULL) {
+        return trilith_get_at(cli->client, key, key_bytes, cli->scan.at, out_response);
+    }
+    return trilith_get(cli->client, key, key_bytes, cli->consistency, out_response);
+}
+
 int cli_get(struct cli *cli)
 {
     struct trilith_response response;
     const char *key = cli->args[0];
-    enum trilith_status status =
-        trilith_get(cli->client, key, strlen(key), cli->consistency, &response);
+    enum trilith_status status = cli_read_key(cli, key, strlen(key), &response);
     int code = status == TRILITH_OK ? print_value(cli, key, &response)
                                     : cli_report(&response, status, key);
+    trilith_response_clear(&response);
+    return code;
+}
+
+int cli_checkpoint(struct cli *cli)
+{
+    struct trilith_response response;
+    char position[TRILITH_POSITION_BYTES];
+    enum trilith_status status = trilith_checkpoint(cli->client, position, &response);
+    int code = TRILITH_OK;
+    if (status != TRILITH_OK) {
+        code = cli_report(&response, status, "checkpoint");
+    } else if (cli->format == CLI_FORMAT_JSON) {
+        code = print_json(json_pack("{s:s}", "position", position));
+    } else {
+        print_plain((const uint8_t *)position, strlen(position));
+    }
     trilith_response_clear(&response);
     return code;
 }

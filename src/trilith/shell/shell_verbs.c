@@ -54,8 +54,7 @@ static int request_end(struct request *request, enum trilith_status status, cons
 static enum trilith_status fetch_value(struct request *request)
 {
     trilith_response_clear(&request->response);
-    return trilith_get(request->cli->client, request->key.data, request->key.count,
-                       request->cli->consistency, &request->response);
+    return cli_read_key(request->cli, request->key.data, request->key.count, &request->response);
 }
 
 /* Returns whether the value is too large, and sets the error message if so. A node would close the

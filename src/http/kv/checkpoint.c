@@ -1,0 +1,68 @@
+/* checkpoint.c - POST /v1/checkpoints: one moment of the whole cluster, as a position. */
+
+#include "kv.h"
+#include "watch_lines.h"
+
+#define RESPONSE_BYTES 600u
+
+/* Responds with the position that consists of a revision for each data group. */
+static void respond_checkpoint(struct exchange *exchange, const uint64_t *revisions, uint32_t count)
+{
+    bool is_tied = false;
+    (void)kv_take_tie(exchange, &is_tied); /* checkpoint_serve() has checked the header */
+    char cluster[RAFT_ID_TEXT_BYTES] = "";
+    if (is_tied) raft_id_format(exchange->server->cluster_number, cluster);
+    struct text text = text_make(exchange->pool, RESPONSE_BYTES);
+    text_add_string(&text, "{\"position\":\"");
+    watch_position_add(&text, revisions, count, cluster);
+    text_add_string(&text, "\"}");
+    respond_json(exchange, 201, &text);
+}
+
+static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
+                        const struct fetch_result *result)
+{
+    (void)at;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    exchange->has_position = true;
+    exchange->revision = result->revision;
+    exchange->causal_token_us = result->time_us;
+    respond_checkpoint(exchange, &result->revision, 1);
+}
+
+static const struct failure *check_request(struct exchange *exchange)
+{
+    bool is_tied;
+    const struct failure *failure = exchange_parse_query(exchange, NULL, 0);
+    if (failure == NULL) failure = kv_take_tie(exchange, &is_tied);
+    if (failure != NULL) return failure;
+    if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);
+    if (node_formats(exchange->server->node) < FORMATS_READ_AT) {
+        return failure_of_refusal(REFUSAL_NOT_ENABLED);
+    }
+    return NULL;
+}
+
+void checkpoint_serve(struct exchange *exchange)
+{
+    if (exchange->method != METHOD_POST) {
+        respond_method(exchange, "POST");
+        return;
+    }
+    const struct failure *failure = check_request(exchange);
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
+        return;
+    }
+    exchange->is_authorized = true; /* any token suffices, because a position reveals no key */
+    if (http_is_sharded(exchange->server)) {
+        respond_refusal(exchange, REFUSAL_SHARDED_CHECKPOINT);
+        return;
+    }
+    /* Counting all keys is a linearizable read that touches no row. */
+    const struct fetch fetch = {.kind = FETCH_COUNT, .group = NODE_DATA_GROUP};
+    exchange_fetch(exchange, &fetch, 1, on_revision);
+}

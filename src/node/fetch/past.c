@@ -1,0 +1,168 @@
+/* past.c - reads a row, a page or a count as of a past revision, from this node's replica.
+ *
+ * The first steps usually read the events since that revision (revision_scan.h). The rows of a page
+ * are all read in one step, because the buffer for results is shared.
+ */
+
+#include "fetch.h"
+#include "trilith/store/revision_scan.h"
+#include "trilith/store/scan.h"
+
+#include <stdlib.h>
+
+/* The time that a page gets after its first row, even if the step's time is up. Otherwise the page
+ * might end at once, and the next page would read all events again. */
+#define PAGE_NS 500000ull
+#define STEPS_PER_CLOCK_READ 16u
+#define LARGE_VALUE_BYTES 2048u /* a value after which the time is checked at once */
+
+struct past_read {
+    struct revision_scan scan;
+    uint8_t bound[KEY_BYTES_MAX];
+    size_t undo_bytes; /* this read's share of fetches.undo_bytes */
+};
+
+struct step {
+    struct node *node;
+    struct node_fetch *fetch;
+    struct view_reader *reader;
+    struct buf *rows;
+    uint64_t limit_ns;
+    uint64_t checks_count;
+    uint64_t rows_count;
+    size_t bytes;  /* the size of the keys and values in the page */
+    bool has_more; /* true if a row did not fit into the page */
+};
+
+bool past_read_is_possible(const struct node_group *group, const struct node_fetch *fetch)
+{
+    if (group == NULL || fetch->is_compacted_here || node_group_defers_reads(group)) return false;
+    if (group->storage.views == NULL || node_history(group->node, group->id) == NULL) return false;
+    uint64_t revision = group->state.group.revision;
+    const struct past_read *past = fetch->past;
+    return revision >= fetch->fetch.position + (past != NULL ? past->scan.undone_count : 0);
+}
+
+static bool is_time_up(void *context)
+{
+    struct step *step = context;
+    const struct node_fetch *fetch = step->fetch;
+    if (step->has_more) return true;
+    if (fetch->fetch.kind == FETCH_COUNT && step->rows_count >= fetch->prefetch.items_max)
+        return true;
+    return ++step->checks_count % STEPS_PER_CLOCK_READ == 0 &&
+           node_monotonic_ns(step->node) >= step->limit_ns;
+}
+
+static bool is_page_full(const struct step *step)
+{
+    const struct fetch *asked = &step->fetch->fetch;
+    return asked->kind == FETCH_PAGE &&
+           (step->rows_count >= TL_MIN(asked->rows_max, FETCH_ROWS_MAX) ||
+            step->bytes >= FETCH_PAGE_BYTES);
+}
+
+static bool add_row(struct step *step, struct bytes key, struct bytes row)
+{
+    const struct fetch *asked = &step->fetch->fetch;
+    bool has_no_values = step->fetch->past->scan.has_no_values;
+    struct row_header header;
+    if (row_decode(row, !has_no_values, &header) != TL_OK) return false;
+    uint64_t lease_time_us = node_lease_time_us(step->node, asked->group);
+    if (scan_find_ttl(step->reader, lease_time_us, &header, NULL) != TL_OK) return false;
+    bool is_large = asked->omits_large_values && header.value_bytes > FETCH_SMALL_VALUE_BYTES;
+    if (has_no_values || is_large) {
+        size_t head_bytes = row_bytes(&header) - header.value_bytes;
+        if (row.count < head_bytes) return false;
+        row.count = head_bytes;
+    } else {
+        view_request_value(row_value(row, &header));
+        if (!row_value_is_valid(row, &header)) return false;
+        if (header.value_bytes >= LARGE_VALUE_BYTES) step->checks_count = STEPS_PER_CLOCK_READ - 1;
+    }
+    fetch_row_write(step->rows, key, row);
+    fetch_row_write_ttl(step->rows, &header);
+    step->bytes += key.count + (has_no_values ? 0 : header.value_bytes);
+    return true;
+}
+
+static bool on_row(void *context, struct bytes key, struct bytes row)
+{
+    struct step *step = context;
+    enum fetch_kind kind = step->fetch->fetch.kind;
+    step->has_more = is_page_full(step);
+    if (step->has_more) return true;
+    if (step->rows_count++ == 0 && kind == FETCH_PAGE)
+        step->limit_ns = TL_MAX(step->limit_ns, node_monotonic_ns(step->node) + PAGE_NS);
+    return kind == FETCH_COUNT || add_row(step, key, row);
+}
+
+static struct past_read *past_read_create(const struct node *node, const struct fetch *asked)
+{
+    static const uint8_t lowest_key[] = {0};
+    struct past_read *past = malloc(sizeof *past);
+    TL_ASSERT(past != NULL);
+    bool is_single = asked->kind == FETCH_ROW;
+    struct event_filter range;
+    if (is_single) {
+        event_filter_set_key(&range, asked->key, past->bound);
+    } else {
+        event_filter_set_range(&range, asked->prefix, asked->start, asked->end, past->bound);
+    }
+    past->undo_bytes = 0;
+    past->scan = (struct revision_scan){
+        .start = range.start.count > 0 ? range.start : bytes_make(lowest_key, 1),
+        .end = range.end,
+        .is_single = is_single,
+        .is_reverse = !is_single && asked->is_reverse,
+        .has_no_values = !is_single && (asked->has_no_values || asked->kind == FETCH_COUNT),
+        .undo_bytes_max = TL_MAX(node_limit(node, FETCH_PAGE_BYTES), 1u),
+        .revision = asked->position,
+        .on_row = on_row,
+        .is_time_up = is_time_up,
+    };
+    if (!is_single) revision_scan_skip(&past->scan, asked->after);
+    return past;
+}
+
+/* Records the progress of a read that needs another step. Returns TL_ERR_FULL if the node lacks the
+ * memory for its undo set. */
+static enum tl_err pause_read(struct node *node, struct node_fetch *fetch)
+{
+    struct past_read *past = fetch->past;
+    memcpy(fetch->seen, past->scan.last, past->scan.last_bytes); /* for the next prefetch */
+    fetch->seen_bytes = (uint32_t)past->scan.last_bytes;
+    node->fetches.undo_bytes -= past->undo_bytes;
+    past->undo_bytes = revision_scan_bytes(&past->scan);
+    node->fetches.undo_bytes += past->undo_bytes;
+    return node->fetches.undo_bytes > NODE_UNDO_BYTES_MAX ? TL_ERR_FULL : TL_OK;
+}
+
+enum tl_err past_read_step(struct node_group *group, struct node_fetch *fetch,
+                           struct view_reader *reader, uint64_t limit_ns, struct buf *rows,
+                           bool *out_is_done, bool *out_is_last, struct tl_fault *out_fault)
+{
+    struct node *node = group->node;
+    enum fetch_kind kind = fetch->fetch.kind;
+    struct step step = {
+        .node = node, .fetch = fetch, .reader = reader, .rows = rows, .limit_ns = limit_ns};
+    if (fetch->past == NULL) fetch->past = past_read_create(node, &fetch->fetch);
+    fetch->past->scan.context = &step;
+    enum tl_err err = revision_scan_run(&fetch->past->scan, reader, group->state.history,
+                                        group->state.group.revision, out_is_last, out_fault);
+    fetch->rows_count += step.rows_count;
+    *out_is_done = *out_is_last || (kind == FETCH_PAGE && step.rows_count > 0);
+    if (err == TL_OK && !*out_is_done) err = pause_read(node, fetch);
+    if (err != TL_OK || *out_is_done) past_read_end(node, fetch);
+    bool is_absent = err == TL_OK && *out_is_done && kind == FETCH_ROW && step.rows_count == 0;
+    return is_absent ? TL_ERR_NOT_FOUND : err;
+}
+
+void past_read_end(struct node *node, struct node_fetch *fetch)
+{
+    struct past_read *past = TL_TAKE(&fetch->past);
+    if (past == NULL) return;
+    node->fetches.undo_bytes -= past->undo_bytes;
+    revision_scan_deinit(&past->scan);
+    free(past);
+}
