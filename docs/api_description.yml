@@ -50,6 +50,7 @@ paths:
       summary: Returns the value of a key
       parameters:
         - $ref: '#/components/parameters/IfChanged'
+        - $ref: '#/components/parameters/At'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
         - $ref: '#/components/parameters/CausalToken'
@@ -60,6 +61,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '410': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
@@ -70,6 +72,7 @@ paths:
       summary: Returns the same headers as GET
       parameters:
         - $ref: '#/components/parameters/IfChanged'
+        - $ref: '#/components/parameters/At'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
         - $ref: '#/components/parameters/CausalToken'
@@ -83,6 +86,7 @@ paths:
             WWW-Authenticate: {$ref: '#/components/headers/Authenticate'}
         '403': {description: 'The token may not read the key, or the request came without TLS'}
         '404': {description: The key does not exist}
+        '410': {description: 'The history does not reach the position, or the position is tied to another cluster'}
         '414': {description: The key is too long}
         '415': {description: Bad Content-Type or Content-Encoding}
         '421': {description: The Host header is not a name of the node}
@@ -223,6 +227,7 @@ paths:
           in: query
           description: Only keys of this tablet; an unsharded cluster has only tablet 1
           schema: {type: integer, minimum: 1, maximum: 24}
+        - $ref: '#/components/parameters/At'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
         - $ref: '#/components/parameters/CausalToken'
@@ -244,6 +249,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '410': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
@@ -319,6 +325,30 @@ paths:
         '414': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+
+  /v1/checkpoints:
+    post:
+      tags: [values]
+      summary: Returns the position of one moment of the whole cluster, for at and since
+      parameters:
+        - {name: Trilith-Tie-Positions, in: header, description: Asks for a position that another cluster refuses, schema: {type: string, enum: ['true']}}
+      responses:
+        '201':
+          description: The checkpoint
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [position]
+                properties:
+                  position: {$ref: '#/components/schemas/Position'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
 
   /v1/leases:
@@ -2557,6 +2587,11 @@ components:
         The rest of the path, including slashes. It has 1 to 480 bytes after percent-decoding, and is not
         normalised.
       schema: {type: string, minLength: 1}
+    At:
+      name: at
+      in: query
+      description: Reads the state at the position of a checkpoint or a watch; excludes a consistency level
+      schema: {$ref: '#/components/schemas/Position'}
     Consistency:
       name: consistency
       in: query

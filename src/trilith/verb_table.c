@@ -19,7 +19,7 @@
     (OPTIONS_RANGE | BIT(OPTION_SINCE) | BIT(OPTION_PREVIOUS) | BIT(OPTION_KEYS_ONLY) | \
      BIT(OPTION_LIMIT))
 #define OPTIONS_READ (BIT(OPTION_CONSISTENCY) | BIT(OPTION_AT))
-#define OPTIONS_SCAN                                                                     \
+#define OPTIONS_SCAN                                                          \
     (OPTIONS_READ | OPTIONS_RANGE | BIT(OPTION_LIMIT) | BIT(OPTION_REVERSE) | \
      BIT(OPTION_KEYS_ONLY) | BIT(OPTION_COUNT))
 #define OPTIONS_BENCH                                                                      \

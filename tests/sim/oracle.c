@@ -899,7 +899,9 @@ static void judge_scan(struct sim *sim, const struct judgement *judgement)
     for (uint32_t i = 0; i < SIM_KEYS_MAX; i++) {
         uint32_t number = scan->is_reverse ? SIM_KEYS_MAX - 1 - i : i;
         if (!is_expected(sim, judgement, number)) continue;
-        if (seen == scan->rows_max) {
+        /* A page of a past revision also ends with its window (revision_scan.h). */
+        bool is_cut = judgement->is_past && seen > 0 && seen == judgement->keys_count;
+        if (seen == scan->rows_max || is_cut) {
             is_last = false;
             break;
         }
@@ -907,7 +909,9 @@ static void judge_scan(struct sim *sim, const struct judgement *judgement)
         seen++;
     }
     sim->result->counters.scans_checked++;
-    if (is_valid && seen == judgement->keys_count && is_last == judgement->is_last_page) return;
+    bool may_continue = judgement->is_past && seen > 0 && !judgement->is_last_page;
+    is_valid = is_valid && (is_last == judgement->is_last_page || may_continue);
+    if (is_valid && seen == judgement->keys_count) return;
     sim_fail(sim, "[17] scan %" PRIu64 " at %" PRIu64 " has %u rows, the model %u; or other ones",
              judgement->attempt, judgement->applied, judgement->keys_count, seen);
 }

@@ -42,6 +42,7 @@
     X(reads_checked)            \
     X(scans_checked)            \
     X(reads_fetched)            \
+    X(reads_of_past)            \
     X(txns_applied)             \
     X(reads_in_flush)           \
     X(writes_ok)                \

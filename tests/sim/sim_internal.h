@@ -505,6 +505,7 @@ struct judgement {
     bool is_kept;   /* true if the value of the single key comes from an outbox */
     bool is_absent; /* true if the key is absent, at an index that the response omits */
     bool is_count;  /* true if the scan only counts its rows, in rows_count */
+    bool is_past;   /* true if the read asks for the revision of the entry `applied` */
     uint64_t rows_count;
     /* transactions: a copy of the results in `result` */
     struct buf *results;
@@ -945,6 +946,9 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
 /* Builds the argument of node_fetch() for a read. Its keys are stored in `buffers`. */
 void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t buffers[2][16],
                         struct fetch *out_fetch);
+/* Turns some fetches into reads of a recent revision. */
+void tablets_maybe_read_past(const struct sim *sim, const struct sim_node *node,
+                             struct judgement *judgement, struct fetch *fetch);
 /* Stores the result of a fetch in `judgement`. `err` is TL_OK, or TL_ERR_NOT_FOUND for an absent
  * row. */
 void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err err,

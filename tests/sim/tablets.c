@@ -262,6 +262,19 @@ void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint
     }
 }
 
+void tablets_maybe_read_past(const struct sim *sim, const struct sim_node *node,
+                             struct judgement *judgement, struct fetch *fetch)
+{
+    const struct model *model = &sim->models[judgement->group];
+    uint64_t age = judgement->attempt / 4 % 32; /* in entries */
+    if (judgement->attempt % 4 != 0 || model->steps_count <= age) return;
+    if (node_formats(node->node) < FORMATS_READ_AT) return;
+    judgement->is_past = fetch->is_at = true;
+    judgement->applied = model->steps_count - age;
+    judgement->floor = judgement->causal_token_us = 0;
+    fetch->position = model_step(model, judgement->applied)->revision;
+}
+
 static void take_rows(struct bytes rows, struct judgement *judgement)
 {
     struct reader reader = reader_make(rows);
@@ -283,11 +296,12 @@ void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err
                          const struct fetch_result *result, struct judgement *judgement)
 {
     sim->result->counters.reads_fetched++;
+    sim->result->counters.reads_of_past += judgement->is_past;
     if (err == TL_ERR_NOT_FOUND) {
-        judgement->is_absent = true;
+        judgement->is_absent = !judgement->is_past;
         return;
     }
-    judgement->applied = result->applied;
+    if (!judgement->is_past) judgement->applied = result->applied;
     judgement->result.time_us = result->time_us;
     judgement->is_count = fetch->kind == FETCH_COUNT;
     judgement->is_last_page = result->is_last;

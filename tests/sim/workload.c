@@ -794,6 +794,10 @@ static void fetch_done(struct node_fetch *fetch, enum tl_err err, const struct f
     struct request *request = fetch->context;
     struct sim *sim = request->sim;
     unlink_request(request);
+    if (err == TL_ERR_AHEAD && !is_broken(request)) {
+        sim_fail(sim, "[17] attempt %" PRIu64 " cannot find a committed revision",
+                 request->attempt);
+    }
     bool is_answer = err == TL_OK || err == TL_ERR_NOT_FOUND;
     if (is_answer && !is_broken(request)) {
         tablets_take_result(sim, &fetch->fetch, err, result, &request->judgement);
@@ -815,6 +819,7 @@ static void start_fetch(struct sim_node *node, struct request *request)
     struct node_fetch *fetch = request->fetch = calloc(1, sizeof *fetch);
     TL_ASSERT(fetch != NULL);
     tablets_make_fetch(request->sim, judgement, request->fetch_keys, &fetch->fetch);
+    tablets_maybe_read_past(request->sim, node, judgement, &fetch->fetch);
     fetch->deadline_ns = request->read.deadline_ns;
     fetch->on_done = fetch_done;
     fetch->context = request;

@@ -45,7 +45,7 @@ ETCD_ROUTES = ("/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")      # et
 STATUSES_NOT_TRIED = (
     ("404", "the node would have to be a member of a sharded cluster, and of no shard", "get /kvs/get_partition_id"),
     ("429", "thousands of requests would have to wait at the node at this moment",
-     "get /v1/kv/{key}, head /v1/kv/{key}, get /v1/kv, get /v1/watch, get /v1/leases/{lease}, "
+     "get /v1/kv/{key}, head /v1/kv/{key}, get /v1/kv, get /v1/watch, post /v1/checkpoints, get /v1/leases/{lease}, "
      "get /keys/{key}, get /key-value-store/{key}, get /kvs, "
      "get /kvs/get_number_of_keys, put /kvs/view_update, get /key-value-store-shard/shard-id-key-count/{id}, "
      "put /key-value-store-view, delete /key-value-store-view, "
@@ -155,8 +155,8 @@ def operations(cluster, secured, isolated):
             ask(415, "/v1/kv/stone", "", Content_Type="none"),
             ask(201, f"/v1/kv/%FF4?lease={lease}", ""), ask(201, "/v1/kv/brief?ttl=1", ""), *timed("/v1/kv/other?", ""),
             *unable("/v1/kv/other", "")],
-        "get /v1/kv/{key}": [*read("/v1/kv/stone"), *revalidation],
-        "head /v1/kv/{key}": [*read("/v1/kv/stone"), *revalidation],
+        "get /v1/kv/{key}": [*read("/v1/kv/stone"), ask(410, "/v1/kv/stone?at=1@0123456789abcdef"), *revalidation],
+        "head /v1/kv/{key}": [*read("/v1/kv/stone"), ask(410, "/v1/kv/stone?at=1@0123456789abcdef"), *revalidation],
         "post /v1/kv/{key}": [
             ask(201, "/v1/kv/more?op=append", "x"), ask(200, "/v1/kv/more?op=append", "x"),
             ask(200, "/v1/kv/%FF3?op=incr&by=-7"),
@@ -175,6 +175,7 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/kv?prefix=s&start=a&end=z&after=a&limit=10&reverse=true"),
             ask(200, "/v1/kv?start=%FF&limit=1&keys_only=true"), ask(200, "/v1/kv?count_only=true"),
             ask(200, "/v1/kv?content_types=true&group=1"), ask(200, "/v1/kv?consistency=local"),
+            ask(200, "/v1/kv?at=1"), ask(410, "/v1/kv?at=1@0123456789abcdef"),
             ask(400, "/v1/kv?limit=0"), ask(404, "/v1/kv?group=2"), ask(414, "/v1/kv?prefix=" + long_key),
             ask(415, "/v1/kv", Content_Encoding="gzip"), ask(503, "/v1/kv", at=newborn)],
         "delete /v1/kv": [
@@ -187,6 +188,9 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/watch?prefix=a&start=a&end=b", at=sharded), ask(400, "/v1/watch?since=999999"),
             ask(200, "/v1/watch", Trilith_Tie_Positions="true"), ask(410, "/v1/watch?since=1@0123456789abcdef"),
             ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=newborn)],
+        "post /v1/checkpoints": [
+            ask(201, "/v1/checkpoints"), ask(201, "/v1/checkpoints", Trilith_Tie_Positions="true"),
+            ask(400, "/v1/checkpoints?at=1"), ask(501, "/v1/checkpoints", at=sharded), ask(503, "/v1/checkpoints", at=newborn)],
         "post /v1/leases": [
             ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"), ask(400, "/v1/leases"),
             ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"), ask(501, "/v1/leases?ttl=1", at=sharded),

@@ -42,6 +42,7 @@ TESTS += $(sanitized_system_tests) $(release_system_tests)
 # ---- tests of `make check-system` ----
 # Each test has a target system-NAME, so that `make -j` runs several at once. The longest tests start first.
 SYSTEM_TESTS = resharding readiness dashboard members
+SYSTEM_TESTS += checkpoints
 SYSTEM_TESTS += admin_commands alerts archive backup balancer_cli clocks cold_cache compat_causal compat_key_value_store \
     compat_kvs crash demo deployment disk_damage dns_names documents etcd_clients etcd_differential etcd_hostile etcd_locks \
     etcd_recovery etcd_streams etcd_txns experiments export failover fsync growth h2o handover hostile http2 image lab \
@@ -56,6 +57,7 @@ MEMORY_TESTS = admin_commands alerts backup balancer_cli compat_causal compat_ke
     etcd_streams etcd_txns experiments export failover growth hostile http2 library locks members node_config old_names \
     overview readiness repair resharding routing salvage security security_clients security_hostile security_procedures \
     sessions shards shards_status tentative upgrade watches
+MEMORY_TESTS += checkpoints
 $(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
 
 run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run

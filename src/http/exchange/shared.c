@@ -23,8 +23,9 @@ uint64_t http_clock_ms(void)
 bool http_family_uses_keys(enum http_family family)
 {
     return family == FAMILY_KV || family == FAMILY_SCAN || family == FAMILY_TXN ||
-           family == FAMILY_WATCH || family == FAMILY_CHECKPOINTS || family == FAMILY_LEASES || family == FAMILY_KEYS ||
-           family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS || family == FAMILY_ETCD;
+           family == FAMILY_WATCH || family == FAMILY_CHECKPOINTS || family == FAMILY_LEASES ||
+           family == FAMILY_KEYS || family == FAMILY_KEY_VALUE_STORE || family == FAMILY_KVS ||
+           family == FAMILY_ETCD;
 }
 
 struct view_reader *http_server_reader(struct http_server *server, raft_group group)

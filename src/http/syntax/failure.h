@@ -113,16 +113,16 @@ struct failure {
     X(REFUSAL_POSITION, 400, "bad_request",                                                        \
       "the position must be a revision; for a range in a cluster with shards, 24 revisions "       \
       "joined by dots; it may end with @ and the 16 digits of a cluster")                          \
-    X(REFUSAL_AT_CONSISTENCY, 400, "bad_request", "a read with `at` must not name a consistency") \
-    X(REFUSAL_SHARDED_CHECKPOINT, 501, "sharded", "a cluster with shards has no checkpoints") \
+    X(REFUSAL_AT_CONSISTENCY, 400, "bad_request", "a read with `at` must not name a consistency")  \
+    X(REFUSAL_SHARDED_CHECKPOINT, 501, "sharded", "a cluster with shards has no checkpoints")      \
     X(REFUSAL_TIE_POSITIONS, 400, "bad_request", "Trilith-Tie-Positions must be true")             \
     X(REFUSAL_POSITION_AHEAD, 400, "position_ahead",                                               \
       "the position is above the current revision; it may belong to another cluster")              \
     X(REFUSAL_WRONG_CLUSTER, 410, "wrong_cluster",                                                 \
-      "the position belongs to another cluster; read the keys again at a new position")     \
+      "the position belongs to another cluster; read the keys again at a new position")            \
     X(REFUSAL_COMPACTED, 410, "compacted",                                                         \
-      "the history no longer has the changes after the position; read the keys again at a new " \
-      "position")                                                                              \
+      "the history no longer has the changes after the position; read the keys again at a new "    \
+      "position")                                                                                  \
     X(REFUSAL_BODY, 400, "bad_request", "this request must not have a body")                       \
     X(REFUSAL_CONSISTENCY, 400, "bad_request",                                                     \
       "the consistency must be linearizable, causal or local, and be given only once")             \

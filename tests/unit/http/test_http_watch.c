@@ -70,6 +70,10 @@ Test(http_watch, the_new_commands_need_the_mark)
     expect_failure(request("PUT", "/v1/kv/a?ttl=1", "", ""), 503, "not_enabled");
     expect_failure(request("POST", "/v1/leases?ttl=1", "", NULL), 503, "not_enabled");
     expect_failure(request("DELETE", "/v1/kv?prefix=a", "", NULL), 503, "not_enabled");
+    fake.formats = FORMATS_READ_AT - 1;
+    expect_failure(request("POST", "/v1/checkpoints", "", NULL), 503, "not_enabled");
+    expect_failure(request("GET", "/v1/kv/a?at=1", "", NULL), 503, "not_enabled");
+    expect_failure(request("GET", "/v1/kv?at=1", "", NULL), 503, "not_enabled");
     expect_untouched();
 }
 

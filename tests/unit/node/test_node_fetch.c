@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "node_cluster.h"
+#include "src/node/host/state.h"
 
 TestSuite(node_fetch, .timeout = 600);
 
@@ -735,4 +736,114 @@ Test(node_fetch, a_turn_stops_applying_when_its_time_is_up)
     site->tick_ns = 0;
     cr_assert(cluster_run(site->cluster, CLUSTER_S, effort_is_over, &puts[TL_COUNT_OF(puts) - 1]));
     cluster_destroy(site->cluster);
+}
+
+/* ---- past revisions ---- */
+
+static struct fetch at(uint64_t position, struct fetch fetch)
+{
+    fetch.is_at = true;
+    fetch.position = position;
+    return fetch;
+}
+
+static void expect_error(struct site *site, struct fetch fetch, enum tl_err err)
+{
+    static struct query query;
+    cr_assert_eq(start(&query, site, fetch, 5 * CLUSTER_S), TL_OK);
+    expect_end(site->cluster, &query, err);
+}
+
+/* Writes k000 ... k002, and returns the revision. Then deletes k001 and adds k003. */
+static uint64_t write_past(struct site *site)
+{
+    write_rows(site, 0, 3, false);
+    uint64_t position = node_applied_revision(site->node, NODE_DATA_GROUP);
+    write_rows(site, 1, 1, true);
+    write_rows(site, 3, 1, false);
+    return position;
+}
+
+Test(node_fetch, a_past_revision_is_read_here_or_at_a_peer)
+{
+    static struct query query;
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    struct site *leader = &cluster->sites[cluster_form(cluster)];
+    uint64_t position = write_past(leader);
+    struct site *sites[] = {leader, make_stranger(cluster)};
+    for (size_t i = 0; i < TL_COUNT_OF(sites); i++) {
+        run(&query, sites[i], at(position, of_row("k001")));
+        cr_assert_str_eq(query.rows, "k001=1 ");
+        cr_assert_eq(query.result.revision, position);
+        expect_error(sites[i], at(position, of_row("k003")), TL_ERR_NOT_FOUND);
+        struct fetch page = {.kind = FETCH_PAGE, .rows_max = 2, .is_reverse = true};
+        run(&query, sites[i], at(position, page));
+        cr_assert_str_eq(query.rows, "k002=2 k001=1 ");
+        cr_assert_not(query.result.is_last);
+        page.after = bytes_of("k002");
+        run(&query, sites[i], at(position, page));
+        cr_assert_str_eq(query.rows, "k001=1 k000=0 ");
+        cr_assert(query.result.is_last);
+        run(&query, sites[i], at(position + 1, (struct fetch){.kind = FETCH_COUNT}));
+        cr_assert_eq(query.result.rows_count, 2);
+        expect_error(sites[i], at(position + 3, of_row("k000")), TL_ERR_AHEAD);
+    }
+    cluster_destroy(cluster);
+}
+
+Test(node_fetch, a_past_revision_needs_one_replica_with_the_history_and_no_quorum)
+{
+    static struct query query;
+    struct cluster *cluster = cluster_create(3);
+    cluster->sites[0].options.history_bytes = cluster->sites[1].options.history_bytes = 1;
+    cluster->sites[0].options.limits_divisor = cluster->sites[1].options.limits_divisor = 1024;
+    struct site *leader = &cluster->sites[cluster_form(cluster)];
+    uint64_t position = write_past(leader);
+    write_rows(leader, 10, 100, false);
+    cluster_pass(cluster, CLUSTER_S);
+    const struct fetch page = at(position, (struct fetch){.kind = FETCH_PAGE, .rows_max = 9});
+    struct site *forgetful = &cluster->sites[0];
+    cr_assert_gt(history_first(node_history(forgetful->node, NODE_DATA_GROUP)), position + 1);
+    run(&query, forgetful, page);
+    cr_assert_str_eq(query.rows, "k000=0 k001=1 k002=2 ");
+
+    site_kill(&cluster->sites[1]);
+    site_kill(forgetful);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    run(&query, &cluster->sites[2], page);
+    cr_assert_str_eq(query.rows, "k000=0 k001=1 k002=2 ");
+
+    site_start(forgetful);
+    site_start(&cluster->sites[1]);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    struct node *node = cluster->sites[2].node;
+    history_skip(node_history(node, NODE_DATA_GROUP), node_applied_revision(node, NODE_DATA_GROUP));
+    expect_error(forgetful, page, TL_ERR_COMPACTED);
+    run(&query, forgetful, at(position, of_row("k000"))); /* this key has not changed */
+    cluster_destroy(cluster);
+}
+
+Test(node_fetch, a_read_of_a_past_revision_continues_in_later_turns)
+{
+    static struct query query;
+    struct cluster *cluster = cluster_create(1);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    write_rows(site, 0, 200, false);
+    uint64_t position = node_applied_revision(site->node, NODE_DATA_GROUP);
+    write_rows(site, 0, 200, true);
+    site->tick_ns = CLUSTER_MS;
+    run(&query, site, at(position, of_row("k199")));
+    cr_assert_str_eq(query.rows, "k199=199 ");
+    const struct fetch count = at(position, (struct fetch){.kind = FETCH_COUNT});
+    run(&query, site, count);
+    cr_assert_eq(query.result.rows_count, 200);
+
+    cr_assert_eq(start(&query, site, count, 5 * CLUSTER_S), TL_OK);
+    while (site->node->fetches.undo_bytes == 0) cr_assert(cluster_step(cluster));
+    node_fetch_cancel(site->node, &query.fetch);
+    cr_assert_eq(site->node->fetches.undo_bytes, 0);
+    site->node->fetches.undo_bytes = NODE_UNDO_BYTES_MAX; /* as if other reads held it */
+    expect_error(site, count, TL_ERR_FULL);
+    cr_assert_eq(site->node->fetches.undo_bytes, NODE_UNDO_BYTES_MAX);
+    cluster_destroy(cluster);
 }

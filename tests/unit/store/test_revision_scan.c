@@ -29,7 +29,9 @@ struct state {
 };
 static struct state present;
 static struct state seen;
-static uint32_t next_seen; /* the lowest key that the scan may still return */
+static uint32_t next_seen; /* the lowest place in the scan's order that it may still return */
+static bool is_reverse;
+static bool has_no_values;
 
 static void begin(void)
 {
@@ -116,11 +118,12 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
 {
     (void)context;
     uint32_t number = (uint32_t)(key.data[1] - '0') * 10 + (uint32_t)(key.data[2] - '0');
-    cr_assert_geq(number, next_seen, "the keys rise");
-    next_seen = number + 1;
+    uint32_t place = is_reverse ? KEYS_COUNT - number : number;
+    cr_assert_geq(place, next_seen, "the keys are in order");
+    next_seen = place + 1;
     struct row_header header;
-    cr_assert_eq(row_decode(row, true, &header), TL_OK);
-    cr_assert(bytes_equal(row_value(row, &header), key));
+    cr_assert_eq(row_decode(row, !has_no_values, &header), TL_OK);
+    cr_assert(has_no_values || bytes_equal(row_value(row, &header), key));
     seen.revisions[number] = header.revision;
     return true;
 }
@@ -169,6 +172,34 @@ Test(revision_scan, later_events_are_undone)
         revision_scan_deinit(&scan);
         for (uint32_t i = 0; i < KEYS_COUNT; i++) {
             uint64_t revision = i >= first && i < limit ? expected.revisions[i] : 0;
+            cr_assert_eq(seen.revisions[i], revision, "round %u, key %u", round, i);
+        }
+    }
+}
+
+Test(revision_scan, a_limited_undo_set_gives_the_same_rows_in_both_directions)
+{
+    for (uint32_t round = 0; round < 500; round++) {
+        uint32_t first = (uint32_t)prng_below(&prng, KEYS_COUNT / 2);
+        uint32_t limit = (uint32_t)prng_between(&prng, first + 2, KEYS_COUNT);
+        uint32_t after = (uint32_t)prng_below(&prng, KEYS_COUNT);
+        bool has_after = prng_below(&prng, 2) == 0;
+        struct revision_scan scan = make_scan(first, limit);
+        scan.is_reverse = is_reverse = round % 2 == 0;
+        scan.has_no_values = has_no_values = round % 3 == 0;
+        scan.undo_bytes_max = prng_below(&prng, 1000);
+        if (has_after) revision_scan_skip(&scan, key_of(after));
+        struct state expected = present;
+        for (uint64_t i = prng_below(&prng, 30); i > 0; i--) (void)apply_random(0);
+        for (bool is_done = false; !is_done;) {
+            cr_assert_eq(run_slice(&scan, &is_done), TL_OK);
+            cr_assert(scan.undo_bytes_max == 0 || revision_scan_bytes(&scan) <= 2000);
+            if (prng_below(&prng, 8) == 0) (void)apply_random(0);
+        }
+        revision_scan_deinit(&scan);
+        for (uint32_t i = 0; i < KEYS_COUNT; i++) {
+            bool is_skipped = has_after && (is_reverse ? i >= after : i <= after);
+            uint64_t revision = i >= first && i < limit && !is_skipped ? expected.revisions[i] : 0;
             cr_assert_eq(seen.revisions[i], revision, "round %u, key %u", round, i);
         }
     }

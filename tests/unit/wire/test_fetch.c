@@ -42,6 +42,25 @@ Test(fetch, of_a_row_is_the_documented_one_and_read_back)
     buf_release(frame);
 }
 
+Test(fetch, at_a_revision_is_read_back)
+{
+    for (enum fetch_kind kind = FETCH_ROW; kind <= FETCH_RECORD; kind++) {
+        struct fetch fetch = {.kind = kind,
+                              .group = 1,
+                              .key = bytes_of("0123456789abcdef"),
+                              .rows_max = 1,
+                              .is_at = true,
+                              .position = 77};
+        struct buf *frame = fetch_encode(&fetch);
+        fetch = (struct fetch){0};
+        bool is_accepted = fetch_decode(payload_of(frame), &fetch) == TL_OK;
+        cr_assert_eq(is_accepted, kind != FETCH_RECORD);
+        cr_assert(!is_accepted || (fetch.is_at && fetch.position == 77));
+        assert_refuses_prefixes(payload_of(frame), accepts_fetch);
+        buf_release(frame);
+    }
+}
+
 Test(fetch, of_a_page_is_the_documented_one_and_read_back)
 {
     struct buf *frame = sample_fetch_page();
