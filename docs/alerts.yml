@@ -205,6 +205,15 @@ groups:
           summary: "{{ $labels.instance }} has dropped tentative writes"
           description: "The events tentative_write_dropped in its log have the keys and the reasons."
 
+      - alert: TrilithKeysLocked
+        # The recovery of an abandoned transaction normally ends after about a second.
+        expr: trilith_intent_age_seconds > 30
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A transaction across tablets keeps keys locked in a replica on {{ $labels.instance }}"
+          description: "The tablet that decides the transaction has no quorum, or this replica lags. See `Locked keys` in docs/sharding.md."
+
       - alert: TrilithIdempotencyLimit
         expr: increase(trilith_idempotency_refusals_total[5m]) > 0
         labels: {severity: warning}

@@ -50,6 +50,7 @@ paths:
       summary: Returns the value of a key
       parameters:
         - $ref: '#/components/parameters/IfChanged'
+        - $ref: '#/components/parameters/At'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
         - $ref: '#/components/parameters/CausalToken'
@@ -60,6 +61,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '410': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
@@ -70,6 +72,7 @@ paths:
       summary: Returns the same headers as GET
       parameters:
         - $ref: '#/components/parameters/IfChanged'
+        - $ref: '#/components/parameters/At'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
         - $ref: '#/components/parameters/CausalToken'
@@ -83,6 +86,7 @@ paths:
             WWW-Authenticate: {$ref: '#/components/headers/Authenticate'}
         '403': {description: 'The token may not read the key, or the request came without TLS'}
         '404': {description: The key does not exist}
+        '410': {description: 'The history does not reach the position, or the position is tied to another cluster'}
         '414': {description: The key is too long}
         '415': {description: Bad Content-Type or Content-Encoding}
         '421': {description: The Host header is not a name of the node}
@@ -223,6 +227,7 @@ paths:
           in: query
           description: Only keys of this tablet; an unsharded cluster has only tablet 1
           schema: {type: integer, minimum: 1, maximum: 24}
+        - $ref: '#/components/parameters/At'
         - $ref: '#/components/parameters/Consistency'
         - $ref: '#/components/parameters/ConsistencyHeader'
         - $ref: '#/components/parameters/CausalToken'
@@ -244,6 +249,7 @@ paths:
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
         '404': {$ref: '#/components/responses/Error'}
+        '410': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
@@ -317,6 +323,29 @@ paths:
         '403': {$ref: '#/components/responses/Forbidden'}
         '410': {$ref: '#/components/responses/Error'}
         '414': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+
+  /v1/checkpoints:
+    post:
+      tags: [values]
+      summary: Returns the position of one moment of the whole cluster, for at and since
+      parameters:
+        - {name: Trilith-Tie-Positions, in: header, description: Asks for a position that another cluster refuses, schema: {type: string, enum: ['true']}}
+      responses:
+        '201':
+          description: The checkpoint
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [position]
+                properties:
+                  position: {$ref: '#/components/schemas/Position'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
@@ -1257,6 +1286,14 @@ paths:
                   shard: {$ref: '#/components/schemas/ShardOfNode'}
                   uptime_s: {type: integer}
                   replayed: {type: integer}
+                  cross_tablet:
+                    type: object
+                    description: Counts since the node started; only in a sharded cluster
+                    required: [transactions, conflicts, recoveries]
+                    properties:
+                      transactions: {type: integer, format: int64, description: Transactions across tablets that this node has coordinated}
+                      conflicts: {type: integer, format: int64, description: Their attempts that a lock or a checkpoint has aborted}
+                      recoveries: {type: integer, format: int64, description: Recoveries of intents and commit records that this node has begun}
                   age_ms: {type: integer}
                   queues: {$ref: '#/components/schemas/Queues'}
                   disk:
@@ -2557,6 +2594,11 @@ components:
         The rest of the path, including slashes. It has 1 to 480 bytes after percent-decoding, and is not
         normalised.
       schema: {type: string, minLength: 1}
+    At:
+      name: at
+      in: query
+      description: Reads the state at the position of a checkpoint or a watch; excludes a consistency level
+      schema: {$ref: '#/components/schemas/Position'}
     Consistency:
       name: consistency
       in: query
@@ -3379,6 +3421,9 @@ components:
         rows: {type: integer}
         deadlines: {type: integer}
         leases: {type: integer}
+        intents: {type: integer, description: Parts of transactions across tablets that hold locks in this tablet}
+        intent_age_ms: {type: integer, description: The time for which this replica has had its oldest intent; 0 without intents}
+        commit_records: {type: integer, description: Committed transactions across tablets whose other parts may be incomplete}
         history_first: {type: integer, description: The oldest revision that this replica can show to a watch; 0 in group 0}
         chain_hash: {type: string, description: Only for a caller with the right admin}
         rows_digest: {type: string, description: Only for a caller with the right admin}

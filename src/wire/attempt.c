@@ -14,6 +14,18 @@
 #define ITEM_AT_BRANCH 44u
 #define TABLETS_ALL (((UINT32_C(1) << TABLETS_COUNT) - 1) << 1)
 
+uint32_t txn_tablets(const struct txn *txn)
+{
+    uint32_t tablets = 0;
+    for (uint32_t i = 0; i < txn->conditions_count; i++)
+        tablets |= UINT32_C(1) << tablet_of_key(txn->conditions[i].key);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++)
+            tablets |= UINT32_C(1) << tablet_of_key(txn->ops[branch][i].key);
+    }
+    return tablets;
+}
+
 /* ---- ids ---- */
 
 void attempt_id_put(uint8_t out_bytes[ATTEMPT_ID_BYTES], struct attempt_id id)

@@ -63,6 +63,7 @@ CAUSES = {
     "TrilithClientsRefused": {r"_http_connections_refused_total\{": RISES},
     "TrilithLoopLags": {r"_loop_lag_seconds_bucket\{.*le=\"\+Inf\"": RISES},
     "TrilithTentativeWritesWait": {r"^trilith_tentative_writes\{": f"3x{STEPS}"},
+    "TrilithKeysLocked": {r"^trilith_intent_age_seconds\{": f"60x{STEPS}"},
     "TrilithIdempotencyLimit": {r"_idempotency_refusals_total\{": RISES},
     "TrilithTentativeWritesDropped": {r"_tentative_writes_dropped_total\{": RISES},
     "TrilithAuthDisabled": {r"^trilith_auth_disabled\{": ONE},

@@ -45,6 +45,7 @@ struct node_group_status {
     uint32_t damaged_count; /* members whose table of the group is damaged, including this node */
     raft_id damaged[RAFT_MEMBERS_MAX];
     uint64_t history_first; /* the first revision that this node can deliver to a watch, or 0 */
+    uint64_t intent_age_ms; /* the time for which this replica has had its oldest intent, or 0 */
     bool is_damaged;        /* true if the table on this node is damaged */
     bool has_healthy_peer;  /* true if is_damaged and a connected member can replace the table */
     bool is_unchecked;      /* true until the table has been verified after a start */

@@ -1,10 +1,9 @@
 /* attempt.h - the commands, votes and stored items of transactions across tablets.
  *
  * Role:       Encodings of the commit protocol (src/wire/FORMAT.md 17). An attempt is one run of
- * the
- *             protocol for a transaction. The transaction's tablet with the highest number is its
- *             home, and decides. The other tablets are participants. A part is a transaction with
- *             the conditions and operations of one tablet.
+ *             the protocol for a transaction. The transaction's tablet with the highest number is
+ *             its home, and decides. The other tablets are participants. A part is a transaction
+ *             with the conditions and operations of one tablet.
  * Source:     two-phase commit with presumed abort and a last agent (Samaras et al., 1993), and
  *             minitransactions (Aguilera et al., 2007).
  * Thread:     pure.
@@ -21,6 +20,10 @@
 #define ATTEMPT_START_LIMIT (UINT64_C(1) << 62)
 #define FORGET_IDS_MAX 256u
 
+/* Returns the set of the tablets with keys of a transaction that is not extended; bit n is tablet
+ * n. */
+uint32_t txn_tablets(const struct txn *txn);
+
 /* The unique id of an attempt. */
 struct attempt_id {
     /* The coordinator's wall clock, or the home's fence if that is higher. The home refuses an
@@ -35,8 +38,7 @@ int attempt_id_compare(struct attempt_id a, struct attempt_id b);
 /* What a COMMAND_PREPARE does if its keys are locked. These numbers are stored. */
 enum prepare_wait {
     PREPARE_WAITS_NEVER = 0,
-    PREPARE_WAITS_FOR_LOCKS =
-        1,                    /* but not for a hold, which would wait for the attempt's intents */
+    PREPARE_WAITS_FOR_LOCKS = 1, /* not for a hold, which waits for the attempt's intents */
     PREPARE_WAITS_ALWAYS = 2, /* only for an attempt without intents */
 };
 

@@ -86,8 +86,8 @@ struct command {
     struct hash128 idempotency_key; /* hash of the client's Idempotency-Key */
     /* the request's Trilith-Sequence, if the key names a session; 0 for a plain key or no key */
     uint64_t sequence;
-    struct hash128
-        fingerprint; /* command_fingerprint(); set by command_encode(), except for a DECIDE */
+    /* command_fingerprint(); set by command_encode(), except for a COMMAND_DECIDE */
+    struct hash128 fingerprint;
     int64_t by;      /* the increment (INCR), format version (MARK) or revision (COMPACT) */
     uint64_t origin; /* raft_id of the node that received the request */
     uint64_t causal_token_us; /* the latest entry time that the client has seen; 0 if none */

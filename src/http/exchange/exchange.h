@@ -55,6 +55,7 @@ enum http_family {
     FAMILY_SCAN,
     FAMILY_TXN,
     FAMILY_WATCH,
+    FAMILY_CHECKPOINTS,
     FAMILY_LEASES,
     FAMILY_ETCD,
     FAMILY_KEYS,
@@ -307,6 +308,8 @@ struct request_options {
     uint64_t sequence;         /* Trilith-Sequence; 0 if the request has none */
     struct bytes content_type; /* empty if the request has none */
     bool has_content_type;
+    /* The revisions at which rows are read, indexed by group - 1; NULL for the present. */
+    const uint64_t *at;
 };
 
 #define GROUP_NONE 0u /* stands for no group, because group 0 stores no client keys */
@@ -784,6 +787,8 @@ void exchange_write_group(struct exchange *exchange, raft_group group, struct co
 /* Like exchange_write_group(), for a write that the node must not repeat. */
 void exchange_write_group_once(struct exchange *exchange, raft_group group, struct command *command,
                                exchange_on_written on_written);
+/* Requests a checkpoint of a sharded cluster (node_checkpoint()), and calls on_written now or later. */
+void exchange_checkpoint(struct exchange *exchange, uint64_t id, exchange_on_written on_written);
 
 /* Reports that the view of exchange->group could not be read, and returns TL_ERR_DAMAGED. */
 enum tl_err exchange_view_failed(struct exchange *exchange, enum tl_err err,
@@ -805,7 +810,7 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view);
  * Call it from on_view. */
 void exchange_pause_view(struct exchange *exchange);
 /* Starts 1 to TABLETS_COUNT fetches from data groups. on_fetched is called for each
- * of them. The keys are borrowed until then. */
+ * of them. The keys are borrowed until then. The fetches read at exchange->options.at. */
 void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint32_t fetches_count,
                     exchange_on_fetched on_fetched);
 /* Cancels the fetches that have not ended yet. May be called from on_fetched. */

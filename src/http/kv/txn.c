@@ -235,7 +235,7 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
  * several. */
 static raft_group group_of(const struct exchange *exchange)
 {
-    uint32_t tablets = http_is_sharded(exchange->server) ? node_tablets_of_txn(exchange->txn) : 0;
+    uint32_t tablets = http_is_sharded(exchange->server) ? txn_tablets(exchange->txn) : 0;
     if (tablets == 0) return NODE_DATA_GROUP; /* without keys any group will do */
     return __builtin_popcount(tablets) == 1 ? (raft_group)__builtin_ctz(tablets) : GROUP_NONE;
 }

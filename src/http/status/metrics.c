@@ -304,6 +304,8 @@ static const struct {
     {"keys", "gauge", "Number of keys."},
     {"deadlines", "gauge", "Keys and leases with a deadline."},
     {"leases", "gauge", "Number of leases."},
+    {"intents", "gauge", "Parts of transactions across tablets that hold locks."},
+    {"commit_records", "gauge", "Commit records of transactions across tablets."},
     {"idempotency_records", "gauge", "Idempotency records, of plain keys and of sessions."},
     {"sessions", "gauge", "Idempotency records that belong to sessions."},
     {"history_first_revision", "gauge", "Oldest revision that this node can show to a watch."},
@@ -347,6 +349,8 @@ static void get_group_values(const struct http_server *server, const struct node
         status.state.rows_count,
         status.state.deadlines_count,
         status.state.leases_count,
+        status.state.intents_count,
+        status.state.commits_count,
         group_state_records_count(&status.state),
         status.state.sessions_count,
         status.history_first,
@@ -511,6 +515,7 @@ static void add_requests(struct text *text, const struct http_counters *counters
         [FAMILY_TXN] = "txn",
         [FAMILY_ETCD] = "etcd",
         [FAMILY_WATCH] = "watch",
+        [FAMILY_CHECKPOINTS] = "checkpoints",
         [FAMILY_LEASES] = "leases",
         [FAMILY_KV] = "kv",
         [FAMILY_KEYS] = "keys",
@@ -762,6 +767,42 @@ static void add_watches(struct text *text, const struct node_metrics *metrics,
                 metrics->keys_expired_count);
 }
 
+static void add_cross_tablet(struct text *text, const struct http_server *server,
+                             const struct node_metrics *metrics, const struct node_status *node)
+{
+    add_counter(text, "cross_tablet_transactions_total",
+                "Transactions across tablets that this node has coordinated.",
+                metrics->cross_transactions_count);
+    add_counter(text, "cross_tablet_conflicts_total",
+                "Attempts of these transactions that a lock or a checkpoint has aborted.",
+                metrics->cross_conflicts_count);
+    add_counter(text, "cross_tablet_retries_total",
+                "Attempts of these transactions after the first, for any reason.",
+                metrics->cross_retries_count);
+    add_counter(text, "cross_tablet_recoveries_total",
+                "Recoveries of intents and commit records that were older than a second.",
+                metrics->cross_recoveries_count);
+    add_counter(text, "lock_waits_total",
+                "Writes that have waited for a lock or a checkpoint on this leader.",
+                metrics->lock_waits_count);
+    uint64_t age_ms = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        struct node_group_status status;
+        node_get_group_status(server->node, node->groups[i], &status);
+        age_ms = TL_MAX(age_ms, status.intent_age_ms);
+    }
+    add_gauge_ms(text, "intent_age_seconds", "Age of the oldest intent in this node's replicas.",
+                 (uint32_t)TL_MIN(age_ms, UINT32_MAX));
+    add_head(text, "checkpoints_total", "counter",
+             "Checkpoints that this node has taken as the leader of group 0, by outcome.");
+    add_line(text, "checkpoints_total", "outcome=\"ok\"", metrics->checkpoints_count);
+    add_line(text, "checkpoints_total", "outcome=\"failed\"", metrics->checkpoints_failed_count);
+    add_head(text, "checkpoints_seconds_total", "counter",
+             "Duration of these checkpoints, during which writes wait.");
+    text_printf(text, "trilith_checkpoints_seconds_total %.6f\n",
+                (double)metrics->checkpoints_held_ns * 1e-9);
+}
+
 static void add_etcd_metric(struct text *text, const char *name, const char *type, const char *help,
                             uint64_t value)
 {
@@ -810,6 +851,7 @@ void metrics_serve(struct exchange *exchange)
     add_maintenance(&text, server, &node);
     add_shards(&text, server, &node);
     add_groups(&text, server, &node);
+    add_cross_tablet(&text, server, metrics, &node);
     add_transport(&text, pump_get_metrics(server->pump));
     add_faults(&text, server);
     add_http(&text, server);

@@ -114,6 +114,9 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     if (has_hashes) put_hashes(group, status);
     json_put_u64(group, "deadlines", status->state.deadlines_count);
     json_put_u64(group, "leases", status->state.leases_count);
+    json_put_u64(group, "intents", status->state.intents_count);
+    json_put_u64(group, "intent_age_ms", status->intent_age_ms);
+    json_put_u64(group, "commit_records", status->state.commits_count);
     json_put_u64(group, "history_first", status->history_first);
     json_put_digests(group, server, status);
     json_put_u64(group, "idempotency_records", group_state_records_count(&status->state));
@@ -128,6 +131,14 @@ static void put_group(json_t *array, const struct http_server *server, bool has_
     json_put_bool(group, "refuses_entries", status->is_log_full);
     json_put_u64(group, "format_version", status->state.formats);
     json_put_u64(group, "replay_left", status->replay_left);
+}
+
+static void put_cross_tablet(json_t *root, const struct node_metrics *metrics)
+{
+    json_t *cross = json_put_object(root, "cross_tablet");
+    json_put_u64(cross, "transactions", metrics->cross_transactions_count);
+    json_put_u64(cross, "conflicts", metrics->cross_conflicts_count);
+    json_put_u64(cross, "recoveries", metrics->cross_recoveries_count);
 }
 
 static void put_faults(json_t *root, const struct http_server *server)
@@ -190,6 +201,7 @@ json_t *status_describe(struct http_server *server, bool has_hashes)
     describe_queues(server, &node, root, "queues");
     put_disk(root, server, &node);
     put_maintenance(root, server, &node);
+    if (node.is_sharded) put_cross_tablet(root, node_get_metrics(server->node));
     put_security(root, server);
     if (server->options.has_fault_injection) put_faults(root, server);
     json_put_tentative(root, server, &node);

@@ -131,6 +131,7 @@ function describeGroup(id, nodes, tablet) {
         peers: witness?.peers ?? [],
         canLose: witness?.can_lose,
         refusesData: (witness?.space ?? "ok") !== "ok",
+        intentAgeMs: largest(replicas.map(replica => replica.intent_age_ms)) ?? 0,
         replicas,
         shard: tablet?.shard,
         keys: tablet ? tablet.keys : witness?.rows,

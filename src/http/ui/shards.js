@@ -1,8 +1,8 @@
 /* shards.js - shows the shards, and a map of which node has which tablet. */
 
 import {$, badge, classes, html, spoken, update} from "./dom.js";
-import {count, list, plural, size} from "./format.js";
-import {incomingOf, largest, replicaOf} from "./model.js";
+import {count, duration, list, plural, size} from "./format.js";
+import {incomingOf, largest, replicaOf, sum} from "./model.js";
 
 let replicasToFillMax = 0; // The progress bar begins at the most that the page has seen.
 
@@ -152,7 +152,19 @@ function showProgress({isMoving, replicasToFill, bytesToFill}) {
     );
 }
 
+function showTransactions({reporting, dataGroups}) {
+    const total = name => sum(reporting.map(node => node.report.status.cross_tablet?.[name]));
+    const ageMs = largest(dataGroups.map(group => group.intentAgeMs));
+    update(
+        $("cross-tablet"),
+        `Since the nodes started: ${plural(total("transactions"), "transaction")} across tablets, `,
+        `${plural(total("conflicts"), "conflict")}. `,
+        ageMs > 0 ? `The oldest intent is ${duration(ageMs)} old.` : "No intent holds locks.",
+    );
+}
+
 export function showShards({cluster}) {
+    showTransactions(cluster);
     showProgress(cluster);
     update(
         $("shard-list"),

@@ -10,6 +10,7 @@ import {MEMBERS_GROUP, addressesOf, isLinked, pairsOf} from "./model.js";
 
 const KINDS = ["bad", "warn", "busy", "good", "note"];
 const RECENT_ELECTION_MS = 120000;
+const INTENT_AGE_MS_MAX = 5000; // The recovery of an intent normally ends after about a second.
 const HANDOVER_MS_MAX = 3000; // A move changes leaders, so a group may lack one for a moment.
 
 let electingSince = new Map(); // A map from each group without a leader to when that was first seen.
@@ -134,6 +135,13 @@ function checkLeaders(cluster) {
     return [["warn", `There is no leader${scope}: requests wait for an election.`]];
 }
 
+function checkIntents({dataGroups}) {
+    const locked = dataGroups.filter(group => group.intentAgeMs > INTENT_AGE_MS_MAX);
+    if (locked.length === 0) return [];
+    const age = duration(Math.max(...locked.map(group => group.intentAgeMs)));
+    return [["warn", `Transactions have locked keys of ${tablets(locked)} for up to ${age}.`]];
+}
+
 function checkDisks(cluster) {
     const slow = nodesWhere(
         cluster,
@@ -202,6 +210,7 @@ function collectFindings(cluster, elections) {
         checkLinks,
         checkReach,
         checkLeaders,
+        checkIntents,
         checkDisks,
         checkMoves,
     ]

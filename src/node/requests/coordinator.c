@@ -592,26 +592,10 @@ static void advance(struct coordinator *coordinator)
 
 /* ---- requests ---- */
 
-static uint32_t bit_of(struct bytes key)
-{
-    return UINT32_C(1) << tablet_of_key(key);
-}
-
-uint32_t node_tablets_of_txn(const struct txn *txn)
-{
-    uint32_t tablets = 0;
-    for (uint32_t i = 0; i < txn->conditions_count; i++) tablets |= bit_of(txn->conditions[i].key);
-    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
-        for (uint32_t i = 0; i < txn->ops_count[branch]; i++)
-            tablets |= bit_of(txn->ops[branch][i].key);
-    }
-    return tablets;
-}
-
 /* Returns the index of the part that has the key. */
 static uint8_t owner_of(uint32_t tablets, struct bytes key)
 {
-    return (uint8_t)__builtin_popcount(tablets & (bit_of(key) - 1));
+    return (uint8_t)__builtin_popcount(tablets & ((UINT32_C(1) << tablet_of_key(key)) - 1));
 }
 
 /* Divides the transaction into its parts. */
@@ -671,7 +655,7 @@ enum tl_err node_coordinate(struct node *node, struct node_write *request)
     enum tl_err err = command_decode(entry_payload(request->entry), &command);
     TL_ASSERT(err == TL_OK && command.type == COMMAND_TXN && !command.is_extended);
     struct txn *txn = txn_of_command(&command);
-    uint32_t tablets = node_tablets_of_txn(txn);
+    uint32_t tablets = txn_tablets(txn);
     TL_ASSERT(__builtin_popcount(tablets) > 1 && !txn_traits(txn).has_leases);
     err = admit(node, request, tablets);
     if (err != TL_OK) {

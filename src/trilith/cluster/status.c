@@ -258,6 +258,34 @@ static void print_members_problem(const json_t *cluster)
     (void)printf("Most members do not respond: members cannot be added or removed.\n");
 }
 
+/* Prints the totals of the transactions across tablets since the nodes started, and the age of the
+ * oldest intent. Prints nothing if there are neither. */
+static void print_cross_tablet(const struct cli_survey *survey)
+{
+    unsigned long long transactions = 0, conflicts = 0;
+    const json_t *oldest = NULL;
+    for (size_t i = 0; i < survey->members_count; i++) {
+        const json_t *status = survey->members[i].status;
+        transactions += cli_json_number(json_object_get(status, "cross_tablet"), "transactions");
+        conflicts += cli_json_number(json_object_get(status, "cross_tablet"), "conflicts");
+        size_t k;
+        json_t *group;
+        json_array_foreach(json_object_get(status, "groups"), k, group)
+        {
+            if (cli_json_number(group, "intent_age_ms") > cli_json_number(oldest, "intent_age_ms"))
+                oldest = group;
+        }
+    }
+    if (transactions == 0 && oldest == NULL) return;
+    (void)printf("Transactions across tablets: %llu, conflicts: %llu.", transactions, conflicts);
+    if (oldest != NULL) {
+        (void)printf(" The oldest intent has locked keys of tablet %llu for %.1f s.",
+                     cli_json_number(oldest, "group"),
+                     (double)cli_json_number(oldest, "intent_age_ms") / 1000);
+    }
+    (void)printf("\n");
+}
+
 static void print_broken_links(const json_t *cluster)
 {
     size_t i;
@@ -351,6 +379,7 @@ static void print_problems(const struct cli_survey *survey)
     print_unfinished_upgrade(survey);
     print_broken_links(cluster);
     if (cli_is_sharded(cluster)) {
+        print_cross_tablet(survey);
         cli_print_shard_problems(cluster);
         print_members_problem(cluster);
     } else if (json_array_size(json_object_get(shard, "without_leader")) > 0 &&

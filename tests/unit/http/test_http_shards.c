@@ -201,7 +201,7 @@ Test(http_shards, large_rows_that_arrive_together_are_all_answered)
 
 /* ---- transactions ---- */
 
-Test(http_shards, a_transaction_has_its_keys_in_one_tablet)
+Test(http_shards, a_transaction_with_one_tag_goes_to_its_tablet)
 {
     fake.write_err = TL_ERR_NO_LEADER;
     cr_assert_eq(request("POST", "/v1/txn", "",
@@ -214,7 +214,7 @@ Test(http_shards, a_transaction_has_its_keys_in_one_tablet)
     cr_assert_eq(fake.write_group, tablet_of_key(bytes_of(TAGGED)));
 }
 
-Test(http_shards, a_transaction_over_several_tablets_is_refused_as_a_whole)
+Test(http_shards, a_transaction_across_tablets_is_coordinated_once_the_upgrade_is_finished)
 {
     static const char *const bodies[] = {
         "{\"then\":[{\"op\":\"put\",\"key\":\"{t}a\",\"value\":\"1\"},"
@@ -226,13 +226,35 @@ Test(http_shards, a_transaction_over_several_tablets_is_refused_as_a_whole)
     };
     cr_assert_neq(tablet_of_key(bytes_of("{t}a")), tablet_of_key(bytes_of("{u}a")));
     for (size_t i = 0; i < TL_COUNT_OF(bodies); i++) {
+        fake.formats = FORMATS_ATTEMPTS - 1;
         struct response *response = request("POST", "/v1/txn", "", bodies[i]);
-        cr_assert_eq(response->status, 409);
-        cr_assert_not_null(strstr(body_of(response), "\"code\":\"cross_shard\""));
-        cr_assert_not_null(strstr(body_of(response), "{tag}"));
+        cr_assert_not_null(strstr(body_of(response), "\"code\":\"not_enabled\""));
+        cr_assert_eq(fake.writes_count, i);
+        fake.formats = FORMATS_ATTEMPTS;
+        fake.write_err = TL_ERR_LOCKED;
+        response = request("POST", "/v1/txn", "", bodies[i]);
+        cr_assert_eq(response->status, 503);
+        cr_assert_not_null(strstr(body_of(response), "\"code\":\"locked\""));
         cr_assert_not_null(strstr(body_of(response), "\"outcome\":\"not_executed\""));
+        cr_assert_eq(fake.write_group, NODE_ACROSS_TABLETS);
     }
-    cr_assert_eq(fake.writes_count, 0);
+}
+
+Test(http_shards, a_checkpoint_has_the_revisions_of_all_tablets_and_no_unknown_outcome)
+{
+    struct checkpoint checkpoint = {.revisions = {7, 8, [TABLETS_COUNT - 1] = 9}};
+    uint8_t bytes[CHECKPOINT_BYTES];
+    fake.formats = FORMATS_ATTEMPTS;
+    fake.result =
+        (struct kv_result){.status = KV_CREATED, .results = checkpoint_encode(&checkpoint, bytes)};
+    struct response *response = request("POST", "/v1/checkpoints", "", "");
+    cr_assert_eq(response->status, 201);
+    cr_assert_not_null(strstr(body_of(response), "{\"position\":\"7.8.0."));
+    cr_assert_not_null(strstr(body_of(response), ".0.9\"}"));
+    fake.write_err = TL_ERR_UNKNOWN;
+    response = request("POST", "/v1/checkpoints", "", "");
+    cr_assert_eq(response->status, 503);
+    cr_assert_not_null(strstr(body_of(response), "\"outcome\":\"not_executed\""));
 }
 
 /* ---- scans ---- */
