@@ -489,7 +489,7 @@ paths:
   /v1/txn:
     post:
       tags: [values]
-      summary: Executes a transaction; in a sharded cluster all keys must be in one tablet
+      summary: Executes a transaction
       parameters:
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
@@ -3128,7 +3128,7 @@ components:
         op:
           type: string
           enum: [put, delete, append, list_append, incr, txn, mark, load, seal, touch, grant, renew, revoke, tick, delete_range,
-                 compact, genesis, configuration]
+                 compact, prepare, decide, finish, resolve, forget, hold, release, genesis, configuration]
         ttl: {$ref: '#/components/schemas/Ttl'}
         lease: {$ref: '#/components/schemas/LeaseId'}
         stamp_us: {type: integer, format: int64, description: The time of the lease clock}
@@ -3291,7 +3291,7 @@ components:
         encoding: {type: string, enum: [utf-8, base64], description: Only for get}
         content_type: {type: string, description: Only for get}
         length: {type: integer, description: Only for append}
-        revision: {type: integer, format: int64}
+        revision: {type: integer, format: int64, nullable: true, description: Null if the revision of a write in a transaction across tablets is not known}
         version: {type: integer, format: int64}
         replaced: {type: boolean, description: 'Only for put, append and incr'}
     LogTime:
@@ -3334,6 +3334,7 @@ components:
             revision: {type: integer, format: int64, description: Only with the code condition_failed}
             first: {type: integer, format: int64, description: Only with the code compacted}
             index: {type: integer, format: int64, description: Only with the code log_damaged}
+            tablet: {type: integer, description: 'Only with the code locked, in a response about one tablet'}
             deleted: {type: integer, format: int64, description: The keys of a range that were deleted before the error}
             branch: {type: string, enum: [then, else], description: The branch in which a transaction failed}
             operation: {type: integer, description: The position of the failed operation in that branch}

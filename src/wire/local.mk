@@ -24,7 +24,7 @@ tests_unit_test_wire_SOURCES = tests/fuzz/fuzz_wire.c tests/unit/wire/test_comma
     tests/unit/wire/test_frame.c tests/unit/wire/test_frame_parts.c tests/unit/wire/test_genesis.c \
     tests/unit/wire/test_placement.c tests/unit/wire/test_raft_message.c \
     tests/unit/wire/test_row.c tests/unit/wire/test_snapshot_chunk.c tests/unit/wire/test_tablet.c \
-    tests/unit/wire/test_inquiry.c tests/unit/wire/test_token.c \
+    tests/unit/wire/test_attempt.c tests/unit/wire/test_inquiry.c tests/unit/wire/test_token.c \
     tests/unit/wire/test_txn.c tests/unit/wire/test_wire_fuzz.c tests/unit/wire/wire_samples.c \
     tests/fuzz/fuzz_wire.h tests/unit/wire/wire_samples.h
 tests_unit_test_wire_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \

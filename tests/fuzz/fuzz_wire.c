@@ -9,6 +9,7 @@
 
 #include <stdlib.h>
 
+#include "trilith/wire/attempt.h"
 #include "trilith/wire/conf_entry.h"
 #include "trilith/wire/digest_report.h"
 #include "trilith/wire/fetch.h"
@@ -80,7 +81,7 @@ static void try_command(struct bytes source)
         return;
     }
     /* Encoding computes the fingerprint; a source with another one does not encode back. */
-    if (command.has_idempotency_key &&
+    if (command.has_idempotency_key && command.type != COMMAND_DECIDE &&
         !hash_equal(command.fingerprint, command_fingerprint(&command))) {
         return;
     }
@@ -118,6 +119,15 @@ static void try_kv_result(struct bytes source)
     kv_result_encode(&result, buf);
     expect_same(bytes_make(source.data, buf->count), buf_bytes(buf));
     buf_release(buf);
+}
+
+static void try_votes(struct bytes source)
+{
+    struct vote votes[TXN_BRANCHES_COUNT];
+    if (!votes_decode(source, votes)) return;
+    struct buf *encoded = votes_encode(votes);
+    expect_same(source, buf_bytes(encoded));
+    buf_release(encoded);
 }
 
 static void try_row(struct bytes source)
@@ -411,10 +421,13 @@ static void try_item(struct bytes source)
     struct deadline deadline;
     struct lease lease;
     struct history_item item;
+    struct attempt_item attempt;
     if (deadline_key_parse(env_key, &deadline)) {
         expect_same(env_key, deadline_key_make(&deadline, space));
     } else if (lease_decode(env_key, buf_bytes(value), &lease) == TL_OK) {
         expect_same(buf_bytes(value), lease_encode(&lease, space));
+    } else if (attempt_item_decode(env_key, buf_bytes(value), &attempt) == TL_OK) {
+        expect_same(env_key, attempt_key_make(attempt.kind, attempt.id, space));
     } else if (history_item_decode(env_key, buf_bytes(value), &item) == TL_OK) {
         history_item_seal(&item, space, value->data);
         expect_same(env_key, bytes_make(space, HISTORY_KEY_BYTES));
@@ -457,6 +470,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     try_events(source);
     try_item(source);
     try_kv_result(source);
+    try_votes(source);
     try_row(source);
     try_record(source);
     try_group_state(source);

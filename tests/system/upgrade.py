@@ -18,6 +18,7 @@ in a directory that is kept for the next run. The test is skipped if git does no
 
 import argparse
 import http.client
+import json
 import os
 import re
 import signal
@@ -222,11 +223,19 @@ def check_sessions_are_refused(node):
     assert response.headers["Trilith-Format-Version"] == str(OLD_FORMAT), response.headers
 
 
+def use_attempts(c):
+    """Returns the responses to a checkpoint and, with shards, to a transaction across tablets."""
+    body = json.dumps({"then": [{"op": "put", "key": key, "value": "1"} for key in ("a", "stone")]})
+    requests = [("/v1/checkpoints", None), *([("/v1/txn", body)] if "--shards" in c.options else [])]
+    return [c.nodes[0].request_once("POST", path, body, None, 30) for path, body in requests]
+
+
 def check_unfinished(c, versions):
     """All nodes run the new version before and after this check, and the upgrade remains unfinished."""
     first, last = c.nodes[0], c.nodes[-1]
     wait_for(lambda: "The upgrade is not finished" in status_text(c.nodes), 10, "status to report the unfinished upgrade")
     check_sessions_are_refused(first)
+    assert {response.json()["error"]["code"] for response in use_attempts(c)} == {"not_enabled"}
     assert last.kill(signal.SIGTERM) == 0
     wait_for(lambda: not is_connected(first), 10, "the loss of the connection")
     expect(1, f"{last.address} is not connected (member_down", [first], "upgrade", "finish")
@@ -245,6 +254,7 @@ def check_finished(c, versions):
     assert [response.json().get("value") for response in responses] == [1, 2, 2], responses
     assert increment(c.nodes[0], "session", "s", 1).json()["error"]["code"] == "stale_sequence"
     check_equal_increments(c.nodes, "finished")
+    wait_for(lambda: all(response.status in (200, 201) for response in use_attempts(c)), 30, "a checkpoint and a transaction")
     for node, how in zip(c.nodes, (signal.SIGTERM, signal.SIGKILL)):
         node.kill(how)
         node.program = versions["old"]

@@ -43,8 +43,9 @@ static void print_table(const json_t *root)
         char text[CLI_TABLE_CELL_BYTES_MAX];
         uint32_t row = (uint32_t)i + 1;
         cli_table_set(&table, row, 0, "%s", json_string_value(json_object_get(result, "op")));
-        cli_table_set(&table, row, 1, "%lld",
-                      (long long)json_integer_value(json_object_get(result, "revision")));
+        const json_t *revision = json_object_get(result, "revision");
+        cli_table_set(&table, row, 1, "%lld", (long long)json_integer_value(revision));
+        if (json_is_null(revision)) cli_table_set(&table, row, 1, "unknown");
         cli_table_set(&table, row, 2, "%s", outcome_of(result, text, sizeof text));
         char *key = json_dumps(json_object_get(result, "key"), JSON_ENCODE_ANY);
         if (key != NULL) cli_table_set_bytes(&table, row, 3, key, strlen(key));
@@ -55,9 +56,10 @@ static void print_table(const json_t *root)
     }
     cli_table_print(&table);
     bool has_succeeded = json_is_true(json_object_get(root, "succeeded"));
-    (void)printf("%s Revision %lld.\n",
-                 has_succeeded ? "All conditions hold." : "A condition does not hold.",
-                 (long long)json_integer_value(json_object_get(root, "revision")));
+    long long revision = json_integer_value(json_object_get(root, "revision"));
+    (void)printf("%s", has_succeeded ? "All conditions hold." : "A condition does not hold.");
+    if (revision != 0) (void)printf(" Revision %lld.", revision); /* 0 with several tablets */
+    (void)printf("\n");
 }
 
 static int print_response(const struct cli *cli, const struct trilith_response *response)

@@ -36,6 +36,8 @@ static const sample_function samples[] = {
     sample_txn,
     sample_compound_txn,
     sample_txn_result,
+    sample_decide,
+    sample_votes,
     sample_leader_transfer,
     sample_leader_transfer_reply,
     sample_report,

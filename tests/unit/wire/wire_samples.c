@@ -227,6 +227,37 @@ struct buf *sample_compound_txn(void)
     return txn_encode(&(struct txn){1, {2, 0}, &condition, {ops, NULL}});
 }
 
+struct buf *sample_decide(void)
+{
+    struct txn_op op = {.type = COMMAND_DELETE, .key = bytes_of("k")};
+    struct buf *part = txn_encode(&(struct txn){.ops_count = {1, 0}, .ops = {&op, NULL}});
+    const struct attempt_step step = {.id = {.start_us = 0x60a24181e3fff, .nonce = 7},
+                                      .conditions_hold = true,
+                                      .verdicts = {{.status = KV_TXN,
+                                                    .writers = 1u << 3,
+                                                    .effect_bytes = 2,
+                                                    .has_results = true,
+                                                    .positions = bytes_of("\1")},
+                                                   {.status = KV_NOT_INTEGER, .position = 2}},
+                                      .part = buf_bytes(part)};
+    struct buf *value = attempt_step_encode(COMMAND_DECIDE, &step);
+    struct buf *entry =
+        command_encode(&(struct command){.type = COMMAND_DECIDE, .value = buf_bytes(value)});
+    buf_release(value);
+    buf_release(part);
+    return payload_of(entry);
+}
+
+struct buf *sample_votes(void)
+{
+    struct buf *results = sample_txn_result();
+    const struct vote votes[] = {{.status = KV_TXN, .effect_bytes = 9, .results = buf_bytes(results)},
+                                 {.status = KV_OVERFLOW, .position = 1}};
+    struct buf *encoded = votes_encode(votes);
+    buf_release(results);
+    return encoded;
+}
+
 struct buf *sample_txn_result(void)
 {
     struct buf *buf = buf_create(txn_result_bytes(&sample_txn_result_value));

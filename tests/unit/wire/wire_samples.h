@@ -7,6 +7,7 @@
 #ifndef TL_WIRE_SAMPLES_H
 #define TL_WIRE_SAMPLES_H
 
+#include "trilith/wire/attempt.h"
 #include "trilith/wire/conf_entry.h"
 #include "trilith/wire/digest_report.h"
 #include "trilith/wire/fetch.h"
@@ -23,6 +24,8 @@ struct buf *sample_command(void); /* payload only */
 struct buf *sample_txn(void);
 struct buf *sample_compound_txn(void);
 struct buf *sample_txn_result(void);
+struct buf *sample_decide(void); /* payload only */
+struct buf *sample_votes(void);
 struct buf *sample_kv_result(void);
 struct buf *sample_row(void);
 struct buf *sample_record(void);

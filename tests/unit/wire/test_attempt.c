@@ -1,0 +1,124 @@
+/* The commands, votes and items of transactions across tablets. */
+
+#include <criterion/criterion.h>
+
+#include "trilith/wire/formats.h"
+#include "wire_samples.h"
+
+static bool accepts_command(struct bytes payload)
+{
+    struct command command;
+    return command_decode(payload, &command) == TL_OK;
+}
+
+static bool accepts_decide(struct bytes value)
+{
+    return attempt_command_is_valid(&(struct command){.type = COMMAND_DECIDE, .value = value});
+}
+
+static bool accepts_step(struct command command, struct attempt_step step)
+{
+    struct buf *value = attempt_step_encode(command.type, &step);
+    command.value = buf_bytes(value);
+    bool is_valid = attempt_command_is_valid(&command);
+    buf_release(value);
+    return is_valid;
+}
+
+Test(attempt, a_decide_has_the_documented_bytes)
+{
+    struct buf *payload = sample_decide();
+    struct command command;
+    cr_assert_eq(command_decode(buf_bytes(payload), &command), TL_OK);
+    cr_assert_eq(command_formats(buf_bytes(payload)), FORMATS_ATTEMPTS);
+    assert_is_format_example("decide", command.value);
+    assert_refuses_prefixes(command.value, accepts_decide);
+    assert_refuses_one_byte_more(command.value, accepts_decide);
+    assert_refuses_prefixes(buf_bytes(payload), accepts_command);
+    buf_release(payload);
+}
+
+Test(attempt, a_verdict_must_fit_its_part)
+{
+    struct buf *payload = sample_decide();
+    struct command command;
+    cr_assert_eq(command_decode(buf_bytes(payload), &command), TL_OK);
+    struct attempt_step steps[6];
+    for (size_t i = 0; i < TL_COUNT_OF(steps); i++) steps[i] = attempt_step_of(&command);
+    steps[1].verdicts[TXN_THEN].positions.count = 0;
+    steps[2].verdicts[TXN_THEN].writers = 1; /* group 0 */
+    steps[3].verdicts[TXN_THEN].effect_bytes = TXN_EFFECT_BYTES_MAX + 1;
+    steps[4].verdicts[TXN_ELSE].status = KV_LOCKED;
+    steps[5].id.start_us = ATTEMPT_START_LIMIT;
+    for (size_t i = 0; i < TL_COUNT_OF(steps); i++)
+        cr_assert_eq(accepts_step(command, steps[i]), i == 0, "step %zu", i);
+    buf_release(payload);
+}
+
+Test(attempt, a_prepare_needs_a_home_and_a_plain_part)
+{
+    struct buf *plain = sample_txn(), *compound = sample_compound_txn();
+    const struct command prepare = {.type = COMMAND_PREPARE};
+    struct attempt_step step = {.part = buf_bytes(plain)};
+    for (step.home = 0; step.home <= TABLETS_COUNT + 1; step.home++)
+        cr_assert_eq(accepts_step(prepare, step), step.home >= 1 && step.home <= TABLETS_COUNT);
+    cr_assert_not(
+        accepts_step(prepare, (struct attempt_step){.home = 2, .part = buf_bytes(compound)}));
+    buf_release(plain);
+    buf_release(compound);
+}
+
+Test(attempt, exactly_the_committing_finishes_are_timed)
+{
+    for (enum attempt_outcome outcome = ATTEMPT_THEN; outcome <= ATTEMPT_ABORTED; outcome++) {
+        for (int is_timed = 0; is_timed < 2; is_timed++) {
+            const struct command finish = {.type = COMMAND_FINISH, .is_timed = is_timed};
+            cr_assert_eq(accepts_step(finish, (struct attempt_step){.outcome = outcome}),
+                         is_timed == (outcome != ATTEMPT_ABORTED));
+        }
+    }
+}
+
+static bool accepts_votes(struct bytes source)
+{
+    struct vote votes[TXN_BRANCHES_COUNT];
+    return votes_decode(source, votes);
+}
+
+Test(attempt, truncated_votes_are_refused)
+{
+    struct buf *votes = sample_votes();
+    cr_assert(accepts_votes(buf_bytes(votes)));
+    assert_refuses_prefixes(buf_bytes(votes), accepts_votes);
+    assert_refuses_one_byte_more(buf_bytes(votes), accepts_votes);
+    buf_release(votes);
+}
+
+static const struct attempt_id item_id = {.start_us = 5, .nonce = 7};
+
+static bool accepts_intent(struct bytes value)
+{
+    uint8_t space[ATTEMPT_KEY_BYTES];
+    struct attempt_item item;
+    return attempt_item_decode(attempt_key_make(ENV_KEY_INTENT, item_id, space), value, &item) ==
+           TL_OK;
+}
+
+Test(attempt, checksums_cover_an_intent_and_its_key)
+{
+    struct buf *part = sample_txn();
+    const struct attempt_item intent = {
+        .kind = ENV_KEY_INTENT, .id = item_id, .home = 3, .index = 9, .part = buf_bytes(part)};
+    struct buf *value = buf_create(attempt_item_bytes(&intent));
+    attempt_item_encode(&intent, value->data);
+    value->count = (uint32_t)attempt_item_bytes(&intent);
+    cr_assert(accepts_intent(buf_bytes(value)));
+    assert_refuses_prefixes(buf_bytes(value), accepts_intent);
+    assert_refuses_bit_flips(buf_bytes(value), accepts_intent);
+    uint8_t space[ATTEMPT_KEY_BYTES];
+    struct bytes other_key = attempt_key_make(ENV_KEY_INTENT, (struct attempt_id){5, 6}, space);
+    struct attempt_item item;
+    cr_assert_eq(attempt_item_decode(other_key, buf_bytes(value), &item), TL_ERR_CORRUPT);
+    buf_release(value);
+    buf_release(part);
+}
