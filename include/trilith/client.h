@@ -258,7 +258,7 @@ struct trilith_scan_options {
     bool has_content_types;
     uint32_t group;          /* the only tablet to scan; 0 for all tablets */
     const char *consistency; /* NULL for a linearizable read */
-    /* The position at which to read, as for trilith_get_at(), or NULL. It excludes `consistency`. */
+    /* The position to read at, as for trilith_get_at(), or NULL; excludes `consistency`. */
     const char *at;
 };
 /* Reads one page, which trilith_scan_result() decodes. A page may have fewer items than the limit,

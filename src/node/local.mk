@@ -3,8 +3,8 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/cluster/change.c src/node/cluster/follow.c src/node/cluster/joiner.c \
     src/node/cluster/members.c src/node/cluster/readiness.c src/node/cluster/replicas.c \
     src/node/cluster/spare.c src/node/events.c src/node/fetch/fetch.c src/node/fetch/past.c \
-    src/node/fetch/view.c src/node/fetch/watch.c \
-    src/node/host/core.c src/node/host/host.c src/node/host/log_batch.c \
+    src/node/fetch/view.c src/node/fetch/watch.c src/node/host/core.c \
+    src/node/host/host.c src/node/host/log_batch.c \
     src/node/host/prefetch.c src/node/leadership/leader.c src/node/leadership/transfer.c \
     src/node/open.c src/node/outbox/outbox.c src/node/peers/clocks.c src/node/peers/digests.c \
     src/node/peers/disk_state.c src/node/peers/formats.c src/node/peers/reports.c \

@@ -14,6 +14,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/clocks.c tests/sim/deposal.c 
     tests/sim/mirror_log.h tests/lib/tmpdir.c tests/lib/tmpdir.h tests/sim/workload.c \
     src/store/memtable/arena.c src/store/memtable/arena.h src/store/memtable/memtable.c \
     src/store/memtable/memtable_internal.h src/store/view/kv_table.c src/store/log/outbox.c \
+    src/store/view/revision_scan.c \
     src/store/view/scan.c src/store/table/snapshot_cut.c src/store/table/snapshot_stage.c \
     src/store/table/spool.h src/store/table/table_builder.h src/store/table/table_sums.c \
     src/store/memtable/history.c src/store/table/history_table.c src/store/table/history_table.h \

@@ -269,6 +269,7 @@ void tablets_maybe_read_past(const struct sim *sim, const struct sim_node *node,
     uint64_t age = judgement->attempt / 4 % 32; /* in entries */
     if (judgement->attempt % 4 != 0 || model->steps_count <= age) return;
     if (node_formats(node->node) < FORMATS_READ_AT) return;
+    if (sim->has_probed) return; /* a probe must succeed, even if the history is short */
     judgement->is_past = fetch->is_at = true;
     judgement->applied = model->steps_count - age;
     judgement->floor = judgement->causal_token_us = 0;
@@ -299,6 +300,7 @@ void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err
     sim->result->counters.reads_of_past += judgement->is_past;
     if (err == TL_ERR_NOT_FOUND) {
         judgement->is_absent = !judgement->is_past;
+        judgement->keys_count = 1; /* a fetch reads only the first key */
         return;
     }
     if (!judgement->is_past) judgement->applied = result->applied;

@@ -37,7 +37,7 @@ def test_help():
         own = offline(verb, "--help")
         assert own == offline("help", verb) and f"\n  {verb} " in own, own
         assert max(map(len, (text + own).splitlines())) < 80, own
-    assert options_of(offline("get", "--help")) == {"--consistency"}
+    assert options_of(offline("get", "--help")) == {"--consistency", "--at"}
     assert offline("--help", "put", "k") == offline("put", "--help")
     assert options_of(offline("log", "--help")) == {"--group", "--from", "--limit", "--cluster"}
     assert options_of(offline("log", "verify", "--help")) == options_of(offline("help", "log", "verify")) == {"--group", "--cluster"}

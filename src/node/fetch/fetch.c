@@ -627,7 +627,7 @@ static void execute_events(struct node *node, struct node_fetch *fetch, uint64_t
 static bool is_ahead(const struct node *node, const struct node_fetch *fetch)
 {
     return fetch->fetch.is_at && fetch->has_read_index && node_read_is_valid(node, &fetch->read) &&
-           node_applied_revision(node, fetch->fetch.group) < fetch->fetch.position;
+           node_find_group(node, fetch->fetch.group)->state.group.revision < fetch->fetch.position;
 }
 
 static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t limit_ns)

@@ -28,7 +28,7 @@ void node_fetches_close(struct node *node);
  * its replica is healthy, and has applied all revisions that the fetch has seen. */
 bool past_read_is_possible(const struct node_group *group, const struct node_fetch *fetch);
 /* Executes a step of a fetch with is_at in a view of the group, and appends the rows to `rows`.
- * *out_is_last is set if the range has no further rows. Returns TL_ERR_NOT_FOUND if there is no such
+ * *out_is_last is set if the range has no further rows. Returns TL_ERR_NOT_FOUND for an absent
  * row, TL_ERR_FULL if NODE_UNDO_BYTES_MAX is exceeded, and the errors of revision_scan_run(). */
 TL_MUST_CHECK enum tl_err past_read_step(struct node_group *group, struct node_fetch *fetch,
                                          struct view_reader *reader, uint64_t limit_ns,
@@ -48,7 +48,8 @@ void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetc
 /* Reads the rows for a read request until node_monotonic_ns() reaches limit_ns. If *out_is_done is
  * false, the next call continues after the last key read. The result is valid until the next call.
  * Returns TL_ERR_NOT_FOUND if there is no such row, TL_ERR_FULL if the group's LMDB table has too
- * many readers, and TL_ERR_DAMAGED if it cannot be read; that error may also stop the node. A fetch with is_at also has the errors of past_read_step(). */
+ * many readers, and TL_ERR_DAMAGED if it cannot be read; that error may also stop the node. A
+ * fetch with is_at may also return TL_ERR_COMPACTED. */
 TL_MUST_CHECK enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
                                            uint64_t limit_ns, struct fetch_result *out_result,
                                            bool *out_is_done);

@@ -135,8 +135,8 @@ static void page_init(struct scan_page *page, const struct node_fetch *fetch)
     };
 }
 
-/* Returns whether the fetch counts all present rows. That needs no scan, because the replica maintains the
- * total. */
+/* Returns whether the fetch counts all present rows. That needs no scan, because the replica
+ * maintains the total. */
 static bool is_count_of_all(const struct node_fetch *fetch)
 {
     const struct scan_range range = range_of(fetch);

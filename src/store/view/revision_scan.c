@@ -4,8 +4,8 @@
  * if and only if an event has changed it since the scan's revision.
  *
  * The window is the whole range until the undo set becomes too large. Then the far half of the undo
- * set is dropped, and the window ends at the first dropped key. The next window begins with an empty
- * undo set.
+ * set is dropped, and the window ends at the first dropped key. The next window begins with an
+ * empty undo set.
  *
  * A scan of a single key reads no events if the key's row is old enough, and otherwise stops at the
  * key's first event.

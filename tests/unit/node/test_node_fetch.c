@@ -839,7 +839,8 @@ Test(node_fetch, a_read_of_a_past_revision_continues_in_later_turns)
     cr_assert_eq(query.result.rows_count, 200);
 
     cr_assert_eq(start(&query, site, count, 5 * CLUSTER_S), TL_OK);
-    while (site->node->fetches.undo_bytes == 0) cr_assert(cluster_step(cluster));
+    node_turn(site->node);
+    cr_assert_gt(site->node->fetches.undo_bytes, 0);
     node_fetch_cancel(site->node, &query.fetch);
     cr_assert_eq(site->node->fetches.undo_bytes, 0);
     site->node->fetches.undo_bytes = NODE_UNDO_BYTES_MAX; /* as if other reads held it */

@@ -56,7 +56,7 @@ Test(fetch, at_a_revision_is_read_back)
         bool is_accepted = fetch_decode(payload_of(frame), &fetch) == TL_OK;
         cr_assert_eq(is_accepted, kind != FETCH_RECORD);
         cr_assert(!is_accepted || (fetch.is_at && fetch.position == 77));
-        assert_refuses_prefixes(payload_of(frame), accepts_fetch);
+        if (is_accepted) assert_refuses_prefixes(payload_of(frame), accepts_fetch);
         buf_release(frame);
     }
 }
