@@ -117,7 +117,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -198,7 +197,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -327,6 +325,12 @@ paths:
       summary: Grants a lease
       parameters:
         - {name: ttl, in: query, required: true, schema: {$ref: '#/components/schemas/QueryTtl'}}
+        - name: tag
+          in: query
+          description: >-
+            The tag of the lease's keys, without its braces. A cluster with shards requires it, and returns 400 sharded for a key of
+            another tablet.
+          schema: {type: string, pattern: '^[^}]+$', maxLength: 478}
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
       responses:
@@ -349,7 +353,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -392,7 +395,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
     post:
       tags: [leases]
@@ -421,7 +423,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -452,7 +453,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -518,7 +518,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}

@@ -166,7 +166,7 @@ static enum tl_err grant(struct kv_apply *apply, const struct command *command,
                          struct kv_result *result)
 {
     struct kv_lease old;
-    uint64_t id = LEASE_ID_FIRST + (apply->group.chain_hash.low & LEASE_ID_MASK);
+    uint64_t id = lease_id_make((uint32_t)command->by, apply->group.chain_hash.low);
     if (command->lease != 0) id = command->lease;
     result->status = KV_CONDITION_FAILED;
     for (;; id++) {

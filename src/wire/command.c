@@ -4,6 +4,7 @@
 
 #include "trilith/wire/formats.h"
 #include "trilith/wire/restore.h"
+#include "trilith/wire/tablet.h"
 #include "trilith/wire/txn.h"
 
 #define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
@@ -161,6 +162,8 @@ static bool body_is_valid(const struct command *command)
     switch (command->type) {
     case COMMAND_TXN:
         return txn_is_valid(command);
+    case COMMAND_GRANT:
+        return (uint64_t)command->by <= (command->is_extended ? 0 : TABLETS_COUNT);
     case COMMAND_RENEW:
         return leases_ascend(command);
     case COMMAND_MARK:
@@ -326,6 +329,7 @@ uint32_t command_required_formats(const struct command *command)
     if (command->sequence != 0 || command->has_records) return FORMATS_SESSIONS;
     if (command->type == COMMAND_SEAL && command->value.count == SEAL_BYTES_MAX)
         return FORMATS_SEAL_TIME;
+    if (command->type == COMMAND_GRANT && command->by != 0) return FORMATS_LEASE_TAGS;
     if (is_renew_list(command)) return FORMATS_RENEW_LIST;
     if (command->is_compound) return FORMATS_COMPOUND;
     if (command->is_extended) return FORMATS_ETCD;
@@ -343,6 +347,7 @@ uint32_t command_formats(struct bytes payload)
     if ((payload.data[FLAGS_AT] & (FLAG_SEQUENCE | FLAG_RECORDS)) != 0) return FORMATS_SESSIONS;
     if (type == COMMAND_SEAL && payload.count == HEAD_BYTES + SEAL_BYTES_MAX)
         return FORMATS_SEAL_TIME;
+    if (type == COMMAND_GRANT && get_u64(payload.data + BY_AT) != 0) return FORMATS_LEASE_TAGS;
     if (type == COMMAND_RENEW && get_u32(payload.data + VALUE_BYTES_AT) > 0)
         return FORMATS_RENEW_LIST;
     if ((payload.data[FLAGS_AT] & FLAG_COMPOUND) != 0) return FORMATS_COMPOUND;

@@ -2,6 +2,8 @@
 
 #include "trilith/wire/fetch.h"
 
+#include "trilith/wire/lease.h"
+
 #define FLAG_REVERSE 1u
 #define FLAG_NO_VALUES 2u
 #define FLAG_PREVIOUS 4u
@@ -12,7 +14,10 @@
 #define REPLY_FLAG_LAST 1u
 #define REPLY_FLAG_RECORD 2u
 #define REPLY_FLAG_EVENTS 4u
+#define REPLY_FLAG_LEASE 8u
 
+_Static_assert(LEASE_PAGE_BYTES_MAX <= FETCH_RESULT_BYTES_MAX,
+               "a result holds any page of a lease");
 _Static_assert(REPLY_HEAD_BYTES + FETCH_RESULT_BYTES_MAX <= FRAME_PAYLOAD_BYTES_MAX,
                "a frame holds any result");
 _Static_assert(EVENT_REVISION_BYTES_MAX + 1024u * 1024u <= FRAME_PAYLOAD_BYTES_MAX,
@@ -115,6 +120,9 @@ struct buf *fetch_encode(const struct fetch *fetch)
         write_key(frame, fetch->start);
         write_key(frame, fetch->end);
         write_u64(frame, fetch->position);
+    } else if (fetch->kind == FETCH_LEASE) {
+        write_u64(frame, fetch->lease);
+        write_key(frame, fetch->after);
     } else if (!has_range) {
         write_key(frame, fetch->key);
     } else {
@@ -142,6 +150,8 @@ static bool is_of_kind(const struct fetch *fetch, uint8_t flags)
         return flags == 0 && fetch->rows_max == 0 && fetch->key.count > 0;
     case FETCH_RECORD:
         return flags == 0 && fetch->rows_max == 0 && fetch->key.count == HASH_BYTES;
+    case FETCH_LEASE:
+        return flags == 0 && fetch->rows_max == 0 && fetch->lease != 0;
     case FETCH_PAGE:
         return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES | FLAG_NO_LARGE_VALUES)) == 0 &&
                fetch->rows_max > 0;
@@ -164,7 +174,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     uint8_t flags = read_u8(&reader);
     uint16_t zero_18 = read_u16(&reader);
     fetch.rows_max = read_u32(&reader);
-    if (reader.failed || kind < FETCH_ROW || kind > FETCH_EVENTS || zero_18 != 0) {
+    if (reader.failed || kind < FETCH_ROW || kind > FETCH_LEASE || zero_18 != 0) {
         return TL_ERR_INVALID;
     }
     fetch.kind = (enum fetch_kind)kind;
@@ -172,6 +182,9 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
         fetch.start = read_key(&reader);
         fetch.end = read_key(&reader);
         fetch.position = read_u64(&reader);
+    } else if (fetch.kind == FETCH_LEASE) {
+        fetch.lease = read_u64(&reader);
+        fetch.after = read_key(&reader);
     } else if (!fetch_has_range(&fetch)) {
         fetch.key = read_key(&reader);
     } else {
@@ -224,7 +237,8 @@ struct buf *fetch_reply_encode(const struct fetch_reply *reply)
     write_u32(frame, (uint32_t)reply->err);
     write_u32(frame, (result->is_last ? REPLY_FLAG_LAST : 0) |
                          (result->has_record ? REPLY_FLAG_RECORD : 0) |
-                         (result->has_events ? REPLY_FLAG_EVENTS : 0));
+                         (result->has_events ? REPLY_FLAG_EVENTS : 0) |
+                         (result->has_lease ? REPLY_FLAG_LEASE : 0));
     write_u64(frame, result->applied);
     write_u64(frame, result->revision);
     write_u64(frame, result->time_us);
@@ -240,6 +254,8 @@ static bool rows_are_valid(const struct fetch_result *result)
     if (result->has_events) {
         return result->rows_count == 0 && events_are_valid(result->rows, 0, result->revision);
     }
+    struct lease_page page;
+    if (result->has_lease) return result->rows_count == 0 && lease_page_decode(result->rows, &page);
     struct reader reader = reader_make(result->rows);
     struct bytes key, content_type, value;
     struct row_header header;
@@ -253,7 +269,7 @@ static bool rows_are_valid(const struct fetch_result *result)
 static bool lacks_rows(const struct fetch_result *result, bool has_position)
 {
     bool is_position_zero = result->applied == 0 && result->revision == 0 && result->time_us == 0;
-    return !result->is_last && !result->has_record && !result->has_events &&
+    return !result->is_last && !result->has_record && !result->has_events && !result->has_lease &&
            result->rows_count == 0 && result->rows.count == 0 && (has_position || is_position_zero);
 }
 
@@ -267,13 +283,15 @@ enum tl_err fetch_reply_decode(struct bytes payload, struct fetch_reply *out_rep
     result->is_last = flags == REPLY_FLAG_LAST;
     result->has_record = flags == REPLY_FLAG_RECORD;
     result->has_events = flags == REPLY_FLAG_EVENTS;
+    result->has_lease = flags == REPLY_FLAG_LEASE;
     result->applied = read_u64(&reader);
     result->revision = read_u64(&reader);
     result->time_us = read_u64(&reader);
     result->rows_count = read_u64(&reader);
     if (result->has_record) read_record(&reader, &result->record);
     result->rows = read_bytes(&reader, reader_left(&reader));
-    if (reader.failed || (flags > REPLY_FLAG_RECORD && !result->has_events)) return TL_ERR_INVALID;
+    if (reader.failed || (flags > REPLY_FLAG_RECORD && !result->has_events && !result->has_lease))
+        return TL_ERR_INVALID;
     bool is_valid = reply.err == TL_OK ? rows_are_valid(result)
                                        : lacks_rows(result, fetch_has_result(reply.err));
     if (!is_valid) return TL_ERR_INVALID;
@@ -295,7 +313,10 @@ bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *resul
     bool has_rows = result->rows.count > 0;
     if (result->has_record != (fetch->kind == FETCH_RECORD)) return false;
     if (result->has_events != (fetch->kind == FETCH_EVENTS)) return false;
+    if (result->has_lease != (fetch->kind == FETCH_LEASE)) return false;
     switch (fetch->kind) {
+    case FETCH_LEASE:
+        return true; /* fetch_reply_decode() has checked the page */
     case FETCH_ROW:
         return result->rows_count == 1 && is_row_of(fetch->key, result->rows);
     case FETCH_PAGE:

@@ -2,6 +2,8 @@
 
 #include "trilith/wire/lease.h"
 
+#include "trilith/wire/tablet.h"
+
 #define US_PER_S 1000000u
 #define DRIFT_SHARE 64u
 #define DEADLINE_AT_SUBJECT 9u /* offset, in a deadline's key, of the key of the row or lease */
@@ -12,6 +14,12 @@
 #define AT_FLAGS 32u
 #define FLAG_REVOKED 1u
 
+#define TAGGED_ID_FIRST (LEASE_ID_FIRST + LEASE_ID_FIRST / 2)
+#define TABLET_IDS (UINT64_C(1) << 46) /* the number of ids that name one tablet */
+#define PAGE_AT_MORE 16u
+
+_Static_assert(TAGGED_ID_FIRST + (TABLETS_COUNT + 1) * TABLET_IDS <= 2 * LEASE_ID_FIRST,
+               "the ids of all tablets are generated ids");
 _Static_assert(DEADLINE_AT_SUBJECT + 1 + KEY_BYTES_MAX == ENV_KEY_BYTES_MAX, "the longest env key");
 
 uint64_t deadline_of_ttl(uint64_t now_us, uint64_t ttl_s)
@@ -92,6 +100,20 @@ struct bytes expiry_key_make(struct expiry expiry, struct bytes key,
 
 /* ---- leases ---- */
 
+/* The hash chooses an id in the first half of a range, so the search stays in that range. */
+uint64_t lease_id_make(uint32_t tablet, uint64_t hash)
+{
+    TL_ASSERT(tablet <= TABLETS_COUNT);
+    if (tablet == 0) return LEASE_ID_FIRST + hash % (LEASE_ID_FIRST / 2);
+    return TAGGED_ID_FIRST + tablet * TABLET_IDS + hash % (TABLET_IDS / 2);
+}
+
+uint32_t lease_id_tablet(uint64_t id)
+{
+    uint64_t tablet = id >= TAGGED_ID_FIRST ? (id - TAGGED_ID_FIRST) / TABLET_IDS : 0;
+    return tablet <= TABLETS_COUNT ? (uint32_t)tablet : 0;
+}
+
 struct bytes lease_encode(const struct lease *lease, uint8_t out_space[LEASE_BYTES_MAX])
 {
     TL_ASSERT(lease->owner.count <= LEASE_OWNER_BYTES_MAX);
@@ -127,4 +149,40 @@ enum tl_err lease_decode(struct bytes env_key, struct bytes value, struct lease 
         return TL_ERR_CORRUPT;
     *out_lease = lease;
     return TL_OK;
+}
+
+/* ---- pages ---- */
+
+void lease_page_begin(struct buf *page, const struct lease *lease, uint64_t now_us)
+{
+    TL_ASSERT(page->count == 0);
+    write_u64(page, lease->ttl_s);
+    write_u64(page, ttl_of_deadline(now_us, lease->deadline_us));
+    write_u32(page, 0);
+    write_block(page, lease->owner);
+}
+
+void lease_page_set_more(struct buf *page)
+{
+    put_u32(page->data + PAGE_AT_MORE, 1);
+}
+
+bool lease_page_decode(struct bytes source, struct lease_page *out_page)
+{
+    *out_page = (struct lease_page){.has_more = false};
+    if (source.count == 0) return true;
+    struct reader reader = reader_make(source);
+    out_page->lease.ttl_s = read_u64(&reader);
+    out_page->remaining_s = read_u64(&reader);
+    uint32_t has_more = read_u32(&reader);
+    out_page->has_more = has_more == 1;
+    out_page->lease.owner = read_block(&reader);
+    if (reader.failed || out_page->lease.ttl_s == 0 || has_more > 1) return false;
+    out_page->keys = bytes_skip(source, source.count - reader_left(&reader));
+    uint32_t count = 0;
+    for (; reader_left(&reader) > 0 && count < LEASE_PAGE_KEYS_MAX; count++) {
+        struct bytes key = read_block(&reader);
+        if (key.count == 0 || key.count > KEY_BYTES_MAX) return false;
+    }
+    return reader_is_done(&reader) && (count > 0 || !out_page->has_more);
 }

@@ -128,13 +128,13 @@ def operations(cluster, secured, isolated):
 
     def timed(path, body=None):
         """The responses to a write with a lease."""
-        return [ask(404, path + "lease=1", body), ask(501, path + "lease=1", body, sharded)]
+        return [ask(404, path + "lease=1", body), ask(400, path + "lease=1", body, sharded)]
 
     revalidation = [ask(200, "/v1/kv/%FF4", If_None_Match='"1"'), ask(304, "/v1/kv/%FF4?consistency=local", If_None_Match="*"),
                     ask(415, "/v1/kv/stone", Content_Encoding="gzip")]
 
     def use_lease(path):
-        return [ask(400, path + "?all=1"), ask(415, path, Content_Encoding="gzip"), ask(501, path, at=sharded)]
+        return [ask(400, path + "?all=1"), ask(415, path, Content_Encoding="gzip"), ask(400, path, at=sharded)]
 
     return {
         "get /": [ask(200, "/"), ask(302, "/", Accept="text/html")],
@@ -189,7 +189,7 @@ def operations(cluster, secured, isolated):
             ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=newborn)],
         "post /v1/leases": [
             ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"), ask(400, "/v1/leases"),
-            ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"), ask(501, "/v1/leases?ttl=1", at=sharded),
+            ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"), ask(201, "/v1/leases?ttl=1&tag=a", at=sharded),
             *unable("/v1/leases?ttl=1")],
         "get /v1/leases/{lease}": [
             ask(200, f"/v1/leases/{lease}?after=a"), ask(404, "/v1/leases/1"), ask(414, "/v1/leases/1?after=" + long_key),
@@ -200,7 +200,7 @@ def operations(cluster, secured, isolated):
         "post /v1/txn": [
             ask(200, "/v1/txn", {"then": [{"op": "incr", "key": "txn/a", "ttl": 1000}, {"op": "incr", "key": "txn/b", "lease": lease}]}),
             *(ask(status, "/v1/txn", {"then": [{"op": "incr", "key": "a", "lease": "1"}]}, node)
-              for status, node in ((404, one), (501, sharded))),
+              for status, node in ((404, one), (400, sharded))),
             ask(200, "/v1/txn", {
                 "if": [{"key": "stone", "exists": True}, {"key": "/w==", "key_encoding": "base64", "version": 0},
                        {"key": "none", "revision": 0},

@@ -19,6 +19,7 @@ import signal
 import socket
 import threading
 import time
+import urllib.parse
 import uuid
 
 from lib.cluster import Cluster, run_trilith, wait_for
@@ -415,7 +416,7 @@ def restores(cluster):
         assert b"r/2999" not in file.read(), "the backup contains a deleted key"
     with Cluster(2, ["--replicas", "1"]) as sharded, Cluster(1) as new:
         done = run_trilith(sharded.nodes, "restore", backup)
-        assert done.returncode == 1 and b"has leases" in done.stderr and sharded.nodes[0].ready(), done
+        assert done.returncode == 1 and b"has no tag" in done.stderr and sharded.nodes[0].ready(), done
         [node] = new.nodes
         done = run_trilith([node], "restore", backup)
         assert done.returncode == 0, done
@@ -443,8 +444,99 @@ def expiry(_):
     return f"TTLs and leases, also over {restarts} restarts of all nodes and through a backup"
 
 
+# ---- leases with shards ----
+
+def read(node, path):
+    """Repeats a GET until the node has a result."""
+    deadline = time.monotonic() + 120
+    while (response := node.request("GET", path)).status >= 500:
+        assert time.monotonic() < deadline, response
+        time.sleep(0.02)
+    return response
+
+
+def tagged_lease(cluster, tag, keys_count, ttl=1000):
+    lease = write(cluster, "POST", f"/v1/leases?ttl={ttl}&tag={tag}")["lease"]
+    assert int(float(lease)) == int(lease)
+    put_many(cluster, (f"{{{tag}}}{n:04}" for n in range(keys_count)), lease=lease)
+    return lease
+
+
+def expect_leases(cluster, leases):
+    """Checks the leases, a dict of (id, number of keys) by tag, on every node."""
+    for node, (tag, (lease, keys_count)) in itertools.product(cluster.nodes, leases.items()):
+        page = read(node, f"/v1/leases/{lease}").json()
+        keys = page["keys"]
+        if page["next"]:
+            page = read(node, f"/v1/leases/{lease}?after={urllib.parse.quote(page['next'])}").json()
+            keys += page["keys"]
+        assert keys == [{"key": f"{{{tag}}}{n:04}"} for n in range(keys_count)], (tag, len(keys))
+        assert page["next"] is None and page["ttl"] == 1000 and 500 < page["remaining"] <= 1000, page
+
+
+def save(cluster):
+    backup = os.path.join(cluster.dir, "backup")
+    done = run_trilith(cluster.nodes, "backup", "-", env={**os.environ, **cluster.env})
+    assert done.returncode == 0, done
+    with open(backup, "wb") as file:
+        file.write(done.stdout)
+    return backup, done.stdout
+
+
+def restore_leases(source, target, leases):
+    done = run_trilith(target.nodes, "restore", save(source)[0])
+    assert done.returncode == 0, done
+    expect_leases(target, leases)
+
+
+def check_owners(cluster):
+    token = write(cluster, "POST", "/v1/tokens", '{"name":"shop","write":["{shop}"]}')["token"]
+    shop, foreign = {"Authorization": f"Bearer {token}"}, tagged_lease(cluster, "shop", 0)
+    for node in cluster.nodes:
+        own = node.request("POST", "/v1/leases?ttl=1000&tag=shop", headers=shop).json()["lease"]
+        for (lease, status), method in itertools.product(((foreign, 403), (own, 200)), ("GET", "POST", "DELETE")):
+            assert node.request(method, f"/v1/leases/{lease}", headers=shop).status == status
+        assert read(node, f"/v1/leases/{own}").json()["error"]["code"] == "no_lease"
+
+
+def leases_with_shards(_):
+    # With one replica of each tablet, one of the two nodes has none of a lease.
+    with Cluster(2, ["--replicas", "1"], secured=True) as first, Cluster(1) as plain, Cluster(2, ["--replicas", "1"]) as second:
+        for node in first.nodes + plain.nodes + second.nodes:
+            node.patience = 30
+        leases = {f"w{n}": (tagged_lease(first, f"w{n}", keys_count), keys_count) for n, keys_count in enumerate((0, 1, 2, 3, 1001))}
+        expect_leases(first, leases)
+        check_owners(first)
+        restore_leases(first, plain, leases)
+        brief = tagged_lease(first, "brief", 0, ttl=1)
+        wait_for(lambda: read(first.nodes[0], f"/v1/leases/{brief}").status == 404, 30, "a lease to expire")
+
+        # A cluster without shards accepts the tag, and also a key without it.
+        leases["plain"] = (lease := tagged_lease(plain, "plain", 2), 2)
+        write(plain, "PUT", f"/v1/kv/stray?lease={lease}", "")
+        backup, content = save(plain)
+        done = run_trilith(second.nodes, "restore", backup)
+        assert done.returncode == 1 and f"lease {lease} has a key without its tag".encode() in done.stderr, done
+        with Cluster(1, ["--replicas", "1"]) as third:
+            done = run_trilith(third.nodes, "restore", "-", input=content)
+            assert done.returncode == 1 and b"has a key without its tag" in done.stderr, done
+        write(plain, "DELETE", "/v1/kv/stray")
+        restore_leases(plain, second, leases)
+
+        # The removal of a node moves its tablets.
+        done = run_trilith(second.nodes[:1], "members", "remove", second.nodes[1].address, timeout=300)
+        assert done.returncode == 0, done
+        wait_for(lambda: len(read(second.nodes[0], "/v1/cluster").json()["members"]) == 1, 60, "the end of the removal")
+        second.nodes.pop().kill()
+        expect_leases(second, leases)
+        write(second, "PUT", "/v1/kv/%7Bw1%7Dlate", "")
+        write(second, "POST", f"/v1/kv/%7Bw1%7Dlate?op=touch&lease={leases['w1'][0]}")
+        assert [write(second, "DELETE", f"/v1/leases/{lease}")["deleted"] for lease, _ in leases.values()] == [0, 2, 2, 3, 1001, 2]
+    return "leases on nodes with and without their tablet, through restores into both kinds of cluster, and after a move"
+
+
 def main():
-    parts = {part.__name__: part for part in (changes, changes_with_shards, limits, idle_ranges, ends, expiry)}
+    parts = {part.__name__: part for part in (changes, changes_with_shards, limits, idle_ranges, ends, expiry, leases_with_shards)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--changes", type=int, default=100000)
     parser.add_argument("--seed", type=int, default=int(time.time()))

@@ -52,6 +52,12 @@ bool scan_range_is_all(const struct scan_range *range);
 /* Reads a lease, even if it has ended. Errors are those of view_get(). */
 TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id,
                                          struct lease *out_lease, struct tl_fault *out_fault);
+/* Writes a page (lease.h) with the lease's keys after `after` to `page`, an empty buf with a
+ * capacity of LEASE_PAGE_BYTES_MAX. The buf stays empty if the lease is unknown or has ended.
+ * Errors are those of view_walk(). */
+TL_MUST_CHECK enum tl_err scan_lease_page(struct view_reader *reader, uint64_t id,
+                                          struct bytes after, uint64_t lease_time_us,
+                                          struct buf *page, struct tl_fault *out_fault);
 /* Sets header->ttl_s of a row that was read from the view. */
 TL_MUST_CHECK enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
                                         struct row_header *header, struct tl_fault *out_fault);

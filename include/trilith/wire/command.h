@@ -43,7 +43,8 @@ enum command_type {
     COMMAND_SEAL = 10,
     /* The following commands need FORMATS_WATCH. Only COMMAND_TOUCH can have a condition. */
     COMMAND_TOUCH = 11, /* new ttl_s or lease for an existing key, without a new revision */
-    /* creation of a lease with ttl_s; if is_extended, `lease` may give its id */
+    /* Creation of a lease with ttl_s. If is_extended, `lease` may give its id. Otherwise `by` may
+     * be the tablet of the lease's tag, which needs FORMATS_LEASE_TAGS. */
     COMMAND_GRANT = 12,
     /* Restart of the time to live of `lease`. If that is 0, `value` has the ascending ids of up to
      * RENEW_LEASES_MAX leases as u64, which needs FORMATS_RENEW_LIST. */
@@ -75,8 +76,9 @@ struct command {
     /* the request's Trilith-Sequence, if the key names a session; 0 for a plain key or no key */
     uint64_t sequence;
     struct hash128 fingerprint; /* command_fingerprint(); set by command_encode() */
-    int64_t by;      /* the increment (INCR), format version (MARK) or revision (COMPACT) */
-    uint64_t origin; /* raft_id of the node that received the request */
+    int64_t
+        by; /* the increment (INCR), format version (MARK), revision (COMPACT) or tablet (GRANT) */
+    uint64_t origin;          /* raft_id of the node that received the request */
     uint64_t causal_token_us; /* the latest entry time that the client has seen; 0 if none */
     uint32_t value_bytes_max; /* the receiving node's size limit for a value after an append */
     /* Limit of the number of idempotency records: at least the receiving node's

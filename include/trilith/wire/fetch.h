@@ -21,6 +21,7 @@ enum fetch_kind {
     /* The events for the keys in [start, end) after the revision `position`, which is below the
      * group's revision. This kind is not linearizable. */
     FETCH_EVENTS = 5,
+    FETCH_LEASE = 6, /* a page of `lease` with the keys after `after`; needs FORMATS_LEASE_TAGS */
 };
 
 /* A read request for another node. The keys and bounds are user keys of at most KEY_BYTES_MAX
@@ -44,7 +45,8 @@ struct fetch {
     /* Arguments of FETCH_EVENTS, which also uses start, end and has_no_values. */
     uint64_t position;
     bool has_previous;
-    bool is_probe; /* true to check only that the history contains the next revision */
+    bool is_probe;  /* true to check only that the history contains the next revision */
+    uint64_t lease; /* the id for FETCH_LEASE; not 0 */
 };
 
 struct fetch fetch_of_events(raft_group group, const struct event_filter *filter,
@@ -84,6 +86,7 @@ struct fetch_result {
     /* True for FETCH_EVENTS: `rows` contains events, and `revision` is the last revision
      * examined. */
     bool has_events;
+    bool has_lease;  /* true for FETCH_LEASE: `rows` is a page for lease_page_decode() */
     bool has_record; /* true for FETCH_RECORD: `record` is valid */
     struct fetch_record record;
 };

@@ -20,6 +20,7 @@
 #define FORMATS_TOKEN_TIMES 5u /* tokens with a creation time, an expiry or earlier texts */
 #define FORMATS_DELETIONS 5u   /* the history of deletions in the table */
 #define FORMATS_SEAL_TIME 5u   /* a seal with the time of its backup (restore.h) */
+#define FORMATS_LEASE_TAGS 5u  /* leases with a tag (lease.h), and their fetches (fetch.h) */
 #define FORMATS_RENEW_LIST 5u  /* a renewal of several leases (command.h) */
 #define FORMATS_COMPOUND 5u    /* compound transactions (command.h) */
 #define FORMATS_NEWEST FORMATS_SESSIONS

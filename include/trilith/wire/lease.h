@@ -55,10 +55,15 @@ struct bytes expiry_key_make(struct expiry expiry, struct bytes key,
 
 /* ---- leases ---- */
 
-/* A generated lease id is the first unused id at or above LEASE_ID_FIRST + (entry hash &
- * LEASE_ID_MASK). */
+/* Generated lease ids are in [LEASE_ID_FIRST, 2 * LEASE_ID_FIRST), so a double represents them
+ * exactly. The upper half of that range is for leases with a tag, whose ids name their tablets. */
 #define LEASE_ID_FIRST (UINT64_C(1) << 52)
-#define LEASE_ID_MASK ((UINT64_C(1) << 51) - 1)
+
+/* Returns the id at which a grant begins to search for an unused id. `tablet` is that of the
+ * lease's tag, or 0 without a tag. */
+uint64_t lease_id_make(uint32_t tablet, uint64_t hash);
+/* Returns the tablet that any id names, or 0 if it is not the id of a lease with a tag. */
+uint32_t lease_id_tablet(uint64_t id);
 
 static inline bool lease_id_is_generated(uint64_t id)
 {
@@ -87,5 +92,25 @@ static inline bool lease_is_owned_by(const struct lease *lease, struct bytes nam
 {
     return lease->owner.count == 0 || bytes_equal(lease->owner, name);
 }
+
+/* ---- pages: a lease with some of its keys, as the result of a read ---- */
+
+#define LEASE_PAGE_KEYS_MAX 1000u
+#define LEASE_PAGE_BYTES_MAX \
+    (24u + LEASE_OWNER_BYTES_MAX + LEASE_PAGE_KEYS_MAX * (4u + KEY_BYTES_MAX))
+
+struct lease_page {
+    struct lease lease; /* only ttl_s and owner; ttl_s is 0 if the lease is unknown or has ended */
+    uint64_t remaining_s;
+    bool has_more;     /* true if the lease has keys after those of the page */
+    struct bytes keys; /* the keys in their order, each for read_block() */
+};
+
+/* Begins a page in an empty buf. The caller appends the keys with write_block(). */
+void lease_page_begin(struct buf *page, const struct lease *lease, uint64_t now_us);
+void lease_page_set_more(struct buf *page);
+/* Decodes a page from untrusted bytes, which are empty if there is no lease. Returns false if the
+ * page is invalid. */
+bool lease_page_decode(struct bytes source, struct lease_page *out_page);
 
 #endif

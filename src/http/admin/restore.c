@@ -23,6 +23,7 @@ struct restore_step {
     raft_group group;
     struct seal seal;
     struct load_traits traits;
+    bool has_tagged_lease;  /* true if the items use a lease in a cluster with shards */
     uint32_t written_count; /* the number of data groups that have been written to */
 };
 
@@ -226,18 +227,23 @@ static void run_rows(struct exchange *exchange)
         .condition_revision = node_unwritten_revision(exchange->server->node),
         .value = exchange->request.body,
     };
-    if (node_formats(exchange->server->node) < command_required_formats(&command)) {
+    uint32_t formats = node_formats(exchange->server->node);
+    if (formats < command_required_formats(&command) ||
+        (exchange->restore_step->has_tagged_lease && formats < FORMATS_LEASE_TAGS)) {
         respond_refusal(exchange, REFUSAL_NOT_ENABLED);
         return;
     }
     exchange_write_group(exchange, exchange->restore_step->group, &command, on_loaded);
 }
 
-static bool has_lease(struct bytes env_key, struct bytes value)
+/* Returns the id of the item if it is a lease, the lease of a row, or 0. */
+static uint64_t lease_of(struct bytes env_key, struct bytes value)
 {
+    uint64_t id;
+    struct bytes key;
     struct row_header header;
-    return env_key.data[0] == ENV_KEY_LEASE ||
-           (row_decode(value, true, &header) == TL_OK && header.expiry.lease != 0);
+    if (lease_key_parse(env_key, &id, &key)) return id;
+    return row_decode(value, true, &header) == TL_OK ? header.expiry.lease : 0;
 }
 
 /* Returns what is wrong with the items in the body, or NULL. */
@@ -249,10 +255,14 @@ static const char *check_rows(struct exchange *exchange, struct restore_step *st
     struct bytes row;
     while (reason == NULL && snapshot_item_read(&reader, &env_key, &row)) {
         if (env_key.data[0] == ENV_KEY_RECORD) continue; /* Its key does not determine a group. */
-        if (step->traits.is_timed && http_is_sharded(exchange->server) && has_lease(env_key, row)) {
-            reason = "the backup has leases, so it needs a cluster without shards";
-        } else if (node_group_of_key(exchange->server->node, bytes_skip(env_key, 1)) !=
-                   step->group) {
+        bool is_checked = step->traits.is_timed && http_is_sharded(exchange->server);
+        uint64_t lease = is_checked ? lease_of(env_key, row) : 0;
+        step->has_tagged_lease |= lease != 0;
+        if (lease != 0 && lease_id_tablet(lease) != step->group) {
+            reason = "a lease has no tag, or belongs to another group";
+        } else if (env_key.data[0] == ENV_KEY_ROW &&
+                   node_group_of_key(exchange->server->node, bytes_skip(env_key, 1)) !=
+                       step->group) {
             reason = "a row belongs to another group";
         }
     }

@@ -73,6 +73,7 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
 {
     const struct request_options *options = &exchange->options;
     struct http_server *server = exchange->server;
+    exchange->group = group;
     command->sequence = options->sequence;
     if (http_has_cluster(server) &&
         node_formats(server->node) < command_required_formats(command)) {
@@ -83,7 +84,6 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
         command->caller = exchange_caller_name(exchange);
         command->is_admin = exchange_is_admin(exchange);
     }
-    exchange->group = group;
     exchange_drop_causal_token(exchange);
     command->condition = options->condition;
     command->condition_revision = options->condition_revision;

@@ -27,7 +27,11 @@ const struct failure *kv_take_flag(struct exchange *exchange, const struct query
 /* Builds a range from the three parameters prefix, start and end, in this order. */
 const struct failure *kv_take_range(const struct query_param params[3],
                                     struct scan_range *out_range);
-/* Sets the command's ttl_s, lease and is_timed. */
+/* Checks that a cluster with shards can have a lease with this id in `group`. A cluster without
+ * shards can have any id. */
+const struct failure *kv_check_lease(const struct exchange *exchange, uint64_t id,
+                                     raft_group group);
+/* Sets ttl_s, lease and is_timed of a command for exchange->key. */
 const struct failure *kv_take_expiry(struct exchange *exchange, const struct query_param *ttl,
                                      const struct query_param *lease, struct command *command);
 

@@ -2,8 +2,9 @@
 
 #include "kv.h"
 
+#include "trilith/wire/tablet.h"
+
 #define RESPONSE_BYTES 256u
-#define KEYS_MAX 1000u /* the most keys listed in one response */
 
 static struct text begin_response(struct exchange *exchange, uint64_t id)
 {
@@ -33,60 +34,82 @@ static void on_written(struct exchange *exchange, enum tl_err err, const struct 
     respond_json(exchange, is_grant ? 201 : 200, &text);
 }
 
-static void start_write(struct exchange *exchange, enum command_type type)
+/* Returns the group that has the leases whose tags are in the tablet. */
+static raft_group group_of(const struct exchange *exchange, raft_group tablet)
+{
+    return http_is_sharded(exchange->server) ? tablet : NODE_DATA_GROUP;
+}
+
+/* Starts a command for a lease. `tablet` is that of the lease's tag, or 0 without a tag. */
+static void start_write(struct exchange *exchange, enum command_type type, raft_group tablet)
 {
     struct command command = {.type = type,
                               .is_timed = true,
+                              .by = type == COMMAND_GRANT ? tablet : 0,
                               .ttl_s = exchange->lease->ttl_s,
                               .lease = exchange->lease->id};
     exchange->command_type = type;
-    exchange_write_in(exchange, NODE_DATA_GROUP, &command, on_written);
+    exchange_set_tablet(exchange, tablet, true);
+    exchange_write_in(exchange, group_of(exchange, tablet), &command, on_written);
 }
 
 /* ---- showing a lease ---- */
 
-struct key_list {
-    uint64_t id;
-    struct bytes after;
-    struct text *text;
-    uint32_t count;
-    struct bytes last;
-    bool has_more;
-};
-
-static bool on_item(void *context, struct bytes env_key, struct bytes value)
+static void add_keys(struct text *text, const struct lease_page *page)
 {
-    struct key_list *list = context;
-    uint64_t id;
-    struct bytes key;
-    if (!lease_key_parse(env_key, &id, &key) || id != list->id) return false;
-    if (value.data == NULL || bytes_equal(key, list->after)) return true;
-    list->has_more = list->count == KEYS_MAX;
-    if (list->has_more) return false;
-    text_add_string(list->text, list->count++ > 0 ? ",{" : "{");
-    item_add_key(list->text, key);
-    text_add_string(list->text, "}");
-    list->last = key;
-    return true;
+    struct reader keys = reader_make(page->keys);
+    struct bytes key = bytes_make(NULL, 0);
+    text_add_string(text, ",\"keys\":[");
+    while (reader_left(&keys) > 0) {
+        text_add_string(text, key.count > 0 ? ",{" : "{");
+        key = read_block(&keys);
+        item_add_key(text, key);
+        text_add_string(text, "}");
+    }
+    text_add_string(text, "]");
+    item_add_next(text, page->has_more ? key : bytes_make(NULL, 0));
 }
 
-static enum tl_err add_keys(struct exchange *exchange, struct view_reader *reader,
-                            struct text *text, struct tl_fault *out_fault)
+static void respond_page(struct exchange *exchange, struct bytes source)
 {
-    uint8_t space[ENV_KEY_BYTES_MAX];
-    struct key_list list = {.id = exchange->lease->id, .after = exchange->key, .text = text};
-    text_add_string(text, ",\"keys\":[");
-    enum tl_err err = view_walk(reader, lease_key_make(list.id, list.after, space), false, on_item,
-                                &list, out_fault);
-    text_add_string(text, "]");
-    item_add_next(text, list.has_more ? list.last : bytes_make(NULL, 0));
-    text_add_string(text, "}");
-    return err;
+    struct lease_page page;
+    bool is_valid = lease_page_decode(source, &page);
+    TL_ASSERT(is_valid); /* fetch_reply_decode() has checked the page of a peer */
+    if (page.lease.ttl_s == 0) {
+        respond_failure(exchange, failure_of_outcome(KV_NO_LEASE));
+        return;
+    }
+    if (!exchange_is_admin(exchange) &&
+        !lease_is_owned_by(&page.lease, exchange_caller_name(exchange))) {
+        respond_failure(exchange, failure_of_outcome(KV_NOT_OWNER));
+        return;
+    }
+    struct text text = begin_response(exchange, exchange->lease->id);
+    item_add_number(&text, ",\"ttl\":", page.lease.ttl_s);
+    item_add_number(&text, ",\"remaining\":", page.remaining_s);
+    add_keys(&text, &page);
+    text_add_string(&text, "}");
+    respond_json(exchange, 200, &text);
+}
+
+static void on_fetched(struct exchange *exchange, enum tl_err err, uint32_t at,
+                       const struct fetch_result *result)
+{
+    (void)at;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    exchange->has_position = true;
+    exchange->revision = result->revision;
+    exchange->causal_token_us = result->time_us;
+    respond_page(exchange, result->rows);
 }
 
 static void describe_lease(struct exchange *exchange, struct prefetch *prefetch)
 {
-    prefetch_add_lease(prefetch, exchange->lease->id, exchange->key, KEYS_MAX + 2, false);
+    prefetch_add_lease(prefetch, exchange->lease->id, exchange->key, LEASE_PAGE_KEYS_MAX + 2,
+                       false);
 }
 
 static void on_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
@@ -95,66 +118,82 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
         respond_failure(exchange, failure_of_err(err));
         return;
     }
-    struct lease lease;
+    struct buf *page = buf_create(LEASE_PAGE_BYTES_MAX);
     struct tl_fault fault;
-    err = scan_get_lease(reader, exchange->lease->id, &lease, &fault);
-    if (err == TL_ERR_NOT_FOUND || (err == TL_OK && lease.deadline_us == 0)) {
-        respond_failure(exchange, failure_of_outcome(KV_NO_LEASE));
-        return;
-    }
-    if (err == TL_OK && !exchange_is_admin(exchange) &&
-        !lease_is_owned_by(&lease, exchange_caller_name(exchange))) {
-        respond_failure(exchange, failure_of_outcome(KV_NOT_OWNER));
-        return;
-    }
-    struct text text = begin_response(exchange, exchange->lease->id);
+    uint64_t now_us = node_lease_time_us(exchange->server->node, NODE_DATA_GROUP);
+    err = scan_lease_page(reader, exchange->lease->id, exchange->key, now_us, page, &fault);
     if (err == TL_OK) {
-        uint64_t now_us = node_lease_time_us(exchange->server->node, NODE_DATA_GROUP);
-        item_add_number(&text, ",\"ttl\":", lease.ttl_s);
-        item_add_number(&text, ",\"remaining\":", ttl_of_deadline(now_us, lease.deadline_us));
-        err = add_keys(exchange, reader, &text, &fault);
-    }
-    if (err == TL_OK) {
-        respond_json(exchange, 200, &text);
+        respond_page(exchange, buf_bytes(page));
     } else {
         respond_failure(exchange, failure_of_err(exchange_view_failed(exchange, err, &fault)));
     }
+    buf_release(page);
+}
+
+/* Reads the lease and its keys after exchange->key. With shards the read is a fetch, which finds a
+ * replica of the tablet on this node or on another. */
+static void start_read(struct exchange *exchange, raft_group tablet)
+{
+    if (!http_is_sharded(exchange->server)) {
+        exchange_set_prefetch(exchange, describe_lease, true);
+        exchange->prefetch.is_required = true;
+        exchange_view(exchange, on_view);
+        return;
+    }
+    const struct fetch fetch = {
+        .kind = FETCH_LEASE, .group = tablet, .lease = exchange->lease->id, .after = exchange->key};
+    exchange->group = tablet;
+    exchange_set_tablet(exchange, tablet, false);
+    exchange_drop_causal_token(exchange);
+    exchange_fetch(exchange, &fetch, 1, on_fetched);
 }
 
 /* ---- parsing requests ---- */
 
 /* Parses the parts common to all lease requests, and checks the caller's rights. Responds with an
  * error and returns false if a check fails. */
-static bool take_request(struct exchange *exchange, struct query_param *param)
+static bool take_request(struct exchange *exchange, struct query_param *params, size_t params_count)
 {
     exchange->lease = exchange_alloc(exchange, sizeof *exchange->lease);
     *exchange->lease = (struct lease){.id = 0};
-    const struct failure *failure = exchange_parse_query(exchange, param, param != NULL ? 1 : 0);
+    const struct failure *failure = exchange_parse_query(exchange, params, params_count);
     if (failure == NULL) failure = exchange_take_options(exchange, NULL);
     if (failure == NULL && exchange->options.condition != CONDITION_NONE) {
         failure = failure_of_refusal(REFUSAL_NO_CONDITION);
     }
     if (failure == NULL && exchange->request.body.count > 0)
         failure = failure_of_refusal(REFUSAL_BODY);
-    if (failure == NULL && http_is_sharded(exchange->server)) {
-        failure = failure_of_refusal(REFUSAL_SHARDED);
-    }
     if (failure != NULL) respond_failure(exchange, failure);
     return failure == NULL && exchange_authorize_leases(exchange);
 }
 
+/* Returns whether a key can have the text as its tag. tablet_of_key() hashes all of such a text, as
+ * it does for that key. */
+static bool is_tag(struct bytes text)
+{
+    return text.count >= 1 && text.count <= KEY_BYTES_MAX - 2 &&
+           memchr(text.data, '}', text.count) == NULL;
+}
+
 void leases_serve(struct exchange *exchange)
 {
-    struct query_param ttl = {.name = "ttl"};
+    struct query_param params[] = {{.name = "ttl"}, {.name = "tag"}};
+    const struct query_param *ttl = &params[0], *tag = &params[1];
     if (exchange->method != METHOD_POST) {
         respond_method(exchange, "POST");
         return;
     }
-    if (!take_request(exchange, &ttl)) return;
-    if (parse_ttl(ttl.value, &exchange->lease->ttl_s)) {
-        start_write(exchange, COMMAND_GRANT);
-    } else {
+    if (!take_request(exchange, params, TL_COUNT_OF(params))) return;
+    if (!parse_ttl(ttl->value, &exchange->lease->ttl_s)) {
         respond_refusal(exchange, REFUSAL_TTL);
+    } else if (tag->is_present && !is_tag(tag->value)) {
+        respond_failure(
+            exchange,
+            exchange_wrong_param(exchange, "tag", "the text between the braces of a key's {tag}"));
+    } else if (!tag->is_present && http_is_sharded(exchange->server)) {
+        respond_refusal(exchange, REFUSAL_LEASE_TAG);
+    } else {
+        start_write(exchange, COMMAND_GRANT, tag->is_present ? tablet_of_key(tag->value) : 0);
     }
 }
 
@@ -166,17 +205,21 @@ void lease_serve(struct exchange *exchange)
         respond_method(exchange, "GET, POST, DELETE");
         return;
     }
-    if (!take_request(exchange, is_get ? &after : NULL)) return;
+    if (!take_request(exchange, &after, is_get ? 1 : 0)) return;
     exchange->key = after.value;
     if (!parse_lease(bytes_skip(exchange->path, strlen(LEASES_PREFIX)), &exchange->lease->id)) {
         respond_refusal(exchange, REFUSAL_LEASE_ID);
-    } else if (after.value.count > KEY_BYTES_MAX) {
-        respond_refusal(exchange, REFUSAL_KEY_LONG);
+        return;
+    }
+    raft_group tablet = lease_id_tablet(exchange->lease->id);
+    const struct failure *failure = kv_check_lease(exchange, exchange->lease->id, tablet);
+    if (after.value.count > KEY_BYTES_MAX) failure = failure_of_refusal(REFUSAL_KEY_LONG);
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
     } else if (is_get) {
-        exchange_set_prefetch(exchange, describe_lease, true);
-        exchange->prefetch.is_required = true;
-        exchange_view(exchange, on_view);
+        start_read(exchange, tablet);
     } else {
-        start_write(exchange, exchange->method == METHOD_POST ? COMMAND_RENEW : COMMAND_REVOKE);
+        start_write(exchange, exchange->method == METHOD_POST ? COMMAND_RENEW : COMMAND_REVOKE,
+                    tablet);
     }
 }

@@ -24,6 +24,15 @@ const struct failure *kv_take_range(const struct query_param params[3],
     return NULL;
 }
 
+const struct failure *kv_check_lease(const struct exchange *exchange, uint64_t id, raft_group group)
+{
+    if (!http_is_sharded(exchange->server)) return NULL;
+    if (lease_id_tablet(id) == 0) return failure_of_refusal(REFUSAL_LEASE_TAG);
+    if (lease_id_tablet(id) != group) return failure_of_refusal(REFUSAL_LEASE_TABLET);
+    bool is_enabled = node_formats(exchange->server->node) >= FORMATS_LEASE_TAGS;
+    return is_enabled ? NULL : failure_of_refusal(REFUSAL_NOT_ENABLED);
+}
+
 const struct failure *kv_take_expiry(struct exchange *exchange, const struct query_param *ttl,
                                      const struct query_param *lease, struct command *command)
 {
@@ -34,9 +43,8 @@ const struct failure *kv_take_expiry(struct exchange *exchange, const struct que
     if (lease->is_present && !parse_lease(lease->value, &command->lease)) {
         return failure_of_refusal(REFUSAL_LEASE_ID);
     }
-    if (lease->is_present && http_is_sharded(exchange->server)) {
-        return failure_of_refusal(REFUSAL_SHARDED);
-    }
     command->is_timed = ttl->is_present || lease->is_present;
-    return NULL;
+    if (!lease->is_present) return NULL;
+    return kv_check_lease(exchange, command->lease,
+                          node_group_of_key(exchange->server->node, exchange->key));
 }

@@ -251,21 +251,33 @@ static raft_group group_of(const struct exchange *exchange)
     return group != GROUP_NONE ? group : NODE_DATA_GROUP; /* without keys any group will do */
 }
 
-static bool has_lease(const struct txn *txn)
+/* Returns why the transaction cannot use its leases in the group that group_of() has returned, or
+ * NULL. */
+static const struct failure *check_leases(const struct exchange *exchange, raft_group group)
 {
+    const struct txn *txn = exchange->txn;
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
-            if (txn->ops[branch][i].lease != 0) return true;
+            uint64_t lease = txn->ops[branch][i].lease;
+            if (lease == 0) continue;
+            if (group == GROUP_NONE) return failure_of_refusal(REFUSAL_LEASE_TXN);
+            const struct failure *failure = kv_check_lease(exchange, lease, group);
+            if (failure != NULL) return failure;
         }
     }
-    return false;
+    return NULL;
 }
 
 static void start_write(struct exchange *exchange)
 {
     raft_group group = group_of(exchange);
-    if (group == GROUP_NONE || (http_is_sharded(exchange->server) && has_lease(exchange->txn))) {
-        respond_refusal(exchange, group == GROUP_NONE ? REFUSAL_CROSS_SHARD : REFUSAL_SHARDED);
+    const struct failure *failure = check_leases(exchange, group);
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
+        return;
+    }
+    if (group == GROUP_NONE) {
+        respond_refusal(exchange, REFUSAL_CROSS_SHARD);
         return;
     }
     struct buf *body = txn_encode(exchange->txn);

@@ -101,7 +101,14 @@ struct failure {
       "a lease must be the number that POST /v1/leases has returned")                              \
     X(REFUSAL_TTL_AND_LEASE, 400, "bad_request", "a key can have a ttl or a lease, but not both")  \
     X(REFUSAL_TOUCH, 400, "bad_request", "op=touch needs the parameter ttl or lease")              \
-    X(REFUSAL_SHARDED, 501, "sharded", "a cluster with shards has no leases; give each key a ttl") \
+    X(REFUSAL_LEASE_TAG, 400, "sharded",                                                           \
+      "a lease in a cluster with shards needs a tag: grant it with tag=NAME, and use it for keys " \
+      "that contain {NAME}")                                                                       \
+    X(REFUSAL_LEASE_TABLET, 400, "sharded",                                                        \
+      "the key is in another tablet than the lease; the key must contain the lease's {tag}")       \
+    X(REFUSAL_LEASE_TXN, 400, "sharded",                                                           \
+      "a transaction that uses a lease must stay in one tablet; all of its keys must contain the " \
+      "lease's {tag}")                                                                             \
     X(REFUSAL_LEASE_RIGHT, 403, "forbidden", "leases need a token that may write some keys")       \
     X(REFUSAL_RANGE_WRITE_RIGHT, 403, "forbidden",                                                 \
       "the range must lie within one prefix that the token may write")                             \

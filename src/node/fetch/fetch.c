@@ -1,7 +1,8 @@
 /* fetch.c - fetches: reads of any Raft group, executed by this node or by a peer.
  *
- * A fetch reads one row, a key range, an idempotency record (the stored result of an earlier write)
- * or watch events (recent changes of keys). It comes from node_fetch() or from a peer. Its states:
+ * A fetch reads one row, a key range, a lease, an idempotency record (the stored result of an
+ * earlier write) or watch events (recent changes of keys). It comes from node_fetch() or from a
+ * peer. Its states:
  *
  *   SEEKING   Chooses a node. Next is READING if the local replica is up to date, otherwise ASKED.
  *   READING   Waits until the local replica has applied a Raft read index. Next is SCANNING for a
@@ -41,7 +42,7 @@ enum fetch_state {
     FETCH_IDLE = 0,
     FETCH_SEEKING = 1, /* looking for a node that can execute the read request */
     FETCH_READING = 2, /* waiting for this node to apply the read index */
-    /* Ready to read one row, an idempotency record or watch events from the local replica. */
+    /* Ready to read a row, a lease, an idempotency record or events from the local replica. */
     FETCH_READY = 3,
     /* Reading a key range from the local replica, in time slices that alternate with other
      * reads. */
@@ -204,11 +205,13 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     TL_ASSERT(fetch->on_done != NULL);
     if (!node_begin_request(node, fetch->fetch.group, 0)) return TL_ERR_FULL;
     fetch->submitted_ns = node->now_ns;
-    fetch->prefetch = (struct node_prefetch){.group = fetch->fetch.group,
-                                             .is_scan = fetch_has_range(&fetch->fetch) ||
-                                                        fetch->fetch.kind == FETCH_EVENTS,
-                                             .describe = node_fetch_describe,
-                                             .on_done = on_prefetched};
+    bool is_lease = fetch->fetch.kind == FETCH_LEASE; /* its keys are read without a time limit */
+    fetch->prefetch = (struct node_prefetch){
+        .group = fetch->fetch.group,
+        .is_scan = fetch_has_range(&fetch->fetch) || fetch->fetch.kind == FETCH_EVENTS || is_lease,
+        .is_required = is_lease,
+        .describe = node_fetch_describe,
+        .on_done = on_prefetched};
     fetch->asked = RAFT_ID_NONE;
     fetch->retry_ns = 0;
     fetch->compacted_count = 0;

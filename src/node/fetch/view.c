@@ -146,7 +146,10 @@ static bool is_count_of_all(const struct node_fetch *fetch)
 void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch)
 {
     const struct node_fetch *fetch = TL_CONTAINER_OF(request, struct node_fetch, prefetch);
-    if (!node_fetch_is_scan(fetch)) {
+    if (fetch->fetch.kind == FETCH_LEASE) {
+        prefetch_add_lease(prefetch, fetch->fetch.lease, fetch->fetch.after,
+                           LEASE_PAGE_KEYS_MAX + 2, false);
+    } else if (!node_fetch_is_scan(fetch)) {
         uint8_t buffer[ENV_KEY_BYTES_MAX];
         enum env_key_kind kind = fetch->fetch.kind == FETCH_ROW ? ENV_KEY_ROW : ENV_KEY_RECORD;
         prefetch_add_key(prefetch, env_key_make(kind, fetch->fetch.key, buffer));
@@ -200,6 +203,9 @@ static enum tl_err read_view(struct node_group *group, struct node_fetch *fetch,
             err = read_row(reader, fetch, slice, out_fault);
         } else if (fetch->fetch.kind == FETCH_RECORD) {
             err = read_record(reader, fetch, &slice->record, out_fault);
+        } else if (fetch->fetch.kind == FETCH_LEASE) {
+            err = scan_lease_page(reader, fetch->fetch.lease, fetch->fetch.after,
+                                  slice->lease_time_us, slice->rows, out_fault);
         } else {
             err = read_range(reader, fetch, slice, out_is_done, out_fault);
         }
@@ -241,6 +247,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
         .rows_count = fetch->rows_count,
         .is_last = fetch->fetch.kind == FETCH_PAGE && slice.page.is_last,
         .rows = buf_bytes(slice.rows),
+        .has_lease = fetch->fetch.kind == FETCH_LEASE,
     };
     if (fetch->fetch.kind == FETCH_RECORD) {
         out_result->has_record = true;

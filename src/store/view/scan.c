@@ -110,6 +110,41 @@ enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id, struct lease
     return err;
 }
 
+struct lease_walk {
+    uint64_t id;
+    struct bytes after;
+    struct buf *page;
+    uint32_t count;
+};
+
+static bool on_lease_item(void *context, struct bytes env_key, struct bytes value)
+{
+    struct lease_walk *walk = context;
+    uint64_t id;
+    struct bytes key;
+    if (!lease_key_parse(env_key, &id, &key) || id != walk->id) return false;
+    if (value.data == NULL || bytes_equal(key, walk->after)) return true;
+    if (walk->count++ == LEASE_PAGE_KEYS_MAX) {
+        lease_page_set_more(walk->page);
+        return false;
+    }
+    write_block(walk->page, key);
+    return true;
+}
+
+enum tl_err scan_lease_page(struct view_reader *reader, uint64_t id, struct bytes after,
+                            uint64_t lease_time_us, struct buf *page, struct tl_fault *out_fault)
+{
+    struct lease lease;
+    enum tl_err err = scan_get_lease(reader, id, &lease, out_fault);
+    if (err != TL_OK || lease.deadline_us == 0) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
+    lease_page_begin(page, &lease, lease_time_us);
+    uint8_t space[ENV_KEY_BYTES_MAX];
+    struct lease_walk walk = {.id = id, .after = after, .page = page};
+    return view_walk(reader, lease_key_make(id, after, space), false, on_lease_item, &walk,
+                     out_fault);
+}
+
 enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
                           struct row_header *header, struct tl_fault *out_fault)
 {

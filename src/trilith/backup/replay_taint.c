@@ -184,14 +184,15 @@ static bool visit_renewed(struct taint *taint, const struct command *command, bo
 static bool visit_command(struct taint *taint, const struct command *command,
                           const struct buf *entry, bool is_skipped)
 {
-    uint64_t new_lease = LEASE_ID_FIRST + (entry_hash(entry).low & LEASE_ID_MASK);
     switch (command->type) {
     case COMMAND_TXN:
         return visit_command_txn(taint, command, is_skipped);
     case COMMAND_DELETE_RANGE:
         return visit_range(taint, command->key, command->value, is_skipped);
     case COMMAND_GRANT:
-        return visit_lease(taint, command->lease != 0 ? command->lease : new_lease, is_skipped);
+        if (command->lease != 0) return visit_lease(taint, command->lease, is_skipped);
+        return visit_lease(taint, lease_id_make((uint32_t)command->by, entry_hash(entry).low),
+                           is_skipped);
     case COMMAND_RENEW:
         return visit_renewed(taint, command, is_skipped);
     case COMMAND_REVOKE:

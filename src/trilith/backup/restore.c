@@ -42,11 +42,13 @@ struct restore {
     uint32_t inputs_count;
     struct backup_input inputs[CLI_ARGS_MAX];
     struct backup_head heads[CLI_ARGS_MAX];
+    /* For each file, a lease that a cluster with shards cannot have, or 0. */
+    uint64_t unshardable_leases[CLI_ARGS_MAX];
     struct backup_merge merge;
     uint32_t missing;   /* the set of groups that no input contains */
     json_t *older_keys; /* the keys from older states, for the output in JSON */
     /* The ids of the leases that the rows need, and of those that were sent, as big-endian numbers.
-     * They are collected only if group 1 has skipped ranges. */
+     * They are collected only for groups with skipped ranges. */
     struct text needed_leases, sent_leases;
     uint64_t revision; /* the highest revision in any data group of any input */
     uint32_t targets_count;
@@ -139,11 +141,42 @@ static bool check_filled(const struct restore *restore)
     return false;
 }
 
+/* Returns the item's lease if a cluster with shards cannot have it, and otherwise 0. Such a lease
+ * has no tag, or has a key of another tablet. */
+static uint64_t unshardable_lease_of(const struct backup_item *item)
+{
+    uint64_t id;
+    struct bytes key;
+    struct row_header header;
+    if (lease_key_parse(item->env_key, &id, &key)) return lease_id_tablet(id) == 0 ? id : 0;
+    if (item->env_key.data[0] != ENV_KEY_ROW || row_decode(item->value, false, &header) != TL_OK)
+        return 0;
+    id = header.expiry.lease;
+    return id != 0 && lease_id_tablet(id) != tablet_of_key(bytes_skip(item->env_key, 1)) ? id : 0;
+}
+
+static void report_unshardable(uint64_t lease)
+{
+    (void)fprintf(stderr,
+                  "trilith: restore: lease %" PRIu64 " %s, so the backup needs a cluster without "
+                  "shards; or revoke such leases and make a new backup\n",
+                  lease, lease_id_tablet(lease) == 0 ? "has no tag" : "has a key without its tag");
+}
+
+static bool find_unshardable(void *context, const struct backup_item *item)
+{
+    uint64_t *lease = context;
+    if (*lease == 0) *lease = unshardable_lease_of(item);
+    return true;
+}
+
 /* Verifies the input files, and chooses the sources of each group. */
 static bool verify_and_choose(struct restore *restore)
 {
     for (uint32_t i = 0; i < restore->inputs_count && restore->inputs[i].is_file; i++) {
-        if (!backup_input_read(&restore->inputs[i], "verify", NULL, NULL)) return false;
+        if (!backup_input_read(&restore->inputs[i], "verify", find_unshardable,
+                               &restore->unshardable_leases[i]))
+            return false;
     }
     backup_merge_init(&restore->merge, restore->inputs, restore->inputs_count);
     return check_filled(restore);
@@ -332,10 +365,19 @@ static uint64_t move_deadline(uint64_t deadline_us, uint64_t lease_time_us)
     return deadline_us > lease_time_us ? deadline_us - lease_time_us : TL_MIN(deadline_us, 1u);
 }
 
-/* Adds a lease's id to a list, if the rows and leases of group 1 may be of different states. */
+static struct target *target_of_lease(struct restore *restore, uint64_t id)
+{
+    if (restore->targets_count == 1) return &restore->targets[0];
+    TL_ASSERT(lease_id_tablet(id) != 0); /* take_item() has checked the lease. */
+    return &restore->targets[lease_id_tablet(id) - 1];
+}
+
+/* Adds a lease's id to a list, if the rows and leases of its group in the backup may be of
+ * different states. */
 static void record_lease(const struct restore *restore, struct text *ids, uint64_t id)
 {
-    const struct backup_sources *sources = &restore->merge.groups[1];
+    raft_group group = restore->heads[0].data_groups_count > 1 ? lease_id_tablet(id) : 1;
+    const struct backup_sources *sources = &restore->merge.groups[group];
     if (id == 0 || (sources->count == 1 && sources->unfilled.count == 0)) return;
     uint8_t bytes[sizeof id];
     put_u64_be(bytes, id);
@@ -375,7 +417,7 @@ static void maybe_add_lease(struct restore *restore, struct bytes env_key, struc
     if (lease_decode(env_key, value, &lease) != TL_OK) return;
     record_lease(restore, &restore->sent_leases, lease.id);
     lease.deadline_us = move_deadline(lease.deadline_us, lease_time_us);
-    add_item(restore, &restore->targets[0], env_key, lease_encode(&lease, buffer));
+    add_item(restore, target_of_lease(restore, lease.id), env_key, lease_encode(&lease, buffer));
 }
 
 static int compare_ids(const void *one, const void *other)
@@ -398,8 +440,8 @@ static void add_missing_leases(struct restore *restore)
         }
         const struct lease lease = {.id = get_u64_be(id), .ttl_s = 1, .deadline_us = 1};
         uint8_t key[ENV_KEY_BYTES_MAX], value[LEASE_BYTES_MAX];
-        add_item(restore, &restore->targets[0], lease_key_make(lease.id, bytes_make(NULL, 0), key),
-                 lease_encode(&lease, value));
+        add_item(restore, target_of_lease(restore, lease.id),
+                 lease_key_make(lease.id, bytes_make(NULL, 0), key), lease_encode(&lease, value));
         (void)fprintf(stderr,
                       "trilith: restore: lease %" PRIu64 " is lost or has ended, so its keys "
                       "expire at once\n",
@@ -443,6 +485,11 @@ static bool take_item(void *context, const struct backup_input *input,
     uint64_t lease_time_us =
         TL_MAX(newest->lease_time_us, state_of(input, item->group)->lease_time_us);
     uint8_t kind = item->env_key.data[0];
+    uint64_t unshardable = restore->targets_count > 1 ? unshardable_lease_of(item) : 0;
+    if (unshardable != 0) {
+        report_unshardable(unshardable);
+        return false;
+    }
     if (kind == ENV_KEY_ROW && is_older) list_older(restore, input, item);
     if (kind == ENV_KEY_ROW && item->group == 0) {
         /* The other rows of group 0 describe the old cluster, and are not restored. */
@@ -600,12 +647,14 @@ static void print_summary(const struct restore *restore)
     }
 }
 
-/* Refuses to restore leases into a sharded cluster. Only the leases of files are known in advance;
- * those of a pipe are refused later. */
+/* Refuses to restore into a sharded cluster if it cannot have a lease. Only the leases of files
+ * are known in advance; those of a pipe are refused later. */
 static bool check_leases(const struct restore *restore, struct trilith_client *client)
 {
     const struct backup_sources *sources = &restore->merge.groups[1];
-    if (sources->count == 0 || state_of(sources->inputs[0], 1)->leases_count == 0) return true;
+    uint64_t lease =
+        sources->count > 0 ? restore->unshardable_leases[sources->inputs[0] - restore->inputs] : 0;
+    if (lease == 0) return true;
     struct trilith_response response;
     (void)trilith_request(client, "GET", "/v1/cluster", NULL, 0, NULL, false, &response);
     json_t *root = json_loadb((const char *)response.body, response.body_bytes, 0, NULL);
@@ -613,10 +662,7 @@ static bool check_leases(const struct restore *restore, struct trilith_client *c
     bool is_sharded = mode != NULL && strcmp(mode, "unsharded") != 0;
     json_decref(root);
     trilith_response_clear(&response);
-    if (is_sharded) {
-        (void)fprintf(stderr, "trilith: restore: the backup has leases, so it needs a cluster "
-                              "without shards\n");
-    }
+    if (is_sharded) report_unshardable(lease);
     return !is_sharded;
 }
 

@@ -818,7 +818,7 @@ Test(client, waiter_without_leases_checks_the_key_and_tries_after_a_delete, .tim
 {
     static struct scene scene = {
         .servers = {
-            {.responses = {RESPONSE("412", ""), RESPONSE("501", ERROR("sharded")),
+            {.responses = {RESPONSE("412", ""), RESPONSE("400", ERROR("sharded")),
                            RESPONSE("200", QUIET("4")), RESPONSE("200", ""),
                            RESPONSE("200", QUIET("4") EVENT("5", "put") EVENT("6", "delete")),
                            REVISION("201", "7", "")},

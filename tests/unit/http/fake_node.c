@@ -944,6 +944,13 @@ enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id, struct lease
     return TL_ERR_NOT_FOUND;
 }
 
+enum tl_err scan_lease_page(struct view_reader *reader, uint64_t id, struct bytes after,
+                            uint64_t lease_time_us, struct buf *page, struct tl_fault *out_fault)
+{
+    (void)reader, (void)id, (void)after, (void)lease_time_us, (void)page, (void)out_fault;
+    return TL_OK;
+}
+
 enum tl_err scan_find_ttl(struct view_reader *reader, uint64_t lease_time_us,
                           struct row_header *header, struct tl_fault *out_fault)
 {

@@ -6,6 +6,7 @@
 
 #include "http_client.h"
 #include "src/http/kv/watch_lines.h"
+#include "trilith/wire/tablet.h"
 
 TestSuite(http_watch, .init = server_begin, .fini = server_end, .timeout = 600);
 
@@ -43,6 +44,8 @@ Test(http_watch, invalid_requests_do_not_reach_the_node)
         {"POST", "/v1/kv/a?op=touch"},
         {"POST", "/v1/kv/a?op=touch&ttl=1&by=1"},
         {"POST", "/v1/leases"},
+        {"POST", "/v1/leases?ttl=1&tag="},
+        {"POST", "/v1/leases?ttl=1&tag=%7Ba%7D"},
         {"POST", "/v1/leases/x"},
         {"GET", "/v1/leases/"},
         {"DELETE", "/v1/kv"},
@@ -73,14 +76,48 @@ Test(http_watch, the_new_commands_need_the_mark)
     expect_untouched();
 }
 
-Test(http_watch, a_cluster_with_shards_has_no_leases)
+/* Sends a request whose path or body ends with the id of a lease with the tag "a". */
+static const struct response *use_lease(const char *method, const char *path, const char *body)
+{
+    char text[256];
+    unsigned long long id = lease_id_make(tablet_of_key(bytes_of("{a}")), 7);
+    (void)snprintf(text, sizeof text, body != NULL ? "%s%llu\"}]}" : "%s%llu",
+                   body != NULL ? body : path, id);
+    return body != NULL ? request(method, path, "", text) : request(method, text, "", NULL);
+}
+
+#define LEASED_OP(key) "\"else\":[{\"op\":\"incr\",\"key\":\"" key "\",\"lease\":\""
+
+static void expect_sharded(const struct response *response, const char *reason)
+{
+    expect_failure(response, 400, "sharded");
+    cr_assert_not_null(strstr(body_of(response), reason), "%s", body_of(response));
+}
+
+Test(http_watch, a_lease_with_shards_needs_a_tag_and_keys_of_its_tablet)
 {
     fake_shard();
-    expect_failure(request("POST", "/v1/leases?ttl=1", "", NULL), 501, "sharded");
-    expect_failure(request("PUT", "/v1/kv/a?lease=1", "", ""), 501, "sharded");
-    expect_failure(request("POST", "/v1/txn", "",
-                           "{\"else\":[{\"op\":\"incr\",\"key\":\"a\",\"lease\":\"1\"}]}"),
-                   501, "sharded");
+    cr_assert_neq(tablet_of_key(bytes_of("{a}")), tablet_of_key(bytes_of("{b}")));
+    expect_sharded(request("POST", "/v1/leases?ttl=1", "", NULL), "needs a tag");
+    expect_sharded(request("GET", "/v1/leases/1", "", NULL), "needs a tag");
+    expect_sharded(request("DELETE", "/v1/leases/9223372036854775807", "", NULL), "needs a tag");
+    expect_sharded(request("PUT", "/v1/kv/a?lease=1", "", ""), "needs a tag");
+    expect_sharded(use_lease("PUT", "/v1/kv/%7Bb%7D?lease=", NULL), "another tablet");
+    expect_sharded(use_lease("POST", "/v1/kv/%7Bb%7D?op=touch&lease=", NULL), "another tablet");
+    expect_sharded(use_lease("POST", "/v1/txn", "{" LEASED_OP("{b}")), "another tablet");
+    expect_sharded(use_lease("POST", "/v1/txn",
+                             "{\"if\":[{\"key\":\"{b}\",\"exists\":true}]," LEASED_OP("{a}")),
+                   "one tablet");
+    expect_untouched();
+}
+
+Test(http_watch, leases_with_a_tag_need_the_mark)
+{
+    fake.formats = FORMATS_LEASE_TAGS - 1;
+    fake_shard();
+    expect_failure(request("POST", "/v1/leases?ttl=1&tag=a", "", NULL), 503, "not_enabled");
+    expect_failure(use_lease("GET", "/v1/leases/", NULL), 503, "not_enabled");
+    expect_failure(use_lease("PUT", "/v1/kv/%7Ba%7D?lease=", NULL), 503, "not_enabled");
     expect_untouched();
 }
 

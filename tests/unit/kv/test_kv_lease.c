@@ -6,6 +6,7 @@
 
 #include "kv_fixture.h"
 #include "trilith/wire/formats.h"
+#include "trilith/wire/tablet.h"
 #include "trilith/wire/txn.h"
 
 #define SECOND_US UINT64_C(1015625) /* a second of a TTL, with the allowance for fast clocks */
@@ -83,6 +84,27 @@ static struct event first_event_of(uint64_t revision)
     cr_assert(history_next(&cursor, &event));
     cr_assert_eq(event.revision, revision);
     return event;
+}
+
+Test(kv_lease, the_id_of_a_lease_with_a_tag_names_its_tablet)
+{
+    for (uint32_t tablet = 0; tablet <= TABLETS_COUNT + 1; tablet++) {
+        const struct command command = {
+            .type = COMMAND_GRANT, .is_timed = true, .ttl_s = 1, .by = tablet};
+        struct buf *entry = command_encode(&command);
+        struct command decoded;
+        cr_assert_eq(entry_formats(entry), tablet == 0 ? FORMATS_WATCH : FORMATS_LEASE_TAGS);
+        enum tl_err err = command_decode(entry_payload(entry), &decoded);
+        buf_release(entry);
+        cr_assert_eq(err == TL_OK, tablet <= TABLETS_COUNT);
+        if (err != TL_OK) continue;
+        const uint64_t ids[] = {(uint64_t)run(command).number, lease_id_make(tablet, 0),
+                                lease_id_make(tablet, UINT64_MAX) + UINT32_MAX};
+        for (size_t i = 0; i < TL_COUNT_OF(ids); i++) {
+            cr_assert(lease_id_is_generated(ids[i]));
+            cr_assert_eq(lease_id_tablet(ids[i]), tablet);
+        }
+    }
 }
 
 Test(kv_lease, only_a_tick_at_or_after_the_deadline_deletes_a_key)

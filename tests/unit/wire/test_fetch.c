@@ -2,6 +2,7 @@
 
 #include <criterion/criterion.h>
 
+#include "trilith/wire/lease.h"
 #include "wire_samples.h"
 
 static struct bytes payload_of(const struct buf *frame)
@@ -128,7 +129,45 @@ Test(fetch, keys_have_their_length)
     }
 }
 
+Test(fetch, of_a_lease_is_read_back)
+{
+    struct fetch fetch = {.kind = FETCH_LEASE, .group = 7, .lease = 9, .after = bytes_of("cat")};
+    struct buf *frame = fetch_encode(&fetch);
+    cr_assert_eq(fetch_decode(payload_of(frame), &fetch), TL_OK);
+    cr_assert(fetch.lease == 9 && bytes_equal(fetch.after, bytes_of("cat")));
+    assert_refuses_prefixes(payload_of(frame), accepts_fetch);
+    frame->data[FRAME_HEADER_BYTES + FETCH_HEAD_BYTES] = 0;
+    cr_assert_not(accepts_fetch(payload_of(frame)), "no lease has the id 0");
+    buf_release(frame);
+}
+
 /* ---- replies ---- */
+
+static bool accepts_lease_page(uint32_t keys_count, const char *key, bool has_more)
+{
+    struct buf *page = buf_create(LEASE_PAGE_BYTES_MAX);
+    lease_page_begin(page, &(struct lease){.ttl_s = 5, .owner = bytes_of("ann")}, 0);
+    for (uint32_t i = 0; i < keys_count; i++) write_block(page, bytes_of(key));
+    if (has_more) lease_page_set_more(page);
+    struct fetch_reply reply = {.result = {.has_lease = true, .rows = buf_bytes(page)}};
+    struct buf *frame = fetch_reply_encode(&reply);
+    bool is_valid = fetch_reply_decode(payload_of(frame), &reply) == TL_OK;
+    cr_assert(fetch_is_served(&(struct fetch){.kind = FETCH_LEASE}, &reply.result));
+    cr_assert_not(
+        fetch_is_served(&(struct fetch){.kind = FETCH_PAGE, .rows_max = 1}, &reply.result));
+    buf_release(frame);
+    buf_release(page);
+    return is_valid;
+}
+
+Test(fetch_reply, a_page_of_a_lease_is_checked)
+{
+    cr_assert(accepts_lease_page(0, "k", false));
+    cr_assert(accepts_lease_page(LEASE_PAGE_KEYS_MAX, "k", true));
+    cr_assert_not(accepts_lease_page(LEASE_PAGE_KEYS_MAX + 1, "k", false));
+    cr_assert_not(accepts_lease_page(0, "k", true));
+    cr_assert_not(accepts_lease_page(1, "", false));
+}
 
 Test(fetch_reply, is_the_documented_one_and_read_back)
 {
