@@ -428,6 +428,12 @@ enum trilith_status trilith_watch(struct trilith_client *client,
 enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t ttl_s,
                                         const struct trilith_write_options *options,
                                         struct trilith_response *out_response);
+/* Grants a lease for keys that contain {tag}, as a cluster with shards requires. The tag is given
+ * without its braces. If it is NULL, the call is the same as trilith_lease_grant(). */
+enum trilith_status trilith_lease_grant_tagged(struct trilith_client *client, uint32_t ttl_s,
+                                               const void *tag, size_t tag_bytes,
+                                               const struct trilith_write_options *options,
+                                               struct trilith_response *out_response);
 /* Renews a lease. `ttl_s` is the lease's TTL if the caller knows it, or 0. Given the TTL, the
  * client abandons an unresponsive node in time to renew the lease at another node. A renewal has no
  * Idempotency-Key, because it is harmless to repeat. */
@@ -467,7 +473,7 @@ uint64_t trilith_lock_clock_ms(void);
  * caller does not wait or was stopped. After TRILITH_UNKNOWN the key may exist: the next call with
  * this struct recognizes it, and otherwise it expires.
  *
- * In a cluster with leases, waiters are served in the order of their arrival. Each has a key
+ * In a cluster without shards, waiters are served in the order of their arrival. Each has a key
  * KEY~waiter~ID while it waits. A stopped call takes up to three more seconds to remove that key.
  * After TRILITH_UNAVAILABLE or TRILITH_UNKNOWN, the caller keeps its place if it calls again at
  * once with the same client. */

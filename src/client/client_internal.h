@@ -105,7 +105,7 @@ enum client_leases { CLIENT_LEASES_UNKNOWN, CLIENT_LEASES_PRESENT, CLIENT_LEASES
 /* The client's state in the queue of the lock that it has last waited for or released. It outlives
  * a call, so that a waiter keeps its place during an outage. All zeros is the initial state. */
 struct client_queue {
-    enum client_leases leases;   /* the cluster's support for leases */
+    enum client_leases leases;   /* the cluster's support for leases without a tag */
     struct client_kv_key prefix; /* the prefix of the entries, which begins with the lock's key */
     uint64_t lease;              /* the lease of the client's entry; 0 if it is not waiting */
     uint64_t revision;           /* the revision of that entry; 0 until it has been written */
@@ -116,7 +116,7 @@ struct client_queue {
 
 struct client_queue *client_queue_of(struct trilith_client *client);
 /* Returns false if the lock cannot have a queue, because its key is too long or the cluster is
- * known to have no leases. */
+ * known to have shards. */
 bool client_queue_is_usable(struct trilith_client *client, const struct trilith_lock *lock);
 void client_queue_record_release(struct trilith_client *client, const struct trilith_lock *lock);
 /* Returns whether the client has to wait for its turn even if the lock is free: it still has an

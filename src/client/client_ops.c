@@ -332,10 +332,22 @@ enum trilith_status trilith_lease_grant(struct trilith_client *client, uint32_t 
                                         const struct trilith_write_options *options,
                                         struct trilith_response *out_response)
 {
-    char path[LEASE_PATH_BYTES];
-    (void)snprintf(path, sizeof path, "/v1/leases?ttl=%u", (unsigned)ttl_s);
-    return take_lease(write_plain(client, "POST", path, options, CLIENT_IDLE_S_MIN, out_response),
-                      out_response);
+    return trilith_lease_grant_tagged(client, ttl_s, NULL, 0, options, out_response);
+}
+
+enum trilith_status trilith_lease_grant_tagged(struct trilith_client *client, uint32_t ttl_s,
+                                               const void *tag, size_t tag_bytes,
+                                               const struct trilith_write_options *options,
+                                               struct trilith_response *out_response)
+{
+    char *path = malloc(LEASE_PATH_BYTES + tag_bytes * 3);
+    if (path == NULL) return client_fail(out_response, TRILITH_ERROR, "out of memory");
+    (void)snprintf(path, LEASE_PATH_BYTES, "/v1/leases?ttl=%u", (unsigned)ttl_s);
+    *add_key(path + strlen(path), "&tag=", tag, tag_bytes) = '\0';
+    enum trilith_status status =
+        write_plain(client, "POST", path, options, CLIENT_IDLE_S_MIN, out_response);
+    free(path);
+    return take_lease(status, out_response);
 }
 
 enum trilith_status trilith_lease_renew(struct trilith_client *client, uint64_t lease,

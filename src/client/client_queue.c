@@ -153,7 +153,8 @@ void client_queue_record_release(struct trilith_client *client, const struct tri
     queue->handover_end_ms = trilith_lock_clock_ms() + HANDOVER_MS;
 }
 
-/* Records whether the cluster has leases, if the response to a request for a lease shows that. */
+/* Records whether the cluster has leases without a tag, if the response to a request for such a
+ * lease shows that. */
 static void learn_leases(struct client_queue *queue, const struct trilith_response *response)
 {
     if (strcmp(response->code, "sharded") == 0) {
@@ -173,7 +174,7 @@ bool client_queue_must_yield(struct trilith_client *client, const struct trilith
     /* With shards there is no queue, and a scan would wait for every tablet. */
     if (queue->leases == CLIENT_LEASES_UNKNOWN) {
         client_limit_attempts(client, waiter_ttl_s(lock));
-        (void)trilith_lease_get(client, 1, NULL, 0, &response); /* any id serves */
+        (void)trilith_lease_get(client, 1, NULL, 0, &response); /* any id without a tag */
         client_limit_attempts(client, 0);
         learn_leases(queue, &response);
         trilith_response_clear(&response);

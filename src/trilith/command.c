@@ -46,6 +46,7 @@ const struct argp_option command_options[] = {
     {"if-absent", OPTION_IF_ABSENT, NULL, 0, "only if the key is absent", 0},
     {"ttl", OPTION_TTL, "TIME", 0, "the time to live (for lock: 10s)", 0},
     {"lease", OPTION_LEASE, "ID", 0, "delete the key when this lease ends", 0},
+    {"tag", OPTION_TAG, "TAG", 0, "for keys that contain {TAG}; required with shards", 0},
     {"prefix", OPTION_PREFIX, "PREFIX", 0, "the keys that begin with PREFIX", 0},
     {"start", OPTION_START, "KEY", 0, "the first key of the range", 0},
     {"end", OPTION_END, "KEY", 0, "the end of the range, exclusive", 0},
@@ -288,6 +289,10 @@ static bool set_key_option(struct command *command, int key, const char *text, s
     case OPTION_END:
         cli->scan.end = text;
         cli->scan.end_bytes = count;
+        return true;
+    case OPTION_TAG:
+        cli->tag = text;
+        cli->tag_bytes = count;
         return true;
     case OPTION_READ:
     case OPTION_WRITE:

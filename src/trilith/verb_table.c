@@ -59,7 +59,8 @@ const struct verb verbs[] = {
      1, .options = OPTIONS_WATCH},
 
     {"lease", "grant", "", "create a lease with --ttl, and print its id", cli_lease, 1, 1,
-     .options = BIT(OPTION_TTL) | BIT(OPTION_IDEMPOTENCY_KEY), .heading = "Leases and locks"},
+     .options = BIT(OPTION_TTL) | BIT(OPTION_TAG) | BIT(OPTION_IDEMPOTENCY_KEY),
+     .heading = "Leases and locks"},
     {"lease", "renew", "ID", "restart a lease's time to live", cli_lease, 2, 2, .options = 0},
     {"lease", "keep", "ID", "renew a lease until this command is interrupted", cli_lease, 2, 2,
      .options = 0},

@@ -264,7 +264,10 @@ def test_shards(_):
         watch.end(0)
         assert len(events_of(c.run("watch", "--since", since, "--limit", "3").splitlines())) == 3
         assert c.run("del", "--prefix", "a/") == "1"
-        c.run("lease", "grant", "--ttl", "5", code=1, message="sharded")
+        c.run("lease", "grant", "--ttl", "5", code=1, message="needs a tag")
+        lease = c.run("lease", "grant", "--ttl", "600", "--tag", "a&b c")
+        c.run("put", "{a&b c}key", "v", "--lease", lease)
+        assert c.run("lease", "show", lease) == "{a&b c}key"
         check_without_queue(c, "a/lock")
 
 

@@ -64,6 +64,8 @@ struct cli {
     bool is_confirmed; /* --yes was given */
     const char *since; /* --since; NULL if not given */
     bool has_previous;
+    const char *tag; /* --tag; NULL if not given */
+    size_t tag_bytes;
     char *const *command; /* the command that `lock` runs; NULL-terminated */
     const char *dir;      /* --dir; NULL if a backup reads from the cluster */
     bool allows_missing;

@@ -172,8 +172,8 @@ int cli_lease(struct cli *cli)
     const char *action = cli->args[0];
     if (strcmp(action, "grant") == 0) {
         struct trilith_response response;
-        enum trilith_status status =
-            trilith_lease_grant(cli->client, cli->write.ttl_s, &cli->write, &response);
+        enum trilith_status status = trilith_lease_grant_tagged(
+            cli->client, cli->write.ttl_s, cli->tag, cli->tag_bytes, &cli->write, &response);
         return finish(cli, status, &response, "lease");
     }
     uint64_t lease;
