@@ -198,6 +198,8 @@ static void count_command(struct sim *sim, const struct command *command,
     counters->compound_txns += command->is_compound && result->status == KV_TXN;
     counters->compactions += type == COMMAND_COMPACT && result->status == KV_REPLACED;
     counters->leases_granted += type == COMMAND_GRANT && result->status == KV_CREATED;
+    counters->leases_in_tablets +=
+        type == COMMAND_RENEW && result->status == KV_REPLACED && sim_is_sharded(sim);
     counters->leases_renewed += type == COMMAND_RENEW && result->status == KV_REPLACED;
     counters->leases_revoked += type == COMMAND_REVOKE && result->status == KV_DELETED;
     counters->leases_refused += result->status == KV_NO_LEASE || result->status == KV_NOT_OWNER;

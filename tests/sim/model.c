@@ -448,6 +448,10 @@ static struct kv_result run_grant(struct model *model, const struct command *com
 {
     struct model_lease lease = {.ttl_s = command->ttl_s};
     lease.id = (1ull << 52) + model->entry_hash.low % (1ull << 51);
+    if (command->by != 0) {
+        lease.id =
+            (3ull << 51) + ((uint64_t)command->by << 46) + model->entry_hash.low % (1ull << 45);
+    }
     while (lease_find(model, lease.id, model->steps_count) != NULL) lease.id++;
     if (command->caller.count > 0) memcpy(lease.owner, command->caller.data, command->caller.count);
     begin_lease(model, lease);

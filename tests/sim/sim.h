@@ -139,6 +139,7 @@
     X(compound_txns)            \
     X(compactions)              \
     X(leases_granted)           \
+    X(leases_in_tablets)        \
     X(leases_renewed)           \
     X(leases_revoked)           \
     X(leases_refused)           \

@@ -29,7 +29,7 @@
 #define SIM_CLIENTS_MAX 8u
 #define SIM_KEYS_MAX 8u
 #define SIM_WATCHERS_MAX 6u
-#define SIM_LEASES_MAX 3u /* the clients use the leases that were granted last */
+#define SIM_LEASES_MAX 3u /* the clients use the leases that were granted last; one in a tablet */
 #define SIM_HISTORY_AMPLE_BYTES (256u << 20)
 #define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* the actual number is sim.groups_count */
 #define SIM_READ_KEYS_MAX 3u
@@ -641,8 +641,8 @@ struct sim {
     size_t attempts_capacity;
     struct request *requests;             /* the requests that await a node's response */
     uint64_t last_revision[SIM_KEYS_MAX]; /* the last acknowledged revisions, for conditions */
-    uint64_t leases[SIM_LEASES_MAX];      /* the ids from acknowledged grants; 0 if unused */
-    bool takes_no_more;                   /* true if clients start no new operations */
+    uint64_t leases[SIM_GROUPS_MAX][SIM_LEASES_MAX]; /* ids of acknowledged grants; 0 if unused */
+    bool takes_no_more;                              /* true if clients start no new operations */
     /* By group, the highest index in any response to a client. */
     raft_index acked_index[SIM_GROUPS_MAX];
 

@@ -53,6 +53,10 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     if (command.type == COMMAND_MARK || command.type == COMMAND_TICK) return;
     if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
     bool is_valid = command.type == COMMAND_TXN || is_of_group(command.key, group);
+    if (command.key.count == 0 && command.type != COMMAND_TXN) {
+        is_valid =
+            group == (command.type == COMMAND_GRANT ? command.by : lease_id_tablet(command.lease));
+    }
     if (command.type == COMMAND_TXN) {
         struct txn *txn = txn_of_command(&command);
         for (uint32_t i = 0; i < txn->conditions_count; i++) {
@@ -66,8 +70,9 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
         txn_destroy(txn);
     }
     if (is_valid) return;
-    sim_fail(sim, "[87] group %" PRIu32 ": entry %" PRIu64 " is for a key of another tablet", group,
-             entry_index(entry));
+    sim_fail(sim,
+             "[87] group %" PRIu32 ": entry %" PRIu64 " is for a key or lease of another tablet",
+             group, entry_index(entry));
 }
 
 /* ---- replicas ---- */

@@ -165,17 +165,19 @@ static uint64_t draw_ttl_s(struct sim *sim)
     return prng_between(&sim->timed_random, 1, sim->swarm.ttl_s_max);
 }
 
-/* The lease may have ended, or may never have existed. */
-static uint64_t draw_lease(struct sim *sim)
+/* Returns a lease of the key's group. The lease may have ended, or may never have existed. */
+static uint64_t draw_lease(struct sim *sim, uint32_t key)
 {
-    uint64_t lease = sim->leases[prng_below(&sim->timed_random, SIM_LEASES_MAX)];
-    return lease != 0 ? lease : 1;
+    raft_group group = tablets_group_of(sim, key);
+    uint64_t slot = prng_below(&sim->timed_random, SIM_LEASES_MAX);
+    uint64_t lease = sim->leases[group][sim_is_sharded(sim) ? 0 : slot];
+    return lease != 0 ? lease : lease_id_make(group, 0);
 }
 
-static void draw_expiry(struct sim *sim, uint64_t *out_ttl_s, uint64_t *out_lease)
+static void draw_expiry(struct sim *sim, uint32_t key, uint64_t *out_ttl_s, uint64_t *out_lease)
 {
-    if (!sim_is_sharded(sim) && prng_chance(&sim->timed_random, 400000)) {
-        *out_lease = draw_lease(sim);
+    if (prng_chance(&sim->timed_random, 400000)) {
+        *out_lease = draw_lease(sim, key);
     } else {
         *out_ttl_s = draw_ttl_s(sim);
     }
@@ -204,11 +206,12 @@ static void draw_range(struct sim *sim, struct client *client, uint32_t key)
     command->value = bytes_make(client->value, workload_key(sim, end, client->value));
 }
 
-/* With shards there are no leases. */
 static void draw_timed(struct sim *sim, struct client *client, uint32_t key)
 {
     struct command *command = &client->command;
-    uint64_t dice = prng_below(&sim->timed_random, sim_is_sharded(sim) ? 70 : 100);
+    uint64_t dice = prng_below(&sim->timed_random, 100);
+    /* A tablet gets few requests, so it needs more grants to have leases that they can use. */
+    if (sim_is_sharded(sim) && dice >= 50 && dice < 70) dice = 70;
     if (dice < 5) {
         draw_range(sim, client, key);
         return;
@@ -216,16 +219,23 @@ static void draw_timed(struct sim *sim, struct client *client, uint32_t key)
     if (dice < 20) {
         command->type = COMMAND_TOUCH;
         if (prng_chance(&sim->timed_random, 300000)) draw_condition(sim, command, key);
-        draw_expiry(sim, &command->ttl_s, &command->lease);
+        draw_expiry(sim, key, &command->ttl_s, &command->lease);
     } else if (dice < 70) {
         draw_type(sim, client, key);
         if (!writes_value(command->type)) return;
-        draw_expiry(sim, &command->ttl_s, &command->lease);
+        draw_expiry(sim, key, &command->ttl_s, &command->lease);
     } else {
         command->type = dice < 80 ? COMMAND_GRANT : dice < 95 ? COMMAND_RENEW : COMMAND_REVOKE;
         command->key = bytes_make(NULL, 0);
-        if (command->type == COMMAND_GRANT) command->ttl_s = draw_ttl_s(sim);
-        if (command->type != COMMAND_GRANT) command->lease = draw_lease(sim);
+        if (command->type == COMMAND_GRANT) {
+            command->ttl_s = draw_ttl_s(sim);
+            bool has_tag = sim_is_sharded(sim) || key % 2 == 1;
+            if (has_tag)
+                command->by =
+                    tablet_of_key(bytes_make(client->key, workload_key(sim, key, client->key)));
+        } else {
+            command->lease = draw_lease(sim, key);
+        }
     }
     make_timed(sim, command);
 }
@@ -266,7 +276,7 @@ static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_rang
         if (op->type == COMMAND_PUT || op->type == COMMAND_APPEND) {
             op->value = bytes_make(client->value, drawn.command.value.count);
         }
-        if (writes_value(op->type) && is_timed(sim)) draw_expiry(sim, &op->ttl_s, &op->lease);
+        if (writes_value(op->type) && is_timed(sim)) draw_expiry(sim, key, &op->ttl_s, &op->lease);
     }
     return ops_count;
 }
@@ -348,8 +358,8 @@ static struct txn_condition draw_comparison(const struct extended *draw)
     } else if (condition.type == TXN_IF_VERSION || prng_chance(prng, 300000)) {
         condition.number = prng_below(prng, 4) - 1;
     } else {
-        condition.number =
-            condition.type == TXN_IF_LEASE ? draw_lease(draw->sim) : draw->sim->last_revision[key];
+        condition.number = condition.type == TXN_IF_LEASE ? draw_lease(draw->sim, key)
+                                                          : draw->sim->last_revision[key];
     }
     return condition;
 }
@@ -371,7 +381,7 @@ static struct txn_op draw_extended_op(const struct extended *draw, uint32_t dept
     op.keeps_value = prng_chance(draw->prng, 100000);
     op.keeps_expiry = prng_chance(draw->prng, 100000);
     if (!op.keeps_value) op.value = draw->value;
-    if (!op.keeps_expiry && prng_chance(draw->prng, 150000)) op.lease = draw_lease(draw->sim);
+    if (!op.keeps_expiry && prng_chance(draw->prng, 150000)) op.lease = draw_lease(draw->sim, key);
     return op;
 }
 
@@ -872,7 +882,8 @@ static void on_reply(struct sim *sim, const struct reply *reply)
         if (!sim_is_sharded(sim))
             client->causal_token_us = TL_MAX(client->causal_token_us, reply->time_us);
         if (!client->is_read) sim->last_revision[reply->key] = reply->revision;
-        if (reply->lease != 0) sim->leases[reply->lease % SIM_LEASES_MAX] = reply->lease;
+        uint64_t slot = sim_is_sharded(sim) ? 0 : reply->lease % SIM_LEASES_MAX;
+        if (reply->lease != 0) sim->leases[reply->group][slot] = reply->lease;
         push_next(sim, client);
         return;
     }
