@@ -121,7 +121,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -202,7 +201,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -356,6 +354,12 @@ paths:
       summary: Grants a lease
       parameters:
         - {name: ttl, in: query, required: true, schema: {$ref: '#/components/schemas/QueryTtl'}}
+        - name: tag
+          in: query
+          description: >-
+            The tag of the lease's keys, without its braces. A cluster with shards requires it, and returns 400 sharded for a key of
+            another tablet.
+          schema: {type: string, pattern: '^[^}]+$', maxLength: 478}
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
       responses:
@@ -378,7 +382,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -421,7 +424,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
     post:
       tags: [leases]
@@ -450,7 +452,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -481,7 +482,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}
@@ -547,7 +547,6 @@ paths:
         '415': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
-        '501': {$ref: '#/components/responses/Error'}
         '503': {$ref: '#/components/responses/Retry'}
         '504': {$ref: '#/components/responses/Unknown'}
         '507': {$ref: '#/components/responses/Error'}

@@ -21,6 +21,7 @@ enum fetch_kind {
     /* The events for the keys in [start, end) after the revision `position`, which is below the
      * group's revision. This kind is not linearizable. */
     FETCH_EVENTS = 5,
+    FETCH_LEASE = 6, /* a page of `lease` with the keys after `after`; needs FORMATS_LEASE_TAGS */
 };
 
 /* A read request for another node. The keys and bounds are user keys of at most KEY_BYTES_MAX
@@ -51,6 +52,7 @@ struct fetch {
      * true if only the revision is needed, so that the read ignores intents; needs
      * FORMATS_ATTEMPTS. */
     bool is_probe;
+    uint64_t lease; /* the id for FETCH_LEASE; not 0 */
 };
 
 struct fetch fetch_of_events(raft_group group, const struct event_filter *filter,
@@ -90,6 +92,7 @@ struct fetch_result {
     /* True for FETCH_EVENTS: `rows` contains events, and `revision` is the last revision
      * examined. */
     bool has_events;
+    bool has_lease;  /* true for FETCH_LEASE: `rows` is a page for lease_page_decode() */
     bool has_record; /* true for FETCH_RECORD: `record` is valid */
     struct fetch_record record;
 };
