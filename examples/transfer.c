@@ -3,8 +3,8 @@
  *     cc -o transfer transfer.c $(pkg-config --cflags --libs trilith)
  *     ./transfer FROM TO AMOUNT
  *
- * An account may be overdrawn by 100. All keys have the tag {bank}, so that they are in one tablet
- * if the cluster has shards.
+ * An account may be overdrawn by 100. All keys have the tag {bank}, so that a transfer needs
+ * only one commit if the cluster has shards.
  */
 
 #include <inttypes.h>

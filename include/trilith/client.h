@@ -332,8 +332,7 @@ struct trilith_op {
     uint64_t lease;
 };
 
-/* Each array has at most 128 elements. A branch writes each key at most once. With shards, all keys
- * are in one tablet. */
+/* Each array has at most 128 elements. A branch writes each key at most once. */
 struct trilith_transaction {
     const struct trilith_condition *conditions;
     size_t conditions_count;

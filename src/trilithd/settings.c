@@ -47,8 +47,7 @@ static const struct {
                         {"SHARD_COUNT", NULL},
                         "Form a cluster with N shards, 1 to 7; with more than one, "
                         "each shard needs two nodes. The cluster can be resharded "
-                        "later. Even with 1, a transaction "
-                        "is limited to the keys of one {tag}"},
+                        "later. Even with 1, it does not have etcd's API"},
     [SETTING_REPLICAS] = {"replicas",
                           "K",
                           {"K", NULL},
@@ -289,8 +288,8 @@ static enum tl_err collect_arguments(struct settings *settings, int argc, char *
                "of precedence is: command line; TRILITH_ variables; the variables SOCKET_ADDRESS, "
                "ip_port, VIEW, SHARD_COUNT and K; the file.\n"
                "Without --shards and --replicas a cluster is one Raft group: every node has every "
-               "key, a transaction may use any keys, and the cluster cannot be resharded.\n"
-               "With either option a cluster has neither etcd's API nor leases.\n"
+               "key, and the cluster cannot be resharded.\n"
+               "With either option a cluster does not have etcd's API.\n"
                "If the address comes from SOCKET_ADDRESS or ip_port, --tentative-writes is the "
                "default; with SOCKET_ADDRESS on port 8080, so is --list-format string.\n"
                "Sizes: 4096, 64KiB, 128MiB, 1GiB, 1TiB. Times: 500ms, 5s, 2m, 1h.\n"

@@ -86,6 +86,7 @@ FIELDS_NOT_SEEN = {
     "LogOperation.format_version": "only a cluster that an older version has formed gets a mark",
     "post /v1/cluster/upgrade 200: header Server-Timing": "likewise",
     "get /v1/leases/{lease} 200.next_encoding": "the lease would need more than 1,000 keys",
+    "Error.error.tablet": "a key would have to stay locked, as it does in transactions.py",
     "Error.error.index": "of a damaged log",
     "get /v1/log/verify 200.broken_at": "of a damaged log",
     "get /v1/log/verify 200.file": "of a damaged log",
@@ -190,7 +191,7 @@ def operations(cluster, secured, isolated):
             ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=newborn)],
         "post /v1/checkpoints": [
             ask(201, "/v1/checkpoints"), ask(201, "/v1/checkpoints", Trilith_Tie_Positions="true"),
-            ask(400, "/v1/checkpoints?at=1"), ask(501, "/v1/checkpoints", at=sharded), ask(503, "/v1/checkpoints", at=newborn)],
+            ask(400, "/v1/checkpoints?at=1"), ask(201, "/v1/checkpoints", at=sharded), ask(503, "/v1/checkpoints", at=newborn)],
         "post /v1/leases": [
             ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"), ask(400, "/v1/leases"),
             ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"), ask(201, "/v1/leases?ttl=1&tag=a", at=sharded),
@@ -218,7 +219,8 @@ def operations(cluster, secured, isolated):
                                        "else": [{"op": "get", "key": "stone"}]}, Idempotency_Key="twice in one", Trilith_Sequence="1")],
             ask(400, "/v1/txn", "["),
             ask(409, "/v1/txn", {"then": [{"op": "incr", "key": "stone"}]}),
-            ask(409, "/v1/txn", {"then": [{"op": "incr", "key": key} for key in ("{a}", "{b}", "{c}")]}, sharded),
+            *2 * [ask(200, "/v1/txn", {"then": [{"op": "incr", "key": key} for key in ("{a}", "{b}", "{c}")]}, sharded,
+                      Idempotency_Key="across tablets")],
             ask(413, "/v1/txn", {"then": [{"op": "put", "key": "stone", "value": large}]}),
             ask(415, "/v1/txn", {}, Content_Encoding="gzip"),
             *unable("/v1/txn", {"then": [{"op": "put", "key": "stone", "value": ""}]})],
