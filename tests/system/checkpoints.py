@@ -171,7 +171,7 @@ def with_shards():
         own = get(node, f"/v1/kv/{key}?at={position}")
         revision = own.headers["Trilith-Revision"]
         assert get(node, f"/v1/kv/{key}?at={revision}").body == own.body
-        assert first_position(node, f"key={key}&since={position}") == revision
+        assert first_position(node, f"key={key}&since={position}").split("@")[0] == revision
         assert error_of(node, f"/v1/kv?at={revision}") == (400, "bad_request")
         tablets = [scan(node, f"group={group}&at={position}") for group in range(1, 25)]
         assert sorted(itertools.chain(*tablets)) == scan(node, f"at={position}")

@@ -191,7 +191,7 @@ def locked(cluster, _):
     home_nodes = [n for shard in shards if home.address in shard["members"] for n in cluster.nodes if n.address in shard["members"]]
     tablet, body, headers = tablet_of(participant, key), increments((key, 1), (home_key, 1)), {"Idempotency-Key": "locked"}
     for node in home_nodes:                 # The DECIDE must not commit before these nodes are killed.
-        assert node.request("POST", "/v1/faults/slow-disk", '{"ms":2000}').status == 200
+        assert node.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
     with ThreadPoolExecutor() as pool:
         pending = pool.submit(participant.request_once, "POST", "/v1/txn", body, headers, 60)
         wait_for(lambda: total([participant], "intents") == 1, 10, "the intent")
@@ -406,7 +406,6 @@ def main():
             node.patience = 30
         for name in [args.only] if args.only else parts:
             began = time.monotonic()
-            cluster.wait_preferred_leaders()
             parts[name](cluster, args)
             print(f"transactions: {name} ({time.monotonic() - began:.0f} s)", flush=True)
 

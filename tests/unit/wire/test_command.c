@@ -261,7 +261,7 @@ Test(kv_result, prefixes_and_values_that_mean_nothing_are_refused)
     const struct {
         size_t at;
         uint8_t value;
-    } bad[] = {{0, 0}, {0, KV_STATUS_LAST + 1}, {1, 4}, {2, 1}, {4, 1}, {56, 1}};
+    } bad[] = {{0, 0}, {0, KV_STATUS_LAST + 1}, {1, 8}, {2, 1}, {4, 1}, {56, 1}};
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
         uint8_t good = buf->data[bad[i].at];
         buf->data[bad[i].at] = bad[i].value;
