@@ -361,7 +361,7 @@ struct trilith_op_result {
 };
 
 struct trilith_txn_result {
-    bool succeeded; /* whether the `then` branch was executed */
+    bool succeeded;    /* whether the `then` branch was executed */
     uint64_t revision; /* 0 across tablets; a write's own revision is then 0 if it is not known */
     /* One result for each operation of the executed branch. It is NULL if the transaction took
      * effect but its results are lost, which can happen to large results after a retry. */

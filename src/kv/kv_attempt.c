@@ -10,8 +10,8 @@
  * Intents and commit records are items of the table. struct kv_attempts indexes them in memory.
  *
  * Invariants:
- *   A1  the rows of an intent's keys do not change, except for their expiry, and no other intent has
- *       a conflicting lock; so FINISH gets the results that PREPARE has planned
+ *   A1  the rows of an intent's keys do not change, except for their expiry, and no other intent
+ *       has a conflicting lock; so FINISH gets the results that PREPARE has planned
  *   A2  an attempt that RESOLVE has reported as aborted can no longer write a commit record
  *   A3  the revision of a held tablet changes only by FINISH
  */

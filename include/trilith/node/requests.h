@@ -284,7 +284,7 @@ struct node_fetch {
     uint64_t retry_ns;
     uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
-    bool was_locked; /* true if a replica has ended the read with TL_ERR_LOCKED */
+    bool was_locked;     /* true if a replica has ended the read with TL_ERR_LOCKED */
     bool has_read_index; /* true if `read` has succeeded since the fetch last chose a node */
     /* the members whose damaged replicas could not serve the fetch, as bits of their positions */
     uint32_t damaged_at;

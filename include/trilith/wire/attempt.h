@@ -39,7 +39,7 @@ int attempt_id_compare(struct attempt_id a, struct attempt_id b);
 enum prepare_wait {
     PREPARE_WAITS_NEVER = 0,
     PREPARE_WAITS_FOR_LOCKS = 1, /* not for a hold, which waits for the attempt's intents */
-    PREPARE_WAITS_ALWAYS = 2, /* only for an attempt without intents */
+    PREPARE_WAITS_ALWAYS = 2,    /* only for an attempt without intents */
 };
 
 /* The outcome of an attempt for a participant. These numbers are stored. */

@@ -92,7 +92,7 @@ struct command {
     /* the increment (INCR), format version (MARK), revision (COMPACT), tablet (GRANT) or id of the
      * checkpoint (HOLD, RELEASE) */
     int64_t by;
-    uint64_t origin; /* raft_id of the node that received the request */
+    uint64_t origin;          /* raft_id of the node that received the request */
     uint64_t causal_token_us; /* the latest entry time that the client has seen; 0 if none */
     uint32_t value_bytes_max; /* the receiving node's size limit for a value after an append */
     /* Limit of the number of idempotency records: at least the receiving node's

@@ -8,13 +8,13 @@
  *              leadership is lost. Succeeds when its entry is applied, and fails if an entry of
  *              another term replaces it. At its deadline the outcome is unknown.
  *   LOCKED     Waits on the leader for a lock or a hold, which the leader has seen before the
- *              proposal or in the entry's result. Is proposed again when that has gone. Fails shortly
- *              before its deadline, so that a peer still learns that it was not executed.
+ *              proposal or in the entry's result. Is proposed again when that has gone. Fails
+ *              shortly before its deadline, so that a peer still learns that it was not executed.
  *   FORWARDED  Was sent to the leader, and waits for the reply. Returns to QUEUED if sending failed
  *              or the receiver refused it. If the connection breaks, a write with an
  *              Idempotency-Key returns to QUEUED; any other has an unknown outcome. At its deadline
  *              the outcome is unknown.
- *   CHECKPOINT Is a request for a checkpoint, and waits on the leader of group 0 (fetch/checkpoint.c).
+ *   CHECKPOINT Requests a checkpoint, and waits on the leader of group 0 (fetch/checkpoint.c).
  *   KEPT       Was accepted without a quorum (tentative.c). Succeeds once it is on the local disk.
  *
  * If this node cannot reach the leader but another node reports that it can (peers/reports.c), the

@@ -273,7 +273,8 @@ void assert_digests_are_right(const struct kv_fixture *fixture)
         const struct bytes whole[] = {key, value};
         if (key.data[0] == ENV_KEY_ROW) {
             digest_add(&rows, row_element(bytes_make(key.data + 1, key.count - 1), value));
-        } else if (key.data[0] == ENV_KEY_RECORD || key.data[0] == ENV_KEY_INTENT || key.data[0] == ENV_KEY_COMMIT ||
+        } else if (key.data[0] == ENV_KEY_RECORD || key.data[0] == ENV_KEY_INTENT ||
+                   key.data[0] == ENV_KEY_COMMIT ||
                    (key.data[0] == ENV_KEY_LEASE && key.count == LEASE_KEY_BYTES)) {
             digest_add(&records, hash_parts(whole, TL_COUNT_OF(whole)));
         }

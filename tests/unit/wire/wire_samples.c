@@ -251,8 +251,9 @@ struct buf *sample_decide(void)
 struct buf *sample_votes(void)
 {
     struct buf *results = sample_txn_result();
-    const struct vote votes[] = {{.status = KV_TXN, .effect_bytes = 9, .results = buf_bytes(results)},
-                                 {.status = KV_OVERFLOW, .position = 1}};
+    const struct vote votes[] = {
+        {.status = KV_TXN, .effect_bytes = 9, .results = buf_bytes(results)},
+        {.status = KV_OVERFLOW, .position = 1}};
     struct buf *encoded = votes_encode(votes);
     buf_release(results);
     return encoded;
