@@ -47,6 +47,7 @@
 #define ABORT_NS 30000000000ull   /* the time without any response that aborts the load */
 #define SAMPLES_MAX (64u * 1024u * 1024u)
 #define FAILURES_MAX 100000u
+#define TRANSFER_BYTES_MAX 256u /* fits into REQUEST_HEAD_BYTES_MAX with the head */
 #define FORMAT_VERSION_SESSIONS 5u
 
 const struct load_family load_families[] = {
@@ -319,14 +320,37 @@ static void choose_idempotency_key(struct connection *c)
     c->sequence = is_in_session ? c->sequence + 1 : 0;
 }
 
+/* Writes the body of a transfer. The tag of its first key is the key of a put, so that both have
+ * the same route. */
+static struct bytes write_transfer(const struct connection *c, char space[TRANSFER_BYTES_MAX])
+{
+    const struct load_settings *settings = bench.settings;
+    uint64_t other =
+        c->mode == LOAD_TRANSFER ? prng_below(&bench.prng, settings->keys_count) : c->key;
+    int count = snprintf(space, TRANSFER_BYTES_MAX,
+                         "{\"then\":[{\"op\":\"incr\",\"key\":\"{%s%010" PRIu64 "}a\",\"by\":-1},"
+                         "{\"op\":\"incr\",\"key\":\"{%s%010" PRIu64 "}b\"}]}",
+                         settings->family->key, c->key, settings->family->key, other);
+    TL_ASSERT(count > 0 && (size_t)count < TRANSFER_BYTES_MAX);
+    return bytes_make(space, (size_t)count);
+}
+
 static void write_http(struct connection *c)
 {
     static const char *const methods[] = {
         [LOAD_PUT] = "PUT", [LOAD_GET] = "GET", [LOAD_DELETE] = "DELETE"};
     size_t room = bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX;
-    int head = snprintf(c->request, room, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n%s",
-                        methods[c->mode], bench.settings->family->path, c->key,
-                        bench.settings->query, bench.authorization);
+    char transfer[TRANSFER_BYTES_MAX];
+    bool is_transfer = c->mode >= LOAD_TRANSFER;
+    struct bytes body =
+        is_transfer ? write_transfer(c, transfer) : bytes_make(bench.body, bench.body_bytes);
+    int head =
+        is_transfer
+            ? snprintf(c->request, room, "POST /v1/txn HTTP/1.1\r\nHost: bench\r\n%s",
+                       bench.authorization)
+            : snprintf(c->request, room, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n%s",
+                       methods[c->mode], bench.settings->family->path, c->key,
+                       bench.settings->query, bench.authorization);
     if (has_idempotency_key(c)) {
         head += snprintf(c->request + head, room - (size_t)head,
                          "Idempotency-Key: %016" PRIx64 "-%" PRIx64 "\r\n", bench.id,
@@ -338,15 +362,15 @@ static void write_http(struct connection *c)
     }
     c->response.head_bytes = 0;
     c->response.is_head_done = false;
-    if (c->mode != LOAD_PUT) {
+    if (c->mode != LOAD_PUT && !is_transfer) {
         memcpy(c->request + head, "\r\n", 2);
         c->request_bytes = (size_t)head + 2;
         return;
     }
-    head += snprintf(c->request + head, room - (size_t)head, "Content-Length: %zu\r\n\r\n",
-                     bench.body_bytes);
-    memcpy(c->request + head, bench.body, bench.body_bytes);
-    c->request_bytes = (size_t)head + bench.body_bytes;
+    head +=
+        snprintf(c->request + head, room - (size_t)head, "Content-Length: %zu\r\n\r\n", body.count);
+    memcpy(c->request + head, body.data, body.count);
+    c->request_bytes = (size_t)head + body.count;
 }
 
 static void write_request(struct connection *c)

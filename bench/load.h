@@ -22,7 +22,9 @@
 #define LOAD_QUERY_BYTES_MAX 512u
 #define LOAD_VALUE_BYTES_MAX (1024u * 1024u)
 
-enum load_mode { LOAD_PUT, LOAD_GET, LOAD_MIXED, LOAD_DELETE };
+/* A transfer is a transaction that increments two keys. A tagged transfer has both in one tablet.
+ * Transfers need the family kv. */
+enum load_mode { LOAD_PUT, LOAD_GET, LOAD_MIXED, LOAD_DELETE, LOAD_TRANSFER, LOAD_TAGGED_TRANSFER };
 
 /* The Idempotency-Key of a write: a session for each connection, a new key each time, or none. */
 enum load_idempotency { LOAD_SESSIONS, LOAD_PLAIN_KEYS, LOAD_NO_KEYS };

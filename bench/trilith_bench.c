@@ -33,7 +33,7 @@ static const struct argp_option options[] = {
     {"seconds", 's', "N", 0, "measured time, after one second of warm-up (10)", 0},
     {"keys", 'k', "N", 0, "uniform keys (100000)", 0},
     {"value-bytes", 'v', "N", 0, "size of values (256)", 0},
-    {"mode", 'm', "MODE", 0, "put, get or mixed (put)", 0},
+    {"mode", 'm', "MODE", 0, "put, get, mixed, transfer or tagged-transfer (put)", 0},
     {"family", 'a', "FAMILY", 0,
      "kv, key-value-store or kvs: where keys are (kv); redis or etcd: another server", 0},
     {"idempotency", 'i', "KIND", 0,
@@ -79,7 +79,10 @@ static enum load_mode parse_mode(struct argp_state *state, const char *text)
 {
     if (strcmp(text, "get") == 0) return LOAD_GET;
     if (strcmp(text, "mixed") == 0) return LOAD_MIXED;
-    if (strcmp(text, "put") != 0) argp_error(state, "--mode is put, get or mixed");
+    if (strcmp(text, "transfer") == 0) return LOAD_TRANSFER;
+    if (strcmp(text, "tagged-transfer") == 0) return LOAD_TAGGED_TRANSFER;
+    if (strcmp(text, "put") != 0)
+        argp_error(state, "--mode is put, get, mixed, transfer or tagged-transfer");
     return LOAD_PUT;
 }
 
@@ -179,6 +182,10 @@ int main(int argc, char **argv)
     if (protocol != NULL && settings.value_bytes > protocol->value_bytes_max) {
         (void)fprintf(stderr, "trilith-bench: values for %s have at most %zu bytes\n",
                       settings.family->name, protocol->value_bytes_max);
+        return 2;
+    }
+    if (settings.mode >= LOAD_TRANSFER && strcmp(settings.family->name, "kv") != 0) {
+        (void)fprintf(stderr, "trilith-bench: transfers need --family kv\n");
         return 2;
     }
     if (protocol != NULL && arguments.has_credentials) {

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Transactions across tablets on six real nodes with two shards.
 
-transactions.py [--seed S] [--faults N] [--backups N] [--only PART]
+transactions.py [--seed S] [--faults N] [--backups N] [--only PART] [--throughput SECONDS]
 
 responses    Random transactions get the same responses as from a cluster without shards, apart from revisions.
 contention   64 clients transfer among 4 accounts, and a plain writer increments one of them. All make progress.
@@ -9,6 +9,8 @@ locked       A transaction whose home has no quorum keeps its keys locked, and n
 bank         Clients transfer among 1,000 accounts, and others rename items, while nodes are killed, paused and cut off, and the
              cluster is resharded. The sums are constant in read-only transactions, in scans at checkpoints and in restored
              backups. Each acknowledged transfer is executed once, and none that was refused.
+
+With --throughput, the test measures transfers and checkpoints instead.
 """
 
 import argparse
@@ -16,14 +18,15 @@ import itertools
 import json
 import os
 import random
+import subprocess
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
-from lib.cluster import Cluster, run_trilith, wait_for
+from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.load import NOT_SENT, Caller
-from shards import wait_equal
+from shards import run_bench, wait_equal
 
 SHARDS = ["--shards", "2", "--enable-fault-injection"]
 BANKS, ACCOUNTS = 8, 125                  # One transaction can read a whole bank.
@@ -179,6 +182,9 @@ def contention(cluster, args):
     counts = sorted(client.operations for client in clients[1:])
     print(f"transactions: contention: {counts[0]} to {counts[-1]} transfers of each client, {clients[0].operations} plain writes; "
           f"{sum(client.failures for client in clients)} failed requests")
+    for mode in ("transfer", "tagged-transfer"):
+        done = subprocess.run([program("trilith-bench"), "-t", node.address, "-m", mode, "-c", "1", "-s", "1", "-k", "9"], capture_output=True)
+        assert done.returncode == 0, done
     assert "Transactions across tablets: " in run_trilith(cluster.nodes, "status").stdout.decode()
     assert sum(each.metrics()["trilith_lock_waits_total"] for each in cluster.nodes) > 0
 
@@ -392,6 +398,30 @@ def bank(cluster, args):
           f"{outcomes[0, 1]} unknown; {auditor.operations} read-only transactions, {scanner.operations} scans, {len(saver.paths)} backups")
 
 
+# ---- speed ----
+
+def measure(cluster, seconds):
+    cluster.wait_preferred_leaders()
+    print("| clients | mode | requests/s | median | 99th percentile |\n|---|---|---|---|---|")
+    for clients, mode in itertools.product((1, 64, 512), ("tagged-transfer", "transfer")):
+        r = run_bench(cluster, "--mode", mode, "--connections", clients, "--seconds", seconds)
+        print(f"| {clients} | {mode} | {r['ops_per_s']:.0f} | {r['p50_us'] / 1000:.1f} ms | {r['p99_us'] / 1000:.1f} ms |", flush=True)
+    for mode in ("put", "transfer"):
+        def sums():
+            metrics = [node.metrics() for node in cluster.nodes]
+            return [sum(each[f"trilith_checkpoints_{name}"] for each in metrics) for name in ("seconds_total", 'total{outcome="ok"}')]
+
+        before = sums()
+        with ThreadPoolExecutor() as pool:
+            load = pool.submit(run_bench, cluster, "--mode", mode, "--connections", 16, "--seconds", seconds)
+            end = time.monotonic() + seconds
+            while time.monotonic() < end:
+                assert cluster.nodes[0].request("POST", "/v1/checkpoints").status == 201
+            load.result()
+        held, count = (after - first for after, first in zip(sums(), before))
+        print(f"{count:.0f} checkpoints beside 16 clients in the mode {mode}: {1000 * held / count:.1f} ms each")
+
+
 def main():
     parts = {part.__name__: part for part in (responses, contention, locked, bank)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -399,11 +429,15 @@ def main():
     parser.add_argument("--faults", type=int, default=4)
     parser.add_argument("--backups", type=int, default=2)
     parser.add_argument("--only", choices=parts)
+    parser.add_argument("--throughput", type=int, metavar="SECONDS", help="of each measurement")
     args = parser.parse_args()
     print(f"transactions: seed {args.seed}", flush=True)
     with Cluster(6, SHARDS) as cluster:
         for node in cluster.nodes:
             node.patience = 30
+        if args.throughput:
+            measure(cluster, args.throughput)
+            return
         for name in [args.only] if args.only else parts:
             began = time.monotonic()
             parts[name](cluster, args)
