@@ -849,6 +849,10 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
     struct fetch fetch;
     enum tl_err err = fetch_decode(payload, &fetch);
     if (err != TL_OK) return err;
+    if (fetch.group > TABLETS_COUNT) {
+        reply(node, peer, fetch.request_id, TL_ERR_NOT_LEADER, NULL);
+        return TL_OK;
+    }
     uint32_t *count = count_of(node, peer);
     if (count == NULL || *count == PEER_FETCHES_MAX) {
         reply(node, peer, fetch.request_id, TL_ERR_FULL, NULL);

@@ -1054,8 +1054,8 @@ struct node_digest_state {
 /* The requests of all groups (requests/). */
 struct node_requests {
     struct node_load clients;
-    struct node_load
-        shares[NODE_ACROSS_TABLETS + 1]; /* the part of `clients` that each group has */
+    /* the part of `clients` that each group has */
+    struct node_load shares[NODE_ACROSS_TABLETS + 1];
     struct node_load admin; /* the requests of the metadata group 0, which have separate limits */
     /* the number of waiting lease renewals that count against their own limit, NODE_RENEWALS_MAX,
      * instead of the limit for other requests */

@@ -31,6 +31,7 @@ static void add_request(struct node *node, raft_group group, size_t bytes)
 
 bool node_begin_request(struct node *node, raft_group group, size_t bytes)
 {
+    TL_ASSERT(group < TL_COUNT_OF(node->requests.shares));
     const struct node_load *load = group == 0 ? &node->requests.admin : &node->requests.clients;
     const struct node_load *share = &node->requests.shares[group];
     uint32_t count_max = group == 0 ? NODE_ADMIN_REQUESTS_MAX : NODE_REQUESTS_MAX;
