@@ -197,8 +197,8 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
         result->status = KV_LOCKED;
         return TL_OK;
     }
-    apply->has_unblocked = command->type == COMMAND_FINISH || command->type >= COMMAND_HOLD ||
-                           command->type == COMMAND_TICK;
+    apply->has_unblocked = command->type == COMMAND_FINISH || command->type == COMMAND_HOLD ||
+                           command->type == COMMAND_RELEASE || command->type == COMMAND_TICK;
     switch (command->type) {
     case COMMAND_MARK:
         /* The mark that enables watch events gets a revision of its own, so that a watch can always

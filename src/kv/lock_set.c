@@ -8,9 +8,10 @@
 #include "trilith/wire/attempt.h"
 
 struct lock {
-    struct bytes key;   /* points to `data`; the first field, so that a key can stand for a lock */
-    uint32_t counts[2]; /* the numbers of shared and of exclusive uses */
-    raft_index index;   /* the holder of the last exclusive use */
+    struct bytes key; /* points to `data`; the first field, so that a key can stand for a lock */
+    uint32_t uses_count;
+    uint32_t exclusive_count; /* the uses that are exclusive */
+    raft_index index;         /* the holder of the last exclusive use */
     uint8_t data[];
 };
 
@@ -39,7 +40,7 @@ bool lock_set_has(const struct lock_set *set, struct bytes key)
 raft_index lock_set_writer(const struct lock_set *set, struct bytes key)
 {
     const struct lock *lock = find_lock(set, key);
-    return lock != NULL && lock->counts[true] > 0 ? lock->index : 0;
+    return lock != NULL && lock->exclusive_count > 0 ? lock->index : 0;
 }
 
 /* ---- the keys of a command ---- */
@@ -109,7 +110,8 @@ static void add_use(void *context, const struct use *use)
         void *inserted = tsearch(lock, &change->set->tree, compare_keys);
         TL_ASSERT(inserted != NULL);
     }
-    lock->counts[use->is_exclusive]++;
+    lock->uses_count++;
+    lock->exclusive_count += use->is_exclusive;
     if (use->is_exclusive) lock->index = change->index;
 }
 
@@ -123,9 +125,9 @@ static void remove_use(void *context, const struct use *use)
     struct lock_set *set = context;
     if (use->is_range) return;
     struct lock *lock = find_lock(set, use->key);
-    TL_ASSERT(lock != NULL && lock->counts[use->is_exclusive] > 0);
-    lock->counts[use->is_exclusive]--;
-    if (lock->counts[false] + lock->counts[true] > 0) return;
+    TL_ASSERT(lock != NULL && lock->exclusive_count >= use->is_exclusive);
+    lock->exclusive_count -= use->is_exclusive;
+    if (--lock->uses_count > 0) return;
     (void)tdelete(lock, &set->tree, compare_keys);
     free(lock);
 }
@@ -145,7 +147,7 @@ struct search {
 
 static bool conflicts(const struct lock *lock, const struct use *use)
 {
-    return lock != NULL && (use->is_exclusive || lock->counts[true] > 0);
+    return lock != NULL && (use->is_exclusive || lock->exclusive_count > 0);
 }
 
 static void check_lock(const void *node, VISIT order, void *context)

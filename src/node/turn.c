@@ -96,8 +96,8 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
         if (group->repair.is_damaged || group->repair.is_unchecked) node_group_hand_over(group);
         node_group_yield(group);
         node_group_copy_mark(group);
-        node_group_expire(group);
         node_group_push_writes(group);
+        node_group_expire(group); /* after the touches that have waited for a lock */
     }
     for (uint32_t i = node->groups_count; i < node->routes_count; i++) {
         route_writes(node->groups[i]);

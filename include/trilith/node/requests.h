@@ -63,6 +63,9 @@ struct node_write {
     uint32_t state;
     struct coordinator *coordinator; /* NULL except for a transaction across tablets */
     bool is_internal; /* true if the write is a step of a transaction or of a checkpoint */
+    /* True if the write ends with TL_ERR_UNKNOWN when the leader that it was forwarded to is
+     * replaced, because that node may not reply for a long time. */
+    bool ends_with_leader;
     bool is_served;   /* true if the running checkpoint is for this request */
     raft_group share; /* the group whose limit of waiting requests applies */
     bool was_locked;  /* true if the write has waited for a lock or a hold */

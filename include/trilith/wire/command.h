@@ -131,7 +131,7 @@ void command_set_stamp(struct buf *entry, uint64_t stamp_us);
  * short. */
 uint8_t command_type_of(struct bytes payload);
 /* Returns whether an entry from command_encode() is a command after COMMAND_PREPARE. Other requests
- * wait for these commands, so they must not be refused for overload. */
+ * wait for these commands, so an overloaded node has a reserve for them. */
 bool command_is_urgent(const struct buf *entry);
 /* Returns whether an entry from command_encode() is a COMMAND_TOUCH or COMMAND_RENEW. */
 bool command_is_renewal(const struct buf *entry);

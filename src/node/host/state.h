@@ -700,8 +700,8 @@ struct group_writes {
     struct write_list queued;
     struct write_list proposed; /* proposed writes, ordered by term, then index */
     struct write_list forwarded;
-    struct write_list
-        locked; /* the writes that wait for a lock or a hold, in the order of arrival */
+    /* the writes that wait for a lock or a hold, in the order of arrival */
+    struct write_list locked;
     uint32_t locked_count;
     struct lock_set claims; /* the locks that these writes need, unless recheck_ns has passed */
     uint64_t claims_all_ns; /* the time until which a waiting write claims all keys */

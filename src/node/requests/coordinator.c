@@ -5,9 +5,9 @@
  *       +------------- abort ------------------+
  *
  * A stage sends one command to each of some tablets, and ends when all of them have an outcome. The
- * first attempt prepares all participants at once, and none of them waits for a lock. Later
- * attempts prepare one tablet after the other in rising order, and wait. The home is the last
- * tablet, so waits lead only to higher tablets, and there is no deadlock.
+ * first attempt prepares all participants at once, and none of them waits for a lock. After a
+ * conflict, the next attempt prepares one tablet after the other in rising order, and waits. The
+ * home is the last tablet, so waits lead only to higher tablets, and there is no deadlock.
  *
  * The coordinator stores nothing. It responds as soon as it knows the outcome and the writers have
  * finished, and frees the remaining locks afterwards. If it fails, recovery.c starts a coordinator
@@ -28,6 +28,8 @@
 #include <stdlib.h>
 
 #define CLEANUP_NS 1000000000ull /* the timeout of a command for which no client waits */
+/* The least time for a command that ends locks, even if the request's deadline is nearer. */
+#define OVERTIME_NS 100000000ull
 /* No attempt begins in this last part of the request's time, in which its outcome would probably be
  * unknown. That part is at most a quarter of the time. */
 #define LAST_ATTEMPT_NS 500000000ull
@@ -56,7 +58,7 @@ struct coordinator {
     struct txn *txn;
     uint8_t owners[TXN_BRANCHES_COUNT][TXN_LIST_MAX]; /* the index of each operation's part */
     uint32_t writers[TXN_BRANCHES_COUNT]; /* the participants that write in each branch */
-    uint32_t attempts_count;
+    bool is_ordered; /* true after a conflict: the attempt locks one tablet after the other */
     bool may_be_executed;
     size_t results_bytes;
     /* The following fields belong to the current attempt. */
@@ -200,6 +202,13 @@ static void respond_result(struct coordinator *coordinator)
 
 /* ---- sending commands ---- */
 
+/* Returns whether the request may run again, although an attempt may have been executed. */
+static bool is_repeatable(const struct coordinator *coordinator)
+{
+    if (coordinator->command.has_idempotency_key) return true;
+    return coordinator->txn != NULL && !txn_traits(coordinator->txn).may_write;
+}
+
 static void take_outcome(struct part *part, enum tl_err err, const struct kv_result *result);
 static void advance(struct coordinator *coordinator);
 
@@ -216,17 +225,21 @@ static void send_step(struct part *part, struct command command, struct attempt_
 {
     struct coordinator *coordinator = part->coordinator;
     struct node *node = coordinator->node;
-    bool is_repeatable = command.type == COMMAND_FINISH || command.type == COMMAND_RESOLVE; /* C1 */
+    bool may_resend = command.type == COMMAND_FINISH || command.type == COMMAND_RESOLVE; /* C1 */
+    uint64_t deadline_ns = node->now_ns + CLEANUP_NS;
+    if (coordinator->request != NULL) deadline_ns = coordinator->request->deadline_ns;
+    if (may_resend) deadline_ns = TL_MAX(deadline_ns, node->now_ns + OVERTIME_NS);
     step.id = coordinator->id;
     struct buf *value = attempt_step_encode(command.type, &step);
     command.value = buf_bytes(value);
     part->write = (struct node_write){
         .group = part->write.group,
         .entry = command_encode(&command),
-        .deadline_ns = coordinator->request != NULL ? coordinator->request->deadline_ns
-                                                    : node->now_ns + CLEANUP_NS,
-        .is_keyed = is_repeatable,
-        .is_patient = is_repeatable,
+        .deadline_ns = deadline_ns,
+        .is_keyed = may_resend,
+        .is_patient = may_resend,
+        .ends_with_leader = command.type == COMMAND_PREPARE ||
+                            (command.type == COMMAND_DECIDE && is_repeatable(coordinator)),
         .is_internal = true,
         .on_done = on_done,
     };
@@ -266,8 +279,7 @@ static void send_prepare(struct coordinator *coordinator)
     struct part *part = &coordinator->parts[at];
     enum prepare_wait wait = at == 0 ? PREPARE_WAITS_ALWAYS : PREPARE_WAITS_FOR_LOCKS;
     /* With one participant the first attempt is in order too. */
-    if (coordinator->attempts_count == 1 && coordinator->parts_count > 2)
-        wait = PREPARE_WAITS_NEVER;
+    if (!coordinator->is_ordered && coordinator->parts_count > 2) wait = PREPARE_WAITS_NEVER;
     send_step(part,
               (struct command){.type = COMMAND_PREPARE,
                                .origin = coordinator->command.origin,
@@ -284,7 +296,6 @@ static void begin_attempt(struct coordinator *coordinator)
     uint64_t start_us = TL_MIN(TL_MAX(node_clock_us(node), fence_us), ATTEMPT_START_LIMIT - 1);
     coordinator->id =
         (struct attempt_id){start_us, node->incarnation + ++node->attempts.count}; /* C1 */
-    coordinator->attempts_count++;
     coordinator->stage = STAGE_PREPARING;
     coordinator->prepared_count = 0;
     coordinator->conditions_hold = true;
@@ -299,7 +310,7 @@ static void begin_attempt(struct coordinator *coordinator)
     }
     do {
         send_prepare(coordinator);
-    } while (coordinator->attempts_count == 1 && coordinator->err == TL_OK &&
+    } while (!coordinator->is_ordered && coordinator->err == TL_OK &&
              coordinator->prepared_count + 1 < coordinator->parts_count);
 }
 
@@ -450,13 +461,6 @@ static void take_decided(struct part *home, enum tl_err err, const struct kv_res
 
 /* ---- RESOLVING ---- */
 
-/* Returns whether the request may run again, although an attempt may have been executed. */
-static bool is_repeatable(const struct coordinator *coordinator)
-{
-    if (coordinator->command.has_idempotency_key) return true;
-    return coordinator->txn != NULL && !txn_traits(coordinator->txn).may_write;
-}
-
 static void send_resolve(struct coordinator *coordinator)
 {
     coordinator->stage = STAGE_RESOLVING;
@@ -560,6 +564,8 @@ static bool begin_next_stage(struct coordinator *coordinator)
             node_forget_later(node, home_of(coordinator)->write.group, coordinator->id);
         if (coordinator->request == NULL) return false;
         node->metrics.cross_retries_count++;
+        /* An ordered attempt that was fenced may have been too slow for the recovery. */
+        coordinator->is_ordered = coordinator->err == TL_ERR_LOCKED;
         begin_attempt(coordinator);
     } else if (coordinator->stage == STAGE_PREPARING && coordinator->err == TL_OK &&
                coordinator->request != NULL) {

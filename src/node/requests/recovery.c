@@ -91,6 +91,12 @@ static void check_attempts(struct node_group *group, bool may_recover)
             attempt->seen_ns = node->now_ns;
             attempt->recovery_ns = node->now_ns + ABANDONED_NS;
         }
+        /* A checkpoint cannot wait for as long as other requests. */
+        if (group->state.group.hold_id != 0 && attempt->item.kind == ENV_KEY_INTENT &&
+            attempt->recovery_ns == attempt->seen_ns + ABANDONED_NS) {
+            attempt->recovery_ns =
+                TL_MIN(attempt->recovery_ns, node->now_ns + node->options.election_timeout_ns / 3);
+        }
         if (!may_recover || node->now_ns < attempt->recovery_ns ||
             node->attempts.recoveries_count == RECOVERIES_MAX ||
             needs_unavailable_tablet(node, &attempt->item)) {

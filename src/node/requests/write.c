@@ -277,7 +277,10 @@ static bool take_place(struct node *node, struct node_write *write)
     write->share = asks_for_checkpoint(node, write) ? NODE_ACROSS_TABLETS : write->group;
     bool has_reserve =
         node->requests.renewals_count < NODE_RENEWALS_MAX && write->share != NODE_ACROSS_TABLETS;
-    write->has_renewal_slot = command_is_renewal(write->entry) && has_reserve;
+    /* Touches that wait for locks must leave places for the commands that end the locks. */
+    bool has_spare =
+        !node_is_sharded(node) || node->requests.renewals_count < NODE_RENEWALS_MAX / 2;
+    write->has_renewal_slot = command_is_renewal(write->entry) && has_reserve && has_spare;
     if (!write->has_renewal_slot && !node_begin_request(node, write->share, write->entry->count)) {
         write->has_renewal_slot = has_reserve && command_is_urgent(write->entry) &&
                                   write->entry->count <= URGENT_BYTES_MAX;
@@ -377,9 +380,13 @@ static bool is_blocked(const struct node_group *group, const struct command *com
 {
     const struct group_writes *writes = &group->writes;
     if (kv_is_blocked(&group->state.group, &group->state.attempts, command)) return true;
-    return command->type == COMMAND_PREPARE &&
-           (lock_set_conflicts(&writes->claims, command) ||
-            (writes->locked_count > 0 && group->node->now_ns < writes->claims_all_ns));
+    return command->type == COMMAND_PREPARE && (lock_set_conflicts(&writes->claims, command) ||
+                                                group->node->now_ns < writes->claims_all_ns);
+}
+
+static bool has_many_keys(enum command_type type)
+{
+    return type == COMMAND_DELETE_RANGE || type == COMMAND_REVOKE;
 }
 
 static void claim(struct node_group *group, const struct node_write *write,
@@ -387,7 +394,7 @@ static void claim(struct node_group *group, const struct node_write *write,
 {
     struct group_writes *writes = &group->writes;
     lock_set_add(&writes->claims, command, 0);
-    if (command->type == COMMAND_DELETE_RANGE || command->type == COMMAND_REVOKE) {
+    if (has_many_keys(command->type)) {
         writes->claims_all_ns = TL_MAX(writes->claims_all_ns, write->submitted_ns + CLAIMS_ALL_NS);
     }
 }
@@ -555,7 +562,6 @@ static void propose_unlocked(struct node_group *group, const struct proposing *p
     writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;
     node->requests.check_ns = TL_MIN(node->requests.check_ns, writes->recheck_ns);
     lock_set_clear(&writes->claims);
-    writes->claims_all_ns = 0;
     for (uint32_t sweep = 0; sweep < 2; sweep++) {
         for (struct node_write *write = writes->locked.first, *next; write != NULL; write = next) {
             next = write->next;
@@ -564,7 +570,10 @@ static void propose_unlocked(struct node_group *group, const struct proposing *p
             const struct command command = command_of(write);
             bool is_free = is_prepare == (sweep == 1) && !is_blocked(group, &command);
             if (sweep == 1) claim(group, write, &command);
-            if (is_free) {
+            if (is_free && writes->turn_bytes >= node_limit(node, NODE_PUSH_TURN_BYTES)) {
+                writes->has_more = true;
+                writes->recheck_ns = 0;
+            } else if (is_free) {
                 propose_one(group, write, &command, proposing);
             } else if (!may_wait(group, &command)) {
                 node_write_finish_later(node, write, TL_ERR_LOCKED);
@@ -749,6 +758,10 @@ static void take_result(struct node_group *group, struct node_write *write, cons
     } else if (result->status == KV_TOO_MANY_ATTEMPTS) {
         node_write_finish_later(group->node, write, TL_ERR_FULL);
     } else {
+        if (write->was_locked && has_many_keys(command_type_of(entry_payload(entry)))) {
+            group->writes.claims_all_ns = group->writes.recheck_ns = 0;
+            group->node->requests.has_new = true;
+        }
         node_write_finish(group->node, write, TL_OK, result);
     }
 }
@@ -807,7 +820,9 @@ void node_group_writes_leader_changed(struct node_group *group)
     for (struct node_write *write = group->writes.forwarded.first; write != NULL; write = next) {
         next = write->next;
         TL_ASSERT(write->state == WRITE_FORWARDED);
-        if (!write->is_keyed || write->forwarded_to == group->leader.id) continue;
+        if (write->forwarded_to == group->leader.id) continue;
+        if (write->ends_with_leader) node_write_finish_later(node, write, TL_ERR_UNKNOWN);
+        if (write->ends_with_leader || !write->is_keyed) continue;
         /* Resend the write to the new leader, because the old leader may not reply for a long time
          * (compare cockroachdb#80713). */
         write->may_be_executed = true;
