@@ -148,6 +148,12 @@ TL_MUST_CHECK enum tl_err kv_row_new_value(struct kv_apply *apply, const struct 
                                            const struct kv_row *old, struct kv_value *out_value,
                                            enum kv_status *out_status);
 
+/* Returns the header of the row that replaces `old`, without the checksums of value and header. */
+struct row_header kv_row_new_header(const struct kv_apply *apply, const struct command *command,
+                                    const struct kv_row *old, const struct kv_value *value);
+/* Encodes a row into row_bytes() bytes, and sets these two checksums. */
+void kv_row_encode(struct row_header *header, const struct kv_value *value, uint8_t *out_bytes);
+
 /* Writes the new row over `old` and updates revision, count and digest of the group. Sets revision,
  * version and number of *result. */
 void kv_row_write(struct kv_apply *apply, const struct command *command, const struct kv_row *old,
@@ -250,6 +256,9 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
                      struct kv_result *result);
 
 /* ---- kv_txn.c ---- */
+
+/* Converts an operation of a transaction to a stand-alone command. */
+struct command kv_txn_op_command(const struct command *command, const struct txn_op *op);
 
 /* Executes a COMMAND_TXN as a whole, or not at all. */
 TL_MUST_CHECK enum tl_err kv_txn_do(struct kv_apply *apply, const struct command *command,

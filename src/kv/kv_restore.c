@@ -1,4 +1,4 @@
-/* kv_restore.c - the commands that fill a new group from a backup.
+/* kv_restore.c - the commands that fill a new group from a backup, and the intents of a backup.
  *
  * Both commands take effect only while the group has the revision that it had before its first
  * write. A load leaves that revision unchanged, and the seal raises it. So each command may be
@@ -106,4 +106,35 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
     } else if (group->revision > seal.revision) {
         result->status = KV_REPLACED;
     }
+}
+
+/* ---- the intents of a backup ---- */
+
+void kv_restore_execute(const struct group_state *group, const struct attempt_item *intent,
+                        const struct txn_op *op, struct buf **row)
+{
+    if (op->type == COMMAND_DELETE) {
+        buf_release(TL_TAKE(row));
+        return;
+    }
+    /* The row is locked, so no other change of it can have had the next revision. */
+    struct kv_apply apply = {
+        .group = *group, .time_us = group->time_us, .revision = group->revision + 1};
+    apply.group.lease_time_us = TL_MIN(group->lease_time_us, LEASE_TIME_LIMIT - 1);
+    struct kv_row old = {.exists = *row != NULL};
+    if (old.exists) old.row = buf_bytes(*row);
+    if (old.exists && row_decode(old.row, true, &old.header) != TL_OK) return;
+    const struct command part = {.origin = intent->origin,
+                                 .value_bytes_max = intent->value_bytes_max};
+    const struct command command = kv_txn_op_command(&part, op);
+    struct kv_value value;
+    enum kv_status status;
+    enum tl_err err = kv_row_new_value(&apply, &command, &old, &value, &status);
+    if (err != TL_OK || (status != KV_CREATED && status != KV_REPLACED)) return;
+    struct row_header header = kv_row_new_header(&apply, &command, &old, &value);
+    struct buf *written = buf_create(row_bytes(&header));
+    kv_row_encode(&header, &value, written->data);
+    written->count = (uint32_t)row_bytes(&header);
+    buf_release(*row);
+    *row = written;
 }

@@ -43,6 +43,39 @@ static void add_event(struct kv_apply *apply, struct bytes key, struct bytes row
     history_add(apply->history, &event);
 }
 
+struct row_header kv_row_new_header(const struct kv_apply *apply, const struct command *command,
+                                    const struct kv_row *old, const struct kv_value *value)
+{
+    uint8_t key_buffer[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, command->key, key_buffer);
+    return (struct row_header){
+        .time_us = apply->time_us,
+        .origin = command->origin,
+        .create_revision = old->exists ? old->header.create_revision : apply->revision,
+        .revision = apply->revision,
+        .version = old->exists ? old->header.version + 1 : 1,
+        .expiry = value->expiry,
+        .key_checksum = kv_apply_key_checksum(apply, env_key),
+        .value_bytes = (uint32_t)kv_value_bytes(value),
+        .content_type_bytes = (uint16_t)value->content_type.count,
+    };
+}
+
+/* The value is written first, because the header holds its checksum. */
+void kv_row_encode(struct row_header *header, const struct kv_value *value, uint8_t *out_bytes)
+{
+    size_t at = ROW_HEADER_BYTES + header->content_type_bytes;
+    for (uint32_t i = 0; i < value->parts_count; i++) {
+        if (value->parts[i].count > 0) {
+            memcpy(out_bytes + at, value->parts[i].data, value->parts[i].count);
+        }
+        at += value->parts[i].count;
+    }
+    TL_ASSERT(at == row_bytes(header));
+    header->value_checksum = hash_checksum(row_value(bytes_make(out_bytes, at), header));
+    row_encode_head(header, value->content_type, out_bytes);
+}
+
 void kv_row_write(struct kv_apply *apply, const struct command *command, const struct kv_row *old,
                   const struct kv_value *value, struct kv_result *result)
 {
@@ -55,38 +88,18 @@ void kv_row_write(struct kv_apply *apply, const struct command *command, const s
     group->revision = apply->revision;
     uint8_t key_buffer[ENV_KEY_BYTES_MAX];
     struct bytes env_key = env_key_make(ENV_KEY_ROW, command->key, key_buffer);
-    struct row_header header = {
-        .time_us = apply->time_us,
-        .origin = command->origin,
-        .create_revision = old->exists ? old->header.create_revision : group->revision,
-        .revision = group->revision,
-        .version = old->exists ? old->header.version + 1 : 1,
-        .expiry = value->expiry,
-        .key_checksum = kv_apply_key_checksum(apply, env_key),
-        .value_bytes = (uint32_t)kv_value_bytes(value),
-        .content_type_bytes = (uint16_t)value->content_type.count,
-    };
+    struct row_header header = kv_row_new_header(apply, command, old, value);
     if (old->exists) {
         digest_remove(&group->rows_digest, row_element(command->key, old->row));
     } else {
         group->rows_count++;
     }
 
-    /* The value is written first, because the header holds its checksum. */
     uint8_t *buffer =
         kv_table_put(apply->table, apply->index, env_key, row_bytes(&header), old->row.count);
-    size_t at = ROW_HEADER_BYTES + header.content_type_bytes;
-    for (uint32_t i = 0; i < value->parts_count; i++) {
-        if (value->parts[i].count > 0) {
-            memcpy(buffer + at, value->parts[i].data, value->parts[i].count);
-        }
-        at += value->parts[i].count;
-    }
-    TL_ASSERT(at == row_bytes(&header));
+    kv_row_encode(&header, value, buffer);
     struct bytes row = bytes_make(buffer, row_bytes(&header));
     apply->cost_bytes += row.count;
-    header.value_checksum = hash_checksum(row_value(row, &header));
-    row_encode_head(&header, value->content_type, buffer);
     digest_add(&group->rows_digest, row_element(command->key, row));
     if (expiry_is_set(old->header.expiry) || expiry_is_set(header.expiry)) {
         kv_expiry_change(apply, command->key, old->header.expiry, header.expiry);

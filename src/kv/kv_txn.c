@@ -52,8 +52,7 @@ struct plan {
     uint32_t deleted_count;
 };
 
-/* Converts an operation of a transaction to a stand-alone command. */
-static struct command step_command(const struct command *command, const struct txn_op *op)
+struct command kv_txn_op_command(const struct command *command, const struct txn_op *op)
 {
     TL_ASSERT(op->type != COMMAND_TXN);
     return (struct command){
@@ -272,7 +271,7 @@ static enum tl_err plan_write(struct kv_apply *apply, const struct command *comm
                               const struct txn_op *op, struct step *step)
 {
     const struct kv_row *old = &step->old;
-    struct command single = step_command(command, op);
+    struct command single = kv_txn_op_command(command, op);
     if ((op->keeps_value || op->keeps_expiry) && !old->exists) {
         step->result.status = KV_CONDITION_FAILED;
         return TL_OK;
@@ -353,7 +352,7 @@ static enum tl_err do_step(const struct plan *plan, struct step *step)
         return kv_deletion_execute_part(apply, plan->deletion, step->deleted_first,
                                         (uint32_t)step->result.number);
     }
-    const struct command single = step_command(plan->command, op);
+    const struct command single = kv_txn_op_command(plan->command, op);
     struct kv_result result = {.status = step->result.status};
     enum tl_err err = TL_OK;
     if (op->type == COMMAND_GET) {

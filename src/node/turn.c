@@ -257,7 +257,8 @@ static void turn_groups(struct node *node)
         views_collect(node->groups[i]->storage.views);
         node_group_prefetch_entries(node->groups[i]);
     }
-    node_backups_step(node);
+    node_backups_step(node); /* before the next flush, which would pass the state of a checkpoint */
+    if (node->is_failed) return;
     node_scrub_step(node);
     node_install_retire(node);
     node_replicas_step(node);

@@ -31,7 +31,8 @@ trilith_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h \
     src/trilith/backup/replay.c src/trilith/backup/replay.h src/trilith/backup/restore.c \
     src/trilith/backup/verify.c src/trilith/backup/backup_merge.c \
     src/trilith/backup/backup_merge.h src/trilith/backup/backup_report.c \
-    src/trilith/backup/replay_taint.c src/trilith/backup/replay_taint.h
+    src/trilith/backup/replay_taint.c src/trilith/backup/replay_taint.h \
+    src/trilith/backup/restore_intents.c src/trilith/backup/restore_intents.h
 trilith_SOURCES += src/trilith/export/export.c src/trilith/export/import.c \
     src/trilith/export/import_input.c src/trilith/export/import_input.h \
     src/trilith/export/import_row.c src/trilith/export/import_row.h
@@ -57,6 +58,14 @@ tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilit
     -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(CRITERION_LIBS)
+check_PROGRAMS += tests/unit/test_restore_intents
+tests_unit_test_restore_intents_SOURCES = src/trilith/backup/restore_intents.c \
+    src/trilith/backup/restore_intents.h src/trilith/common/text.c src/trilith/common/text.h \
+    tests/lib/rows.c tests/lib/rows.h tests/unit/trilith/test_restore_intents.c
+tests_unit_test_restore_intents_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
+    -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
+tests_unit_test_restore_intents_LDADD = libkv.a libstore.a libwire.a libbase.a $(LMDB_LIBS) \
+    $(XXHASH_LIBS) $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_command_words
 tests_unit_test_command_words_SOURCES = src/trilith/common/endpoints.c \
     src/trilith/common/endpoints.h src/trilith/common/spelling.c src/trilith/common/spelling.h \

@@ -115,7 +115,8 @@ def kill_all(cluster):
 
 class Proxy:
     """This is an endpoint before a node. Before it forwards the first request whose path matches, it calls `action`. If that
-    returns "drop", the response is lost; if it returns "flip", a bit of the response is changed."""
+    returns "drop", the response is lost; if it returns "flip", a bit of the response is changed; if it returns "plain", the
+    request loses its checkpoint; and if it returns "later", it is called again for the next such request."""
 
     def __init__(self, node, pattern, action):
         proxy, lock = self, threading.Lock()
@@ -127,8 +128,10 @@ class Proxy:
                 effect = None
                 with lock:
                     if not proxy.has_acted and re.fullmatch(pattern, self.path):
-                        proxy.has_acted = True
                         effect = action()
+                        proxy.has_acted = effect != "later"
+                if effect == "plain":
+                    body = json.dumps({"group": json.loads(body)["group"]})
                 with contextlib.suppress(OSError, http.client.HTTPException):
                     response = node.request_once(self.command, self.path, body or None,
                                                  {"Content-Type": self.headers["Content-Type"]}, 30)
@@ -542,6 +545,13 @@ def check_stuck_reader(node, group):
     assert group in verify(path)["missing_groups"]
 
 
+def flush(node, group):
+    """Flushes a table by means of a snapshot."""
+    response = node.request("POST", "/v1/snapshots", json.dumps({"group": group}), {"Content-Type": "application/json"})
+    path = "/v1/snapshots/" + response.json()["id"]
+    assert node.request("GET", path + "/0").status == node.request("DELETE", path).status == 200
+
+
 def test_lost_shard(_):
     with filled_cluster(6, 2000, "--shards", "2") as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
@@ -550,7 +560,10 @@ def test_lost_shard(_):
         survivors, tablets = first[:2] + second[:2], shards[0]["tablets"]
         assert first[0].put("changed", "1").status == 201
         whole = os.path.join(old.dir, "whole")
-        expect(0, "Saved 2001 keys", survivors[:1], "backup", whole)     # It also flushes the tables of this node.
+        expect(0, "Saved 2001 keys", survivors[:1], "backup", whole)
+        for tablet in tablets[:2]:
+            flush(first[0], tablet)
+        flush(second[0], shards[1]["tablets"][0])
         kill_all(old)
         paths = [back_up_directory(node) for node in survivors]
         assert verify(paths[0])["missing_groups"] == shards[1]["tablets"]

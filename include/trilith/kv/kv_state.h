@@ -114,4 +114,10 @@ bool kv_state_may_change(const struct kv_state *state, struct bytes key, raft_in
 TL_MUST_CHECK enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table,
                                          const struct buf *entry, struct kv_result *out_result);
 
+/* Executes a write of a committed intent without a table, as a COMMAND_FINISH after the state
+ * `group` would. *row is the owned row of the operation's key, or NULL if the key is absent. It
+ * stays unchanged if the operation fails, which is possible only with a row of another state. */
+void kv_restore_execute(const struct group_state *group, const struct attempt_item *intent,
+                        const struct txn_op *op, struct buf **row);
+
 #endif

@@ -195,6 +195,7 @@ void node_log_query_cancel(struct node *node, struct node_log_query *query);
 
 /* ---- backup and restore ---- */
 
+/* The limit of the snapshots without a checkpoint, and that of the checkpoints with snapshots. */
 #define NODE_BACKUPS_MAX 2u
 #define NODE_BACKUP_IDLE_NS 60000000000ull /* a backup ends after this time without a request */
 
@@ -205,6 +206,21 @@ void node_log_query_cancel(struct node *node, struct node_log_query *query);
  * TL_ERR_FULL       NODE_BACKUPS_MAX snapshots are held
  * TL_ERR_DAMAGED, and the errors that node_read() returns */
 TL_MUST_CHECK enum tl_err node_backup_begin(struct node *node, raft_group group, uint64_t *out_id);
+/* Begins a snapshot of a tablet like node_backup_begin(), but of its state at a later checkpoint
+ * with this id, which is above CHECKPOINT_ANY. The snapshot shows one moment with those of other
+ * tablets only if node_checkpoint() succeeds and returns the snapshot's index. A request for the
+ * snapshot renews all those of the checkpoint. If the snapshot exists already, returns its id.
+ *
+ * TL_ERR_FULL  the node has snapshots for NODE_BACKUPS_MAX other checkpoints */
+TL_MUST_CHECK enum tl_err node_backup_register(struct node *node, raft_group tablet,
+                                               uint64_t checkpoint, uint64_t *out_id);
+/* Returns the id of the snapshot's checkpoint, for node_checkpoint(). It does so only once for all
+ * snapshots of that checkpoint, because an id must not be used twice. Otherwise it returns
+ * TL_ERR_NOT_FOUND. */
+TL_MUST_CHECK enum tl_err node_backup_claim_checkpoint(struct node *node, uint64_t id,
+                                                       uint64_t *out_checkpoint);
+/* Keeps a snapshot from expiring. Returns TL_ERR_NOT_FOUND, or the error that has ended it. */
+TL_MUST_CHECK enum tl_err node_backup_renew(struct node *node, uint64_t id);
 /* Releases a backup's snapshot. Returns TL_ERR_NOT_FOUND if the id is unknown or the backup has
  * already ended. */
 TL_MUST_CHECK enum tl_err node_backup_end(struct node *node, uint64_t id);

@@ -29,6 +29,7 @@ struct snapshot_cut_options {
     uint32_t chunk_limit; /* payload limit of a chunk; 0 for SNAPSHOT_CHUNK_LIMIT_DEFAULT */
     bool is_spooled;      /* true to spool while cutting, which reads the table only once */
     bool omits_history;   /* true for a backup, which must not contain deleted values */
+    bool is_begun;        /* true to use the read transaction that the reader has already begun */
     /* Callback before every chunk, or NULL. It returns true to end the cut with TL_ERR_CANCELED.
      * The transaction of a cut must not become too old, because LMDB does not reuse pages freed
      * meanwhile. */
@@ -36,11 +37,11 @@ struct snapshot_cut_options {
     void *context;
 };
 
-/* Creates a snapshot of the table in a new read transaction, and divides it into chunks. All items
+/* Creates a snapshot of the table in one read transaction, and divides it into chunks. All items
  * are checked as in table_verify(), so that no damage is sent.
  *
- * reader  a reader of the table, not begun; consumed even on failure. It keeps the table open until
- *         the snapshot is spooled or destroyed, even if the table is replaced.
+ * reader  a reader of the table; consumed even on failure. It keeps the table open until the
+ *         snapshot is spooled or destroyed, even if the table is replaced.
  *
  * TL_ERR_CANCELED, TL_ERR_IO, TL_ERR_NO_SPACE: there is no snapshot.
  */

@@ -98,6 +98,29 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
                 on_written);
 }
 
+static void on_checkpoint_done(struct node_write *write, enum tl_err err,
+                               const struct kv_result *result)
+{
+    struct exchange *exchange = TL_CAST(exchange, write->context, EXCHANGE_MAGIC);
+    exchange_wait_end(exchange);
+    exchange->on_written(exchange, err, result);
+}
+
+void exchange_checkpoint(struct exchange *exchange, uint64_t id, exchange_on_written on_written)
+{
+    TL_ASSERT(exchange->is_authorized);
+    exchange->on_written = on_written;
+    exchange->write = (struct node_write){.deadline_ns = exchange_deadline(exchange),
+                                          .on_done = on_checkpoint_done,
+                                          .context = exchange};
+    enum tl_err err = node_checkpoint(exchange->server->node, &exchange->write, id);
+    if (err == TL_OK) {
+        exchange_wait_begin(exchange, EXCHANGE_WRITING);
+    } else {
+        on_written(exchange, err, NULL);
+    }
+}
+
 void exchange_write_group(struct exchange *exchange, raft_group group, struct command *command,
                           exchange_on_written on_written)
 {

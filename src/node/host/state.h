@@ -290,6 +290,7 @@ struct node_snapshot_job {
     /* true for a client's backup, whose snapshot omits the history of changes and whose chunks have
      * no frame header */
     bool is_for_client;
+    bool is_begun;    /* true if the read transaction of `reader` has already begun */
     bool lacks_space; /* true if taking the snapshot stopped for lack of free space */
     uint32_t number;
     uint32_t chunk_limit; /* the maximum size of a chunk of the snapshot being taken */
@@ -403,10 +404,19 @@ struct node_receiving {
 enum backup_state {
     BACKUP_FREE = 0,
     BACKUP_READING,
+    BACKUP_REGISTERED,
     BACKUP_FLUSHING,
+    BACKUP_PINNED,
     BACKUP_CUTTING,
     BACKUP_READY,
     BACKUP_RELEASING,
+};
+
+/* A checkpoint at whose COMMAND_RELEASE a memtable must end, so that the table passes through
+ * exactly that state. */
+struct flush_point {
+    uint64_t checkpoint; /* the checkpoint's id; 0 if the struct is unused */
+    raft_index index;    /* the index of the COMMAND_RELEASE; 0 until that is applied */
 };
 
 /* A snapshot that a client reads (snapshot/backup.c). */
@@ -415,6 +425,10 @@ struct node_backup {
     uint64_t id;
     enum tl_err error; /* the error that ended the backup */
     raft_group group;
+    uint64_t checkpoint; /* the id of the checkpoint whose state is wanted, or 0 */
+    bool is_claimed;     /* true once the checkpoint has been requested through this node */
+    /* the group's note of the checkpoint, until the table's transaction has begun; or NULL */
+    struct flush_point *point;
     struct node_read read;
     struct node_snapshot_job job;
     struct snapshot *snapshot;
@@ -627,6 +641,7 @@ struct group_flush {
     raft_index drain_index; /* the index up to which a stopping node flushes before it exits */
     /* the log index up to which entries are flushed to the table as soon as they are applied */
     raft_index wanted_index;
+    struct flush_point points[NODE_BACKUPS_MAX];
 };
 
 /* The state of a damaged table (host/host.c, snapshot/repair.c). */
@@ -1031,7 +1046,8 @@ struct node_snapshots {
      * them were deleted meanwhile. Each one doubles the minimum rate for sending snapshots. */
     uint32_t outdated_count;
     struct node_receiving receivings[SNAPSHOT_RECEIVING_MAX];
-    struct node_backup backups[NODE_BACKUPS_MAX];
+    struct node_backup backups[NODE_BACKUPS_MAX * (1u + TABLETS_COUNT)];
+    uint32_t backups_count; /* the length of the prefix of `backups` that has ever been used */
     struct node_defrag_status defrag;
     struct node_snapshot_job retiring; /* the job that deletes a replaced table */
     /* the earliest time to log again that a snapshot was refused for lack of space */

@@ -220,6 +220,7 @@ static bool apply_next(struct node_group *group)
     TL_ASSERT(entry_index(entry) == index);
     struct kv_result result;
     bool is_awaited = node_group_awaits(group, index);
+    uint64_t hold_id = group->state.group.hold_id;
     enum tl_err err =
         kv_state_apply(&group->state, group->storage.kv, entry, is_awaited ? &result : NULL);
     if (err != TL_OK) {
@@ -231,6 +232,7 @@ static bool apply_next(struct node_group *group)
         group->flush.memtable_began_ns = TL_MAX(node->now_ns, 1u);
     node->metrics.entries_applied_count++;
     node->metrics.keys_expired_count += group->state.expired_count;
+    if (hold_id != 0 && group->state.group.hold_id == 0) node_group_released(group, hold_id);
     if (group->state.is_stamped) node_group_stamp_applied(group);
     enum entry_type type = entry_type_of(entry);
     bool is_command = type == ENTRY_COMMAND;
@@ -266,7 +268,8 @@ static void apply_batch(struct node_group *group, uint64_t limit_ns)
         if (group->apply.is_stalled && group->repair.is_damaged &&
             group->node->flush.group != group)
             group->repair.is_readable = false;
-        if (group->apply.is_stalled || !apply_next(group)) return;
+        if (group->apply.is_stalled || node_group_is_at_flush_point(group) || !apply_next(group))
+            return;
         group->apply.turn_bytes += group->state.cost_bytes;
         if (node_monotonic_ns(group->node) >= limit_ns)
             group->apply.turn_bytes = NODE_APPLY_TURN_BYTES;

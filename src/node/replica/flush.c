@@ -154,11 +154,41 @@ bool node_group_is_memtable_full(const struct node_group *group)
     return memtable_keys_count(active) >= rows_limit;
 }
 
+struct flush_point *node_group_want_flush_at(struct node_group *group, uint64_t checkpoint)
+{
+    struct flush_point *point = group->flush.points;
+    while (point->checkpoint != 0) {
+        point++;
+        TL_ASSERT(point < group->flush.points + NODE_BACKUPS_MAX);
+    }
+    point->checkpoint = checkpoint;
+    return point;
+}
+
+void node_group_released(struct node_group *group, uint64_t checkpoint)
+{
+    for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
+        struct flush_point *point = &group->flush.points[i];
+        if (point->checkpoint == checkpoint && point->index == 0)
+            point->index = group->state.group.index;
+    }
+}
+
+bool node_group_is_at_flush_point(const struct node_group *group)
+{
+    for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
+        if (group->flush.points[i].index == group->state.group.index)
+            return has_memtable(group) && !group->repair.is_damaged;
+    }
+    return false;
+}
+
 static bool freeze_is_due(const struct node_group *group)
 {
     const struct node *node = group->node;
     if (!node_group_may_apply(group) || !has_memtable(group)) return false;
     if (group->repair.is_damaged) return node_group_is_memtable_full(group);
+    if (node_group_is_at_flush_point(group)) return true;
     raft_index wanted = group->flush.wanted_index;
     if (wanted > memtable_first(views_active(group->storage.views)) &&
         wanted <= group->state.group.index) {

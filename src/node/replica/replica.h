@@ -44,6 +44,13 @@ void node_group_update_caught_up(struct node_group *group);
 void node_group_maybe_freeze(struct node_group *group);
 /* Makes the entries up to `index` durable in the table without waiting for a full memtable. */
 void node_group_want_flush(struct node_group *group, raft_index index);
+/* Makes a memtable end at the COMMAND_RELEASE of the checkpoint. The group must have an unused
+ * point. The caller zeroes the result when it no longer needs the point. */
+struct flush_point *node_group_want_flush_at(struct node_group *group, uint64_t checkpoint);
+/* Records that the entry that was just applied has ended the hold of this checkpoint. */
+void node_group_released(struct node_group *group, uint64_t checkpoint);
+/* Returns true if the memtable must be frozen before the next entry is applied. */
+bool node_group_is_at_flush_point(const struct node_group *group);
 void node_maybe_flush(struct node *node);
 /* Divides the node's memory limit for memtables (rows not yet flushed to disk) among the groups
  * that are being written to. The event loop calls this once per iteration. */

@@ -2,11 +2,16 @@
  *
  * A backup passes through these states:
  *
- *   READING    a linearizable read waits until all acknowledged writes are applied on this node
- *   FLUSHING   the applied writes are flushed from memory to the group's LMDB table
- *   CUTTING    the snapshot thread verifies the table and divides it into chunks
- *   READY      the client reads chunks, one at a time
- *   RELEASING  the backup has ended or failed, and its snapshot is being freed
+ *   READING     a linearizable read waits until all acknowledged writes are applied on this node
+ *   REGISTERED  instead, a backup of a checkpoint waits until its COMMAND_RELEASE is applied
+ *   FLUSHING    the applied writes are flushed from memory to the group's LMDB table
+ *   PINNED      a read transaction keeps that state of the table, until the backup is cut
+ *   CUTTING     the snapshot thread verifies the table and divides it into chunks
+ *   READY       the client reads chunks, one at a time
+ *   RELEASING   the backup has ended or failed, and its snapshot is being freed
+ *
+ * For a checkpoint, a memtable ends at the COMMAND_RELEASE (replica/flush.c). The read transaction
+ * begins in the turn after that memtable's flush, before the next flush can start.
  *
  * The snapshot is copied to a temporary file if there is enough free space. Otherwise its chunks
  * are read from an open LMDB read transaction, so that a node whose disk is more than half full can
@@ -17,6 +22,8 @@
  *   1. a background job owns the snapshot while it runs; otherwise struct node_backup does.
  *   2. an unused struct node_backup keeps the id and the error of its last backup, so that a later
  *      request for that backup gets the error.
+ *   3. at most one backup is being cut, because each decides from the free space whether to use a
+ *      temporary file.
  */
 
 #include "snapshot.h"
@@ -29,7 +36,7 @@
 
 static struct node_backup *find(struct node *node, uint64_t id)
 {
-    for (uint32_t i = 0; i < NODE_BACKUPS_MAX && id != 0; i++) {
+    for (uint32_t i = 0; i < node->snapshots.backups_count && id != 0; i++) {
         if (node->snapshots.backups[i].id == id) return &node->snapshots.backups[i];
     }
     return NULL;
@@ -40,12 +47,29 @@ static bool is_open(const struct node_backup *backup)
     return backup->state != BACKUP_FREE && backup->state != BACKUP_RELEASING;
 }
 
+/* Records a request for the backup. It also counts for the other tablets of its checkpoint. */
+static void renew(struct node *node, struct node_backup *backup)
+{
+    backup->used_ns = node->now_ns;
+    for (uint32_t i = 0; i < node->snapshots.backups_count && backup->checkpoint != 0; i++) {
+        struct node_backup *other = &node->snapshots.backups[i];
+        if (other->checkpoint == backup->checkpoint) other->used_ns = node->now_ns;
+    }
+}
+
+static void drop_point(struct node_backup *backup)
+{
+    struct flush_point *point = TL_TAKE(&backup->point);
+    if (point != NULL) *point = (struct flush_point){.checkpoint = 0};
+}
+
 /* ---- the end of a backup ---- */
 
 static void release(struct node *node, struct node_backup *backup)
 {
     backup->state = BACKUP_RELEASING;
     if (backup->job.is_in_flight) return;
+    table_reader_destroy(TL_TAKE(&backup->job.reader));
     if (backup->snapshot == NULL) {
         backup->state = BACKUP_FREE;
         return;
@@ -62,6 +86,7 @@ static void end(struct node *node, struct node_backup *backup, enum tl_err err, 
              "group=%u reason=\"%s\"", backup->group, reason);
     backup->error = err;
     node_read_cancel(node, &backup->read);
+    drop_point(backup);
     atomic_store(&backup->job.is_canceled, true);
     release(node, backup);
 }
@@ -81,7 +106,8 @@ static void on_read_ready(struct node_read *read, enum tl_err err)
     node_group_want_flush(node_find_group(node, backup->group), read->read_index);
 }
 
-static void begin_cut(struct node_group *group, struct node_backup *backup)
+/* Begins the read transaction, once the table has reached the backup's index. */
+static void pin(struct node_group *group, struct node_backup *backup)
 {
     struct node *node = group->node;
     struct node_snapshot_job *job = &backup->job;
@@ -89,12 +115,37 @@ static void begin_cut(struct node_group *group, struct node_backup *backup)
         end(node, backup, TL_ERR_FULL, "the table has too many readers");
         return;
     }
-    job->chunk_limit =
-        (uint32_t)TL_MAX(node_limit(node, BACKUP_CHUNK_BYTES), SNAPSHOT_CHUNK_LIMIT_MIN);
-    job->is_spooled = node_snapshot_has_spool_space(group);
+    raft_index index;
+    struct tl_fault fault;
+    enum tl_err err = table_reader_begin(job->reader, &index, &fault);
+    if (err != TL_OK) {
+        end(node, backup, TL_ERR_DAMAGED, fault.reason);
+        node_group_fail(group, err, &fault);
+        return;
+    }
+    drop_point(backup);
+    job->is_begun = true;
+    job->is_spooled = false;
     backup->table_file_bytes = table_file_bytes(group->storage.table);
-    backup->state = BACKUP_CUTTING;
-    node_snapshot_give(node, job, SNAPSHOT_JOB_CUT);
+    backup->state = BACKUP_PINNED;
+}
+
+/* Begins to cut the pinned backup with the lowest group, which its client reads first. */
+static void maybe_begin_cut(struct node *node)
+{
+    struct node_backup *next = NULL;
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
+        struct node_backup *backup = &node->snapshots.backups[i];
+        if (backup->job.is_in_flight && backup->job.kind == SNAPSHOT_JOB_CUT) return; /* (3) */
+        if (backup->state == BACKUP_PINNED && (next == NULL || backup->group < next->group))
+            next = backup;
+    }
+    if (next == NULL) return;
+    next->job.chunk_limit =
+        (uint32_t)TL_MAX(node_limit(node, BACKUP_CHUNK_BYTES), SNAPSHOT_CHUNK_LIMIT_MIN);
+    next->job.is_spooled = node_snapshot_has_spool_space(node_find_group(node, next->group));
+    next->state = BACKUP_CUTTING;
+    node_snapshot_give(node, &next->job, SNAPSHOT_JOB_CUT);
 }
 
 static void cut_done(struct node *node, struct node_backup *backup)
@@ -102,27 +153,80 @@ static void cut_done(struct node *node, struct node_backup *backup)
     const struct snapshot_info *info = snapshot_get_info(backup->snapshot);
     backup->state = BACKUP_READY;
     backup->chunks_count = info->chunks_count;
-    backup->used_ns = node->now_ns;
+    renew(node, backup);
     node->metrics.backup_snapshots_count++;
     node_log(node, LOG_LEVEL_INFO, "backup_begin", "group=%u index=%llu rows=%llu bytes=%llu",
              backup->group, (unsigned long long)info->state.index,
              (unsigned long long)info->state.rows_count, (unsigned long long)info->bytes);
 }
 
-enum tl_err node_backup_begin(struct node *node, raft_group id, uint64_t *out_id)
+/* ---- requests ---- */
+
+static bool is_free(const struct node_backup *backup)
 {
-    node_enter(node);
+    return backup->state == BACKUP_FREE && backup->waiter == NULL;
+}
+
+/* Returns whether another snapshot of this checkpoint, or one without a checkpoint, is within the
+ * limit. A checkpoint counts only while it has an open snapshot. */
+static bool is_within_limit(const struct node *node, uint64_t checkpoint)
+{
+    uint64_t others[NODE_BACKUPS_MAX];
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < node->snapshots.backups_count && count < NODE_BACKUPS_MAX; i++) {
+        const struct node_backup *backup = &node->snapshots.backups[i];
+        if (checkpoint == 0) {
+            count += backup->checkpoint == 0 && !is_free(backup);
+            continue;
+        }
+        bool is_other =
+            is_open(backup) && backup->checkpoint != 0 && backup->checkpoint != checkpoint;
+        for (uint32_t j = 0; j < count; j++) is_other &= others[j] != backup->checkpoint;
+        if (is_other) others[count++] = backup->checkpoint;
+    }
+    return count < NODE_BACKUPS_MAX;
+}
+
+/* Finds an unused struct for a snapshot of the group. */
+static enum tl_err admit(struct node *node, raft_group id, uint64_t checkpoint,
+                         struct node_backup **out_backup)
+{
     enum tl_err err = node_admit_request(node);
     if (err != TL_OK) return err;
     const struct node_group *group = node_find_group(node, id);
     if (group != NULL && group->repair.is_damaged) return TL_ERR_DAMAGED;
     if (group == NULL || !node_group_serves(group)) return TL_ERR_NOT_FOUND;
-    struct node_backup *backup = NULL;
-    for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
-        struct node_backup *slot = &node->snapshots.backups[i];
-        if (slot->state == BACKUP_FREE && slot->waiter == NULL) backup = slot;
-    }
-    if (backup == NULL) return TL_ERR_FULL;
+    struct node_snapshots *snapshots = &node->snapshots;
+    uint32_t at = 0;
+    while (at < TL_COUNT_OF(snapshots->backups) && !is_free(&snapshots->backups[at])) at++;
+    if (at == TL_COUNT_OF(snapshots->backups) || !is_within_limit(node, checkpoint))
+        return TL_ERR_FULL;
+    snapshots->backups_count = TL_MAX(snapshots->backups_count, at + 1);
+    *out_backup = &snapshots->backups[at];
+    return TL_OK;
+}
+
+/* Initializes an admitted backup, and returns its id. */
+static uint64_t open_backup(struct node *node, struct node_backup *backup, raft_group group,
+                            uint64_t checkpoint)
+{
+    backup->state = checkpoint != 0 ? BACKUP_REGISTERED : BACKUP_READING;
+    backup->group = group;
+    backup->checkpoint = checkpoint;
+    backup->is_claimed = false;
+    backup->id = TL_MAX(prng_next(&node->prng), 1u);
+    backup->error = TL_OK;
+    backup->job.is_for_client = true;
+    renew(node, backup);
+    return backup->id;
+}
+
+enum tl_err node_backup_begin(struct node *node, raft_group id, uint64_t *out_id)
+{
+    node_enter(node);
+    struct node_backup *backup;
+    enum tl_err err = admit(node, id, 0, &backup);
+    if (err != TL_OK) return err;
     backup->read = (struct node_read){
         .group = id,
         .consistency = NODE_LINEARIZABLE,
@@ -135,13 +239,52 @@ enum tl_err node_backup_begin(struct node *node, raft_group id, uint64_t *out_id
     if (err != TL_OK) return err;
     /* A linearizable read never completes at once, because a quorum must confirm the leader. */
     TL_ASSERT(!is_ready);
-    backup->state = BACKUP_READING;
-    backup->group = id;
-    backup->id = TL_MAX(prng_next(&node->prng), 1u);
-    backup->error = TL_OK;
-    backup->used_ns = node->now_ns;
-    backup->job.is_for_client = true;
-    *out_id = backup->id;
+    *out_id = open_backup(node, backup, id, 0);
+    return TL_OK;
+}
+
+enum tl_err node_backup_register(struct node *node, raft_group tablet, uint64_t checkpoint,
+                                 uint64_t *out_id)
+{
+    node_enter(node);
+    TL_ASSERT(tablet != 0 && checkpoint > CHECKPOINT_ANY);
+    struct node_backup *backup;
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
+        backup = &node->snapshots.backups[i];
+        if (!is_open(backup) || backup->checkpoint != checkpoint || backup->group != tablet)
+            continue;
+        *out_id = backup->id;
+        return TL_OK;
+    }
+    enum tl_err err = admit(node, tablet, checkpoint, &backup);
+    if (err != TL_OK) return err;
+    backup->point = node_group_want_flush_at(node_find_group(node, tablet), checkpoint);
+    *out_id = open_backup(node, backup, tablet, checkpoint);
+    return TL_OK;
+}
+
+enum tl_err node_backup_claim_checkpoint(struct node *node, uint64_t id, uint64_t *out_checkpoint)
+{
+    node_enter(node);
+    struct node_backup *backup = find(node, id);
+    if (backup == NULL || backup->state != BACKUP_REGISTERED) return TL_ERR_NOT_FOUND;
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
+        const struct node_backup *other = &node->snapshots.backups[i];
+        if (other->checkpoint == backup->checkpoint && other->is_claimed) return TL_ERR_NOT_FOUND;
+    }
+    backup->is_claimed = true;
+    renew(node, backup);
+    *out_checkpoint = backup->checkpoint;
+    return TL_OK;
+}
+
+enum tl_err node_backup_renew(struct node *node, uint64_t id)
+{
+    node_enter(node);
+    struct node_backup *backup = find(node, id);
+    if (backup == NULL) return TL_ERR_NOT_FOUND;
+    if (!is_open(backup)) return backup->error; /* (2) */
+    renew(node, backup);
     return TL_OK;
 }
 
@@ -165,7 +308,7 @@ enum tl_err node_chunk_read(struct node *node, struct node_chunk_read *read)
     if (!is_open(backup)) return backup->error;
     if (backup->waiter != NULL) return TL_ERR_BUSY;
     backup->waiter = read;
-    backup->used_ns = node->now_ns;
+    renew(node, backup);
     return TL_OK;
 }
 
@@ -214,7 +357,10 @@ static void serve_waiter(struct node *node, struct node_backup *backup)
     } else if (backup->state == BACKUP_READY && backup->waiter->number >= backup->chunks_count) {
         deliver(backup, TL_ERR_NOT_FOUND, none);
     } else if (node->now_ns >= backup->waiter->deadline_ns) {
-        deliver(backup, TL_ERR_BUSY, none);
+        /* The replica may never apply the entry, if it is cut off or has installed a snapshot. */
+        if (backup->state == BACKUP_REGISTERED)
+            end(node, backup, TL_ERR_TIMEOUT, "the replica has not reached the checkpoint");
+        deliver(backup, is_open(backup) ? TL_ERR_BUSY : backup->error, none);
     } else if (backup->state == BACKUP_READY && !backup->job.is_in_flight) {
         backup->job.snapshot = TL_TAKE(&backup->snapshot);
         backup->job.number = backup->waiter->number;
@@ -227,15 +373,23 @@ static void serve_waiter(struct node *node, struct node_backup *backup)
 static bool fills_disk(const struct node_group *group, const struct node_backup *backup)
 {
     struct node *node = group->node;
-    return backup->state >= BACKUP_CUTTING && !backup->job.is_spooled &&
+    return backup->state >= BACKUP_PINNED && !backup->job.is_spooled &&
            table_file_bytes(group->storage.table) > backup->table_file_bytes &&
            node_space_now(node)->free_bytes < node->options.free_bytes_min;
+}
+
+/* Returns the index that the table must reach, or 0 if that is not known yet. */
+static raft_index wanted_index(const struct node_backup *backup)
+{
+    return backup->point != NULL ? backup->point->index : backup->read.read_index;
 }
 
 static void step(struct node *node, struct node_backup *backup)
 {
     struct node_group *group = node_find_group(node, backup->group);
     TL_ASSERT(group != NULL); /* a replica is not destroyed while a backup uses it */
+    if (backup->state == BACKUP_REGISTERED && wanted_index(backup) != 0)
+        backup->state = BACKUP_FLUSHING;
     if (node->is_draining) {
         end(node, backup, TL_ERR_STOPPING, "this node is stopping");
     } else if (node->digests.is_diverged) {
@@ -249,24 +403,26 @@ static void step(struct node *node, struct node_backup *backup)
     } else if (fills_disk(group, backup)) {
         end(node, backup, TL_ERR_NO_SPACE, "the table grows, and too little space is left");
     } else if (backup->state == BACKUP_FLUSHING &&
-               group->flush.durable_index >= backup->read.read_index) {
-        begin_cut(group, backup);
+               group->flush.durable_index >= wanted_index(backup)) {
+        pin(group, backup);
     }
 }
 
 void node_backups_step(struct node *node)
 {
-    for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
         struct node_backup *backup = &node->snapshots.backups[i];
         if (is_open(backup)) step(node, backup);
+        if (node->is_failed) return;
         if (backup->waiter != NULL) serve_waiter(node, backup);
     }
+    maybe_begin_cut(node);
 }
 
 uint64_t node_backups_deadline(const struct node *node)
 {
     uint64_t deadline_ns = NODE_NEVER;
-    for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
         const struct node_backup *backup = &node->snapshots.backups[i];
         if (is_open(backup)) {
             deadline_ns = TL_MIN(deadline_ns, backup->used_ns + NODE_BACKUP_IDLE_NS);
@@ -281,7 +437,7 @@ uint64_t node_backups_deadline(const struct node *node)
 
 bool node_backup_is_using(const struct node_group *group)
 {
-    for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
+    for (uint32_t i = 0; i < group->node->snapshots.backups_count; i++) {
         const struct node_backup *backup = &group->node->snapshots.backups[i];
         if (backup->state != BACKUP_FREE && backup->group == group->id) return true;
     }
@@ -291,7 +447,7 @@ bool node_backup_is_using(const struct node_group *group)
 void node_backups_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
-    for (uint32_t i = 0; i < NODE_BACKUPS_MAX; i++) {
+    for (uint32_t i = 0; i < node->snapshots.backups_count; i++) {
         struct node_backup *backup = &node->snapshots.backups[i];
         node_read_cancel(node, &backup->read);
         if (backup->waiter != NULL) deliver(backup, TL_ERR_STOPPING, bytes_make(NULL, 0));

@@ -136,6 +136,7 @@ static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault
         .chunk_limit = job->chunk_limit,
         .is_spooled = job->is_spooled,
         .omits_history = job->is_for_client,
+        .is_begun = job->is_begun,
         .is_stopped = cut_is_stopped,
         .context = job,
     };

@@ -228,7 +228,8 @@ static enum tl_err cut_steps(struct snapshot *snapshot, const struct snapshot_cu
 {
     struct snapshot_info *info = &snapshot->info;
     raft_index index;
-    enum tl_err err = table_reader_begin(snapshot->reader, &index, fault);
+    enum tl_err err =
+        options->is_begun ? TL_OK : table_reader_begin(snapshot->reader, &index, fault);
     if (err == TL_OK) {
         err = table_reader_state(snapshot->reader, &info->state, info->conf, &info->conf_bytes,
                                  fault);
@@ -236,7 +237,6 @@ static enum tl_err cut_steps(struct snapshot *snapshot, const struct snapshot_cu
     if (err != TL_OK) {
         return err;
     }
-    TL_ASSERT(info->state.index == index); /* both were read in the same transaction */
     info->id = snapshot_id(info->group, info->chunk_limit, &info->state,
                            bytes_make(info->conf, info->conf_bytes));
     return options->is_spooled ? snapshot_spool(snapshot, options, fault)

@@ -1,7 +1,8 @@
 /* table_salvage.c - copies the intact items of a damaged table.
  *
- * Only rows, records and leases are copied. The queue and the index items are derived from them,
- * and the state gets the sums of the copy, so the copy passes every check of a table.
+ * Only rows, records, leases, intents and commit records are copied. The queue and the index items
+ * are derived from them, and the state gets the sums of the copy, so the copy passes every check of
+ * a table.
  *
  * The digests of the state row decide whether anything is lost. If a digest differs and no damaged
  * item explains that, a page is outdated or misplaced, and no item of that kind is certain.
@@ -32,7 +33,7 @@ struct damage {
     uint64_t keys_count; /* the number of damaged items whose keys are known */
 };
 
-enum { ROWS, RECORDS, LEASES, KINDS_COUNT };
+enum { ROWS, RECORDS, LEASES, INTENTS, COMMITS, KINDS_COUNT };
 
 struct copy {
     struct table_salvage *out;
@@ -118,6 +119,14 @@ static void copy_lease(struct copy *copy, struct bytes key, struct bytes value)
     put_index_item(copy, deadline_key_make(&deadline, space));
 }
 
+static void copy_attempt_item(struct copy *copy, struct bytes key, struct bytes value)
+{
+    if (!put(copy, key, value)) return;
+    copy->sums.intents_count += key.data[0] == ENV_KEY_INTENT;
+    copy->sums.commits_count += key.data[0] == ENV_KEY_COMMIT;
+    digest_add(&copy->sums.records_digest, record_element(key, value));
+}
+
 /* Moves past an intact key, or to the end if the key is empty. */
 static void pass_key(struct copy *copy, struct bytes key)
 {
@@ -183,6 +192,8 @@ static void take_item(struct copy *copy, const struct lmdb_item *item)
         copy_row(copy, item->key, item->value);
     } else if (kind == ENV_KEY_RECORD) {
         copy_record(copy, item->key, item->value);
+    } else if (kind == ENV_KEY_INTENT || kind == ENV_KEY_COMMIT) {
+        copy_attempt_item(copy, item->key, item->value);
     } else if (kind == ENV_KEY_LEASE && item->key.count == LEASE_KEY_BYTES) {
         copy_lease(copy, item->key, item->value);
     } else if (kind == ENV_KEY_LEASE || kind == ENV_KEY_DEADLINE) {
@@ -207,6 +218,26 @@ static void add_losses(struct copy *copy, const struct damage *damage, uint64_t 
     copy->out->has_lost_expiry = true;
 }
 
+/* Adds the losses of the kinds that share records_digest. If that differs although no item is
+ * missing, any item may be outdated. */
+static void find_record_losses(struct copy *copy)
+{
+    const struct group_state *state = &copy->out->state, *sums = &copy->sums;
+    const uint64_t copied[KINDS_COUNT] = {[RECORDS] = copy->records_count,
+                                          [LEASES] = sums->leases_count,
+                                          [INTENTS] = sums->intents_count,
+                                          [COMMITS] = sums->commits_count};
+    const uint64_t expected[KINDS_COUNT] = {[RECORDS] = group_state_records_count(state),
+                                            [LEASES] = state->leases_count,
+                                            [INTENTS] = state->intents_count,
+                                            [COMMITS] = state->commits_count};
+    bool has_all = memcmp(copied, expected, sizeof copied) == 0;
+    for (size_t i = RECORDS; i < KINDS_COUNT; i++) {
+        if (copied[i] != expected[i] || (has_all && (i == RECORDS || expected[i] > 0)))
+            add_losses(copy, &copy->damages[i], copied[i], expected[i]);
+    }
+}
+
 static void find_losses(struct copy *copy)
 {
     struct table_salvage *out = copy->out;
@@ -215,15 +246,7 @@ static void find_losses(struct copy *copy)
     if (!hash_equal(sums->rows_digest, state->rows_digest)) {
         add_losses(copy, &copy->damages[ROWS], sums->rows_count, state->rows_count);
     }
-    bool has_all_records = copy->records_count == records_count;
-    bool has_all_leases = sums->leases_count == state->leases_count;
-    bool is_equal = hash_equal(sums->records_digest, state->records_digest);
-    if (!is_equal && (!has_all_records || has_all_leases)) {
-        add_losses(copy, &copy->damages[RECORDS], copy->records_count, records_count);
-    }
-    if (!is_equal && (!has_all_leases || (has_all_records && state->leases_count > 0))) {
-        add_losses(copy, &copy->damages[LEASES], sums->leases_count, state->leases_count);
-    }
+    if (!hash_equal(sums->records_digest, state->records_digest)) find_record_losses(copy);
     out->lost_records_count = records_count - TL_MIN(copy->records_count, records_count);
     out->has_lost_expiry |= sums->deadlines_count != state->deadlines_count ||
                             !hash_equal(copy->index_digest, (struct hash128){0, 0}) ||
@@ -238,7 +261,8 @@ static void guess_state(struct copy *copy)
                                       .time_us = copy->sums.time_us,
                                       .revision = copy->sums.revision,
                                       .formats = FORMATS_NEWEST};
-    for (size_t i = 0; i < KINDS_COUNT; i++) {
+    /* Most tables have no intents or commit records, and a lost one is like a lost log entry. */
+    for (size_t i = 0; i < INTENTS; i++) {
         const struct damage *damage = &copy->damages[i];
         key_ranges_add_all(&out->lost, &damage->ranges);
         if (copy->is_disordered || !copy->has_damage) {
@@ -262,6 +286,8 @@ static void adopt_sums(const struct copy *copy, struct group_state *state)
     state->sessions_count = sums->sessions_count;
     state->deadlines_count = sums->deadlines_count;
     state->leases_count = sums->leases_count;
+    state->intents_count = sums->intents_count;
+    state->commits_count = sums->commits_count;
 }
 
 static void read_tree(struct copy *copy, const struct lmdb_version *version, struct lmdb_pages seen)
@@ -306,6 +332,8 @@ static void copy_items(struct copy *copy, const struct lmdb_file *file, bool by_
     copy->damages[ROWS].kind = ENV_KEY_ROW;
     copy->damages[RECORDS].kind = ENV_KEY_RECORD;
     copy->damages[LEASES].kind = ENV_KEY_LEASE;
+    copy->damages[INTENTS].kind = ENV_KEY_INTENT;
+    copy->damages[COMMITS].kind = ENV_KEY_COMMIT;
     struct lmdb_pages seen = lmdb_pages_create(file->version.main.pages_count);
     (by_leaves ? read_leaves : read_tree)(copy, &file->version, seen);
     lmdb_pages_destroy(&seen);

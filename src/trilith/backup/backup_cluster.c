@@ -3,16 +3,24 @@
  * A snapshot exists on one node only, so each member has its own client, which never fails over.
  * After a failure the group restarts on the best remaining member. The snapshot of the next group
  * is requested early, so that its node prepares it while the current one is read. Similarly, a
- * second thread requests the next chunk while the current chunk is checked and written. */
+ * second thread requests the next chunk while the current chunk is checked and written.
+ *
+ * The tablets of a sharded cluster are saved at a checkpoint instead. Their snapshots are registered
+ * on the members before the checkpoint is taken. After a failure all tablets restart with a new
+ * checkpoint, because no other member has the state of the old one. */
 
+#include <errno.h>
 #include <inttypes.h>
 #include <jansson.h>
 #include <stdatomic.h>
 #include <stdlib.h>
+#include <sys/random.h>
 
 #include "backup.h"
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
+#include "trilith/wire/attempt.h"
+#include "trilith/wire/formats.h"
 
 #define REQUEST_TIMEOUT_MS_MIN 7000u /* above the 5 s that a node waits for a snapshot */
 /* A request gets --timeout divided by this, so that a hung node leaves time for others. */
@@ -20,6 +28,7 @@
 #define QUICK_FAILURE_MS 1000u
 #define REPEATS_MAX 2u  /* the retries of a request after a lost connection */
 #define RENEWALS_MAX 8u /* the failed snapshots of a group that may extend its deadline */
+#define RENEW_MS 10000u /* far below the minute after which an unused snapshot expires */
 #define SNAPSHOT_ID_BYTES 16u
 #define PATH_BYTES 64u
 
@@ -27,13 +36,18 @@ struct source {
     const struct cli_member *member;
     struct trilith_client *client; /* created on first use */
     bool is_checked;         /* true if the node reported our cluster id and has responded since */
-    uint32_t failures_count; /* the failures for the current group */
+    uint32_t failures_count; /* the failures for the current group, or for all tablets */
+    uint32_t tablets_count;  /* the snapshots that it has registered for the current checkpoint */
+    bool has_failed;     /* true if it has not responded to a registration for that checkpoint */
+    bool is_asked;       /* true if it has been asked for the current tablet */
+    uint64_t renewed_ms; /* when its snapshots were last renewed */
 };
 
 /* A snapshot that a node holds for this command. */
 struct held {
     struct source *source; /* the node that holds the snapshot; NULL if there is no snapshot */
     char id[SNAPSHOT_ID_BYTES + 1];
+    raft_index index; /* the index that the snapshot must have for its checkpoint, or 0 */
 };
 
 /* A request for one chunk of a snapshot, and its result. */
@@ -42,6 +56,7 @@ struct chunk_request {
     uint32_t number;
     struct trilith_response response;
     bool is_ok;
+    bool is_paused;   /* true if the request has only ended so that snapshots can be renewed */
     uint64_t busy_ms; /* when the node last reported that it is preparing the snapshot, or 0 */
 };
 
@@ -50,8 +65,11 @@ struct fetch {
     struct backup_output *output;
     struct source *sources;
     size_t sources_count;
-    raft_group last_group;
-    struct held ahead; /* the snapshot of the next group, requested early */
+    raft_group last_group;              /* the last group that is saved without a checkpoint */
+    struct held ahead;                  /* the snapshot of the next group, requested early */
+    struct held tablets[TABLETS_COUNT]; /* the unread snapshots of the current checkpoint */
+    struct source *culprit; /* the member that a failure of the current checkpoint is due to */
+    bool has_tablet_chunks; /* true if the output has chunks of a checkpoint */
     /* The remaining fields describe the current group. */
     raft_group group;
     struct hash128 written_id; /* the id of the snapshot whose chunks the output contains */
@@ -182,12 +200,18 @@ static struct source *choose_source(const struct fetch *fetch, raft_group group)
     return best;
 }
 
-static struct held hold(struct fetch *fetch, struct source *source, raft_group group)
+/* Requests a snapshot of the group's present state, or of its state at a checkpoint unless that is
+ * 0. The result has no source after a failure. */
+static struct held hold(struct fetch *fetch, struct source *source, raft_group group,
+                        uint64_t checkpoint)
 {
     struct held held = {.source = NULL};
     if (!connect_source(fetch, source)) return held;
-    char body[32];
-    (void)snprintf(body, sizeof body, "{\"group\":%" PRIu32 "}", group);
+    char body[64], field[40] = "";
+    if (checkpoint != 0) {
+        (void)snprintf(field, sizeof field, ",\"checkpoint\":\"%016" PRIx64 "\"", checkpoint);
+    }
+    (void)snprintf(body, sizeof body, "{\"group\":%" PRIu32 "%s}", group, field);
     json_t *root = request_json(fetch, source, "POST", "/v1/snapshots", body);
     if (root == NULL) return held;
     const char *id = cli_json_text(root, "id");
@@ -214,6 +238,34 @@ static void release(struct held *held)
     trilith_response_clear(&response);
 }
 
+/* Sends a request for a snapshot as a whole, and returns the JSON of the response, or NULL. */
+static json_t *request_snapshot(struct fetch *fetch, const struct held *held, const char *method)
+{
+    char path[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "/v1/snapshots/%s", held->id);
+    return request_json(fetch, held->source, method, path, NULL);
+}
+
+/* Renews the snapshots of a checkpoint on the members other than `reading`, whose client belongs to
+ * the pool. One request renews all those of a member. Returns false if a member has failed. */
+static bool renew_tablets(struct fetch *fetch, const struct source *reading)
+{
+    for (const struct held *held = fetch->tablets; held < fetch->tablets + TABLETS_COUNT; held++) {
+        struct source *source = held->source;
+        if (source == NULL || source == reading ||
+            backup_clock_ms() < source->renewed_ms + RENEW_MS)
+            continue;
+        source->renewed_ms = backup_clock_ms();
+        json_t *root = request_snapshot(fetch, held, "GET");
+        if (root == NULL) {
+            fetch->culprit = source;
+            return false;
+        }
+        json_decref(root);
+    }
+    return true;
+}
+
 /* Fetches a chunk on the pool's thread, and retries while the node is preparing the snapshot. The
  * first `busy` response does not count as progress, because the node may still be waiting for a
  * quorum. */
@@ -226,6 +278,7 @@ static void get_chunk(void *context, struct trilith_client *client, void *job)
     char path[PATH_BYTES];
     (void)snprintf(path, sizeof path, "/v1/snapshots/%s/%" PRIu32, get->held->id, get->number);
     uint32_t repeats_count = 0;
+    uint64_t pause_ms = backup_clock_ms() + RENEW_MS;
     for (bool was_busy = false;;) {
         uint64_t begun_ms = backup_clock_ms();
         get->is_ok = request(source, "GET", path, NULL, &get->response);
@@ -240,7 +293,8 @@ static void get_chunk(void *context, struct trilith_client *client, void *job)
         bool is_repeated = get->response.http_status == 0 && now_ms - begun_ms < QUICK_FAILURE_MS &&
                            repeats_count++ < REPEATS_MAX;
         bool is_wanted = !backup_is_interrupted() && !atomic_load(&fetch->is_abandoned);
-        if (!is_wanted || (!is_busy && !is_repeated)) return;
+        get->is_paused = is_wanted && get->held->index != 0 && get->busy_ms >= pause_ms;
+        if (!is_wanted || (!is_busy && !is_repeated) || get->is_paused) return;
         trilith_response_clear(&get->response);
         backup_pause();
     }
@@ -257,8 +311,19 @@ static enum outcome write_chunk(struct fetch *fetch, const struct held *held, st
         return OUTCOME_RETRY;
     }
     fetch->written_count++;
+    fetch->has_tablet_chunks |= held->index != 0;
     fetch->progress_ms = backup_clock_ms();
     return OUTCOME_DONE;
+}
+
+/* Removes the chunks of this group and of all later ones from the output. */
+static enum outcome rewind_output(struct fetch *fetch, raft_group group)
+{
+    if (fetch->output->file.is_stream) return OUTCOME_BROKEN;
+    if (backup_writer_rewind(fetch->output->writer, group) == TL_OK) return OUTCOME_DONE;
+    progress_clear(&fetch->output->progress);
+    output_file_report(&fetch->output->file);
+    return OUTCOME_FATAL;
 }
 
 /* Processes chunk 0 of a snapshot. Snapshots with equal ids have the same chunks, so a partly
@@ -274,17 +339,18 @@ static enum outcome take_first_chunk(struct fetch *fetch, const struct held *hel
                                              : "the first chunk of the snapshot is damaged");
         return OUTCOME_RETRY;
     }
+    /* The table may have been replaced by a later one between the checkpoint and its flush. */
+    if (held->index != 0 && info.state.index != held->index) {
+        set_error(fetch, held->source, "the snapshot is not that of the checkpoint");
+        return OUTCOME_RETRY;
+    }
     *out_chunks_count = info.chunks_count;
     if (fetch->written_count > 0) {
         if (hash_equal(info.id, fetch->written_id) && fetch->written_count < info.chunks_count) {
             return OUTCOME_DONE;
         }
-        if (fetch->output->file.is_stream) return OUTCOME_BROKEN;
-        if (backup_writer_rewind(fetch->output->writer) != TL_OK) {
-            progress_clear(&fetch->output->progress);
-            output_file_report(&fetch->output->file);
-            return OUTCOME_FATAL;
-        }
+        enum outcome outcome = rewind_output(fetch, fetch->group);
+        if (outcome != OUTCOME_DONE) return outcome;
         fetch->written_count = 0;
     }
     fetch->written_id = info.id;
@@ -296,6 +362,7 @@ static enum outcome take_chunk(struct fetch *fetch, const struct chunk_request *
                                uint32_t *chunks_count)
 {
     fetch->progress_ms = TL_MAX(fetch->progress_ms, get->busy_ms);
+    if (get->is_paused) return OUTCOME_DONE;
     if (!get->is_ok) {
         record_failure(fetch, get->held->source, &get->response);
         return OUTCOME_RETRY;
@@ -327,6 +394,7 @@ static enum outcome read_chunks(struct fetch *fetch, const struct held *held,
         if (is_requested) client_pool_submit(pool, &next);
         outcome = take_chunk(fetch, &current, &chunks_count);
         trilith_response_clear(&current.response);
+        if (outcome == OUTCOME_DONE && !renew_tablets(fetch, held->source)) outcome = OUTCOME_RETRY;
         if (backup_is_interrupted()) outcome = OUTCOME_FATAL;
     }
     atomic_store(&fetch->is_abandoned, true);
@@ -355,7 +423,7 @@ static void hold_ahead(struct fetch *fetch)
 {
     if (fetch->group == fetch->last_group || fetch->ahead.source != NULL) return;
     struct source *source = choose_source(fetch, fetch->group + 1);
-    if (source->is_checked) fetch->ahead = hold(fetch, source, fetch->group + 1);
+    if (source->is_checked) fetch->ahead = hold(fetch, source, fetch->group + 1, 0);
 }
 
 /* Reads the held snapshot, or a new one if there is none, and releases it. */
@@ -364,7 +432,7 @@ static enum outcome attempt(struct fetch *fetch, struct held *held)
     bool is_new = held->source == NULL;
     struct source *source = is_new ? choose_source(fetch, fetch->group) : held->source;
     if (source->failures_count > 0) backup_pause();
-    if (is_new) *held = hold(fetch, source, fetch->group);
+    if (is_new) *held = hold(fetch, source, fetch->group, 0);
     enum outcome outcome = OUTCOME_RETRY;
     if (held->source != NULL) {
         if (source->failures_count == 0) hold_ahead(fetch);
@@ -378,6 +446,103 @@ static enum outcome attempt(struct fetch *fetch, struct held *held)
     }
     return backup_is_interrupted() ? OUTCOME_FATAL : outcome;
 }
+
+/* ---- the tablets at a checkpoint ---- */
+
+/* Ranks a member as the source of a tablet; lower is better. The tablets are spread over the
+ * members, so that these prepare their snapshots in parallel. */
+static uint64_t rank_for_tablet(const struct source *source, raft_group tablet)
+{
+    const json_t *replica = cli_find_group(source->member->status, tablet);
+    uint64_t rank = 2 * (uint64_t)source->failures_count + !source->is_checked;
+    rank = 2 * rank + (replica == NULL);
+    rank = TABLETS_COUNT * rank + source->tablets_count;
+    return 2 * rank + (strcmp(cli_json_text(replica, "role"), "leader") == 0);
+}
+
+/* Registers the tablet's snapshot on the best member that accepts it. */
+static bool register_tablet(struct fetch *fetch, raft_group tablet, uint64_t checkpoint)
+{
+    struct held *held = &fetch->tablets[tablet - 1];
+    for (size_t i = 0; i < fetch->sources_count; i++) fetch->sources[i].is_asked = false;
+    while (held->source == NULL) {
+        struct source *best = NULL;
+        for (size_t i = 0; i < fetch->sources_count; i++) {
+            struct source *source = &fetch->sources[i];
+            if (source->has_failed || source->is_asked) continue;
+            if (best == NULL || rank_for_tablet(source, tablet) < rank_for_tablet(best, tablet))
+                best = source;
+        }
+        if (best == NULL || fetch->is_denied || backup_is_interrupted()) return false;
+        *held = hold(fetch, best, tablet, checkpoint);
+        best->tablets_count += held->source != NULL;
+        best->renewed_ms = backup_clock_ms();
+        /* A member that responds may still have other tablets. */
+        best->is_asked = true;
+        best->has_failed = !best->is_checked;
+        best->failures_count += best->has_failed;
+    }
+    return true;
+}
+
+/* Registers a snapshot of each tablet, takes the checkpoint, and records its indexes. */
+static bool take_checkpoint(struct fetch *fetch)
+{
+    uint64_t checkpoint = 0;
+    while (checkpoint <= CHECKPOINT_ANY) {
+        if (getrandom(&checkpoint, sizeof checkpoint, 0) == sizeof checkpoint) continue;
+        (void)snprintf(fetch->error, sizeof fetch->error, "getrandom: %s", strerror(errno));
+        return false;
+    }
+    for (size_t i = 0; i < fetch->sources_count; i++) {
+        fetch->sources[i].tablets_count = 0;
+        fetch->sources[i].has_failed = false;
+    }
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        fetch->group = tablet;
+        if (!register_tablet(fetch, tablet, checkpoint)) return false;
+    }
+    fetch->group = 1;
+    fetch->culprit = fetch->tablets[0].source;
+    json_t *root = request_snapshot(fetch, &fetch->tablets[0], "POST");
+    bool is_valid = root != NULL;
+    for (uint32_t i = 0; i < TABLETS_COUNT && is_valid; i++) {
+        json_int_t index = json_integer_value(json_array_get(json_object_get(root, "indexes"), i));
+        fetch->tablets[i].index = (raft_index)index;
+        is_valid = index > 0;
+        if (!is_valid)
+            set_error(fetch, fetch->culprit, "the response lacks an index of the checkpoint");
+    }
+    json_decref(root);
+    return is_valid;
+}
+
+/* Reads all tablets at a new checkpoint, and releases their snapshots. After a failure it removes
+ * all tablets from the output. */
+static enum outcome attempt_tablets(struct fetch *fetch)
+{
+    fetch->culprit = NULL;
+    enum outcome outcome = take_checkpoint(fetch) ? OUTCOME_DONE : OUTCOME_RETRY;
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        struct held *held = &fetch->tablets[tablet - 1];
+        if (outcome == OUTCOME_DONE) {
+            fetch->group = tablet;
+            fetch->written_count = 0;
+            fetch->culprit = held->source;
+            outcome = read_snapshot(fetch, held);
+        }
+        release(held);
+    }
+    if (backup_is_interrupted()) return OUTCOME_FATAL;
+    if (outcome != OUTCOME_RETRY) return outcome;
+    if (fetch->culprit != NULL) fetch->culprit->failures_count++;
+    backup_pause();
+    outcome = fetch->has_tablet_chunks ? rewind_output(fetch, 1) : OUTCOME_DONE;
+    fetch->has_tablet_chunks = false;
+    return outcome == OUTCOME_DONE ? OUTCOME_RETRY : outcome;
+}
+
+/* ---- all groups ---- */
 
 static int report_group(const struct fetch *fetch, enum outcome outcome)
 {
@@ -395,7 +560,8 @@ static int report_group(const struct fetch *fetch, enum outcome outcome)
     return TRILITH_UNAVAILABLE;
 }
 
-static int fetch_group(struct fetch *fetch, raft_group group)
+/* Fetches one group. With is_checkpoint, the group is 1, and all tablets are fetched. */
+static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint)
 {
     fetch->group = group;
     fetch->written_count = 0;
@@ -407,7 +573,7 @@ static int fetch_group(struct fetch *fetch, raft_group group)
     uint64_t deadline_ms = backup_clock_ms() + fetch->cli->timeout_ms;
     for (uint32_t renewals_count = 0;;) {
         fetch->progress_ms = 0;
-        enum outcome outcome = attempt(fetch, &held);
+        enum outcome outcome = is_checkpoint ? attempt_tablets(fetch) : attempt(fetch, &held);
         if (outcome == OUTCOME_DONE) return TRILITH_OK;
         if (outcome == OUTCOME_FATAL) return TRILITH_ERROR;
         if (fetch->is_denied) {
@@ -424,7 +590,15 @@ static int fetch_group(struct fetch *fetch, raft_group group)
     }
 }
 
-/* ---- all groups ---- */
+/* Returns whether a member knows that the cluster has finished the upgrade that brings
+ * checkpoints. */
+static bool has_checkpoints(const struct cli_survey *survey)
+{
+    unsigned long long formats = cli_json_number(survey->cluster, "format_version");
+    for (size_t i = 0; i < survey->members_count; i++)
+        formats = TL_MAX(formats, cli_json_number(survey->members[i].cluster, "format_version"));
+    return formats >= FORMATS_ATTEMPTS;
+}
 
 static bool parse_cluster_id(const char *text, struct store_id *out_id)
 {
@@ -447,12 +621,17 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey,
         (void)fprintf(stderr, "trilith: backup: the nodes have not formed a cluster yet\n");
         return TRILITH_UNAVAILABLE;
     }
+    bool is_checkpoint = head.data_groups_count > 1 && has_checkpoints(survey);
+    if (head.data_groups_count > 1 && !is_checkpoint) {
+        (void)fprintf(stderr, "trilith: backup: the cluster has not finished its upgrade, so the "
+                              "tablets are saved one after the other, and not at one moment\n");
+    }
     backup_output_begin(output, head);
     struct fetch fetch = {.cli = cli,
                           .output = output,
                           .sources = calloc(survey->members_count, sizeof *fetch.sources),
                           .sources_count = survey->members_count,
-                          .last_group = head.data_groups_count};
+                          .last_group = is_checkpoint ? 0 : head.data_groups_count};
     TL_ASSERT(fetch.sources != NULL);
     for (size_t i = 0; i < fetch.sources_count; i++) {
         const struct cli_member *member = &survey->members[i];
@@ -460,8 +639,9 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey,
     }
     int code = TRILITH_OK;
     for (raft_group group = 0; group <= fetch.last_group && code == TRILITH_OK; group++) {
-        code = fetch_group(&fetch, group);
+        code = fetch_group(&fetch, group, false);
     }
+    if (code == TRILITH_OK && is_checkpoint) code = fetch_group(&fetch, 1, true);
     release(&fetch.ahead);
     for (size_t i = 0; i < fetch.sources_count; i++) {
         trilith_client_destroy(fetch.sources[i].client);

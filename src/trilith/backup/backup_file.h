@@ -83,9 +83,9 @@ const struct backup_summary *backup_writer_summary(const struct backup_writer *w
  * TL_ERR_IO                            A write has failed, and errno has the reason. */
 TL_MUST_CHECK enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk);
 
-/* Removes the chunks of an incomplete group, so that another snapshot can replace them. The output
- * must be a regular file. After TL_ERR_IO, errno has the reason. */
-TL_MUST_CHECK enum tl_err backup_writer_rewind(struct backup_writer *writer);
+/* Removes the chunks of a group that has begun, and of all later groups, so that other snapshots
+ * can replace them. The output must be a regular file. After TL_ERR_IO, errno has the reason. */
+TL_MUST_CHECK enum tl_err backup_writer_rewind(struct backup_writer *writer, raft_group group);
 
 /* Writes the hash after the last group. After TL_ERR_IO, errno has the reason. */
 TL_MUST_CHECK enum tl_err backup_writer_finish(struct backup_writer *writer);

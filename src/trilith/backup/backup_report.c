@@ -28,6 +28,14 @@ static void add_bound(struct text *text, struct bytes bound, const char *word,
     literal_of_key(bytes_make(bound.data + 1, bound.count - 1 - is_successor), text);
 }
 
+/* Returns the name of an item that is not a row. */
+static const char *name_of_kind(uint8_t kind)
+{
+    if (kind == ENV_KEY_INTENT) return "intent";
+    if (kind == ENV_KEY_COMMIT) return "commit record";
+    return kind == ENV_KEY_RECORD ? "idempotency record" : "lease";
+}
+
 static void describe(raft_group group, const struct key_range *range, struct text *text)
 {
     struct bytes start = buf_bytes(range->start), end = buf_bytes(range->end);
@@ -35,8 +43,7 @@ static void describe(raft_group group, const struct key_range *range, struct tex
         end.count == start.count + 1 && bytes_have_prefix(end, start) && end.data[start.count] == 0;
     text_add_format(text, "group %" PRIu32 ": ", group);
     if (start.data[0] != ENV_KEY_ROW) {
-        text_add_format(text, "%s %s%s", is_one ? "one" : "a range of",
-                        start.data[0] == ENV_KEY_RECORD ? "idempotency record" : "lease",
+        text_add_format(text, "%s %s%s", is_one ? "one" : "a range of", name_of_kind(start.data[0]),
                         is_one ? "" : "s");
     } else if (is_one) {
         text_add_format(text, "key ");
@@ -104,6 +111,7 @@ json_t *backup_group_json(const struct backup_input *input, raft_group group)
                              (json_int_t)state->revision, "rows", (json_int_t)state->rows_count,
                              "time_us", (json_int_t)state->time_us, "truncated",
                              (int)(summary->losses.truncated >> group & 1));
+    cli_json_put(item, "intents", json_integer((json_int_t)state->intents_count));
     cli_json_put(item, "file", json_string(input->name));
     return item;
 }

@@ -408,6 +408,8 @@ static json_t *json_of_table(const struct group_report *report)
     put_number(table, "revision", state->revision);
     put_number(table, "rows", state->rows_count);
     put_number(table, "records", group_state_records_count(state));
+    put_number(table, "intents", state->intents_count);
+    put_number(table, "commit_records", state->commits_count);
     put_number(table, "bytes", report->totals.bytes);
     put_hash(table, "rows_digest", state->rows_digest);
     put_hash(table, "records_digest", state->records_digest);

@@ -413,7 +413,13 @@ static enum tl_err apply_salvaged_log(struct replay *replay)
                               .defect = "the table's state row is lost, so the log is not used"};
     replay->taint =
         (struct taint){.table = &replay->salvage, .state = &replay->state, .rows = replay->rows};
-    if (state->index == 0 || replay->salvage.conf != NULL) log_salvage(replay->log_dir, &log);
+    /* Without its locks, it is unknown which commands the tablet has refused. */
+    static const uint8_t kinds[] = {ENV_KEY_INTENT, ENV_KEY_INTENT + 1};
+    if (key_ranges_overlap(&replay->salvage.lost, bytes_make(kinds, 1), bytes_make(kinds + 1, 1))) {
+        log.defect = "an intent is lost, so the log is not used";
+    } else if (state->index == 0 || replay->salvage.conf != NULL) {
+        log_salvage(replay->log_dir, &log);
+    }
     if (replay->err != TL_OK) return replay->err;
     if (state->index == 0 && log.defect != NULL)
         return fail(replay, replay->log_dir, 0, log.defect);

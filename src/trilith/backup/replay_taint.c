@@ -181,6 +181,66 @@ static bool visit_renewed(struct taint *taint, const struct command *command, bo
     return is_unknown;
 }
 
+/* ---- transactions across tablets ---- */
+
+/* A PREPARE reads its rows only to refuse keys that are due to expire. If that outcome is unknown,
+ * so are the locks, and with them the outcome of every later command for any key of the part. */
+static bool visit_prepare(struct taint *taint, const struct command *command, bool is_skipped)
+{
+    struct txn *part = txn_of_command(command);
+    bool is_unknown = taint->table->has_lost_expiry && visit_txn(taint, part, false);
+    for (uint32_t i = 0; i < part->conditions_count && is_skipped; i++)
+        (void)visit_key(taint, part->conditions[i].key, USE_WRITE, true);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT && is_skipped; branch++) {
+        for (uint32_t i = 0; i < part->ops_count[branch]; i++)
+            (void)visit_key(taint, part->ops[branch][i].key, USE_WRITE, true);
+    }
+    txn_destroy(part);
+    return is_unknown;
+}
+
+static bool visit_decide(struct taint *taint, const struct command *command, bool is_skipped)
+{
+    const struct attempt_step step = attempt_step_of(command);
+    uint8_t space[ATTEMPT_KEY_BYTES];
+    if (is_skipped && (step.verdicts[TXN_THEN].writers | step.verdicts[TXN_ELSE].writers) != 0)
+        key_ranges_add_key(&taint->table->lost, attempt_key_make(ENV_KEY_COMMIT, step.id, space));
+    return visit_command_txn(taint, command, is_skipped) || step.id.start_us < taint->fence_max_us;
+}
+
+/* A FINISH depends on the rows that the chosen branch of its intent writes. */
+static bool visit_finish(struct taint *taint, const struct command *command, bool is_skipped)
+{
+    const struct attempt_step step = attempt_step_of(command);
+    uint8_t space[ATTEMPT_KEY_BYTES];
+    struct bytes env_key = attempt_key_make(ENV_KEY_INTENT, step.id, space), value;
+    struct attempt_item intent;
+    if (step.outcome == ATTEMPT_ABORTED || !get(taint, env_key, &value) ||
+        attempt_item_decode(env_key, value, &intent) != TL_OK) {
+        return false;
+    }
+    struct txn *part = txn_of_command(&(struct command){.type = COMMAND_TXN, .value = intent.part});
+    bool is_unknown = false;
+    for (uint32_t i = 0; i < part->ops_count[step.outcome]; i++) {
+        const struct txn_op *op = &part->ops[step.outcome][i];
+        if (op->type != COMMAND_GET) is_unknown |= visit_key(taint, op->key, USE_WRITE, is_skipped);
+        taint->table->has_lost_expiry |= is_skipped && op->ttl_s != 0;
+    }
+    txn_destroy(part);
+    return is_unknown;
+}
+
+/* A RESOLVE raises the fence only if the commit record does not exist. */
+static bool visit_resolve(struct taint *taint, const struct command *command, bool is_skipped)
+{
+    const struct attempt_id id = attempt_step_of(command).id;
+    uint8_t space[ATTEMPT_KEY_BYTES];
+    if (is_skipped) taint->fence_max_us = TL_MAX(taint->fence_max_us, id.start_us + 1);
+    return key_ranges_have(&taint->table->lost, attempt_key_make(ENV_KEY_COMMIT, id, space));
+}
+
+/* ---- all commands ---- */
+
 static bool visit_command(struct taint *taint, const struct command *command,
                           const struct buf *entry, bool is_skipped)
 {
@@ -203,6 +263,17 @@ static bool visit_command(struct taint *taint, const struct command *command,
     case COMMAND_SEAL:
         (void)visit_range(taint, none, none, is_skipped);
         return true;
+    case COMMAND_PREPARE:
+        return visit_prepare(taint, command, is_skipped);
+    case COMMAND_DECIDE:
+        return visit_decide(taint, command, is_skipped);
+    case COMMAND_FINISH:
+        return visit_finish(taint, command, is_skipped);
+    case COMMAND_RESOLVE:
+        return visit_resolve(taint, command, is_skipped);
+    case COMMAND_FORGET:
+    case COMMAND_HOLD:
+    case COMMAND_RELEASE:
     case COMMAND_MARK:
     case COMMAND_COMPACT:
         return false;
@@ -251,12 +322,21 @@ static enum tl_err apply(struct taint *taint, const struct buf *entry)
     return err;
 }
 
-/* Applies a request whose condition fails in place of the command. It leaves an idempotency record,
- * so that a retry is not executed, and the next request of a session is. */
-static enum tl_err apply_substitute(struct taint *taint, const struct command *command,
-                                    const struct buf *entry)
+/* Returns a new entry that changes no row, in place of a command. For a FINISH it is one that aborts,
+ * and so ends the locks. Otherwise it is a request whose condition fails. That leaves an idempotency
+ * record, so that a retry is not executed, and the next request of a session is. */
+static struct buf *encode_substitute(const struct command *command)
 {
-    struct buf *substitute = command_encode(&(struct command){
+    if (command->type == COMMAND_FINISH) {
+        const struct attempt_step step = {.id = attempt_step_of(command).id,
+                                          .outcome = ATTEMPT_ABORTED};
+        struct buf *value = attempt_step_encode(COMMAND_FINISH, &step);
+        struct buf *entry =
+            command_encode(&(struct command){.type = COMMAND_FINISH, .value = buf_bytes(value)});
+        buf_release(value);
+        return entry;
+    }
+    return command_encode(&(struct command){
         .type = COMMAND_DELETE,
         .key = bytes_of("-"),
         .condition = CONDITION_REVISION,
@@ -266,6 +346,12 @@ static enum tl_err apply_substitute(struct taint *taint, const struct command *c
         .sequence = command->sequence,
         .records_max = command->records_max,
     });
+}
+
+static enum tl_err apply_substitute(struct taint *taint, const struct command *command,
+                                    const struct buf *entry)
+{
+    struct buf *substitute = encode_substitute(command);
     struct entry_header header = {
         .index = entry_index(entry), .term = entry_term(entry), .time_us = entry_time_us(entry)};
     struct group_state *group = &taint->state->group;
@@ -292,13 +378,14 @@ enum tl_err taint_apply(struct taint *taint, const struct buf *entry)
     bool is_unknown = may_be_unexecuted || visit_command(taint, &command, entry, false);
     if (is_unknown) {
         (void)visit_command(taint, &command, entry, true);
-        taint->table->has_lost_expiry |= command.is_timed;
+        taint->table->has_lost_expiry |= command.is_timed && command.type != COMMAND_FINISH;
     }
     if (taint->err != TL_OK) return taint->err;
     /* The value of a plain put is certain, although its version is not. The key stays in the
      * losses, but the value is kept for the case that no other backup has it. */
     bool is_plain_put = command.type == COMMAND_PUT && command.condition == CONDITION_NONE &&
                         command.lease == 0 && !may_be_unexecuted;
-    return !is_unknown || is_plain_put ? apply(taint, entry)
-                                       : apply_substitute(taint, &command, entry);
+    /* An intent is stored in any case, because all its keys are in the losses now. */
+    bool is_applied = !is_unknown || is_plain_put || command.type == COMMAND_PREPARE;
+    return is_applied ? apply(taint, entry) : apply_substitute(taint, &command, entry);
 }

@@ -12,7 +12,8 @@
 #include "trilith/kv/kv_state.h"
 #include "trilith/store/salvage.h"
 
-/* The state of a replay. It begins as a zeroed struct with the first three fields set. */
+/* The state of a replay. It begins as a zeroed struct with the first three fields set. No intent
+ * may be lost. */
 struct taint {
     struct table_salvage *table; /* the losses, which grow */
     struct kv_state *state;
@@ -21,6 +22,7 @@ struct taint {
     bool has_skipped;
     uint64_t exact_revision; /* the group's revision before the first skipped entry */
     uint64_t skipped_due_us; /* the time before which all deadlines have been skipped */
+    uint64_t fence_max_us;   /* the highest fence that a skipped entry may have set */
     enum tl_err err;
 };
 

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 
 #include "backup_merge.h"
+#include "restore_intents.h"
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/kv/kv_state.h"
@@ -55,6 +56,7 @@ struct restore {
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
     /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. */
     struct backup_tokens tokens;
+    struct restore_intents intents;
     struct client_pool *pool;
     /* The first permanent failure of a request. The flag is set before the text. */
     atomic_bool is_failed;
@@ -342,9 +344,9 @@ static void record_lease(const struct restore *restore, struct text *ids, uint64
     text_add(ids, bytes_make(bytes, sizeof bytes));
 }
 
-static void add_row(struct restore *restore, struct bytes env_key, struct bytes row,
-                    uint64_t lease_time_us)
+static void add_row(void *context, struct bytes env_key, struct bytes row, uint64_t lease_time_us)
 {
+    struct restore *restore = context;
     struct bytes key = bytes_skip(env_key, 1);
     struct target *target =
         &restore->targets[restore->targets_count > 1 ? tablet_of_key(key) - 1 : 0];
@@ -448,7 +450,13 @@ static bool take_item(void *context, const struct backup_input *input,
         /* The other rows of group 0 describe the old cluster, and are not restored. */
         return backup_tokens_take(&restore->tokens, input, item);
     }
-    if (kind == ENV_KEY_ROW) add_row(restore, item->env_key, item->value, lease_time_us);
+    if (kind == ENV_KEY_INTENT || kind == ENV_KEY_COMMIT) {
+        restore_intents_add(&restore->intents, item->env_key, item->value, newest, is_older);
+    }
+    if (kind == ENV_KEY_ROW &&
+        !restore_intents_take_row(&restore->intents, item->env_key, item->value)) {
+        add_row(restore, item->env_key, item->value, lease_time_us);
+    }
     if (kind == ENV_KEY_RECORD) maybe_add_record(restore, item, newest);
     if (kind == ENV_KEY_LEASE) maybe_add_lease(restore, item->env_key, item->value, lease_time_us);
     return !atomic_load(&restore->is_failed);
@@ -462,6 +470,7 @@ static bool send_rows(struct restore *restore)
     bool is_ok = restore->pool != NULL;
     if (!is_ok) (void)fprintf(stderr, "trilith: restore: threads cannot be created\n");
     is_ok = is_ok && backup_merge_read(&restore->merge, take_item, restore);
+    if (is_ok) restore_intents_end(&restore->intents, add_row, restore);
     if (is_ok) add_missing_leases(restore);
     for (uint32_t i = 0; i < restore->inputs_count; i++) {
         record_revisions(restore, &restore->inputs[i]);
@@ -573,6 +582,7 @@ static void print_sources(const struct restore *restore)
 
 static void print_summary(const struct restore *restore)
 {
+    const struct restore_intents *intents = &restore->intents;
     uint64_t keys_count = 0;
     for (uint32_t i = 0; i < restore->targets_count; i++) {
         keys_count += restore->targets[i].rows_count;
@@ -585,6 +595,8 @@ static void print_summary(const struct restore *restore)
                                  backup_tokens_json(&restore->tokens));
         TL_ASSERT(root != NULL);
         put_sources(restore, root);
+        cli_json_put(root, "intents_completed", json_integer((json_int_t)intents->completed_count));
+        cli_json_put(root, "intents_dropped", json_integer((json_int_t)intents->dropped_count));
         cli_print_json(root);
         json_decref(root);
         return;
@@ -593,6 +605,11 @@ static void print_summary(const struct restore *restore)
     if (restore->missing != 0) backup_format_groups(restore->missing, groups);
     (void)printf("Restored %" PRIu64 " key%s%s%s.\n", keys_count, keys_count == 1 ? "" : "s",
                  restore->missing != 0 ? ", without " : "", groups);
+    if (intents->completed_count + intents->dropped_count > 0) {
+        (void)printf("Parts of unfinished transactions across tablets: %" PRIu64
+                     " completed, %" PRIu64 " dropped.\n",
+                     intents->completed_count, intents->dropped_count);
+    }
     print_sources(restore);
     print_tokens(&restore->tokens);
     if ((restore->missing & 1) != 0) {
@@ -651,6 +668,7 @@ int cli_restore(struct cli *cli)
     }
     for (uint32_t i = 0; i < restore.inputs_count; i++) backup_input_close(&restore.inputs[i]);
     backup_tokens_clear(&restore.tokens);
+    restore_intents_clear(&restore.intents);
     backup_merge_deinit(&restore.merge);
     json_decref(restore.older_keys);
     text_clear(&restore.needed_leases);

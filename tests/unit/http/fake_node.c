@@ -394,6 +394,14 @@ enum tl_err node_write(struct node *node, struct node_write *write)
     return TL_OK;
 }
 
+enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_t id)
+{
+    write->entry = command_encode(&(struct command){.type = COMMAND_HOLD, .by = (int64_t)id});
+    enum tl_err err = node_write(node, write);
+    if (err != TL_OK) buf_release(TL_TAKE(&write->entry));
+    return err;
+}
+
 void node_write_cancel(struct node *node, struct node_write *write)
 {
     (void)node;
@@ -652,6 +660,24 @@ enum tl_err node_backup_begin(struct node *node, raft_group group, uint64_t *out
     (void)group;
     *out_id = FAKE_SNAPSHOT_ID;
     return fake.maintenance_err;
+}
+
+enum tl_err node_backup_register(struct node *node, raft_group tablet, uint64_t checkpoint,
+                                 uint64_t *out_id)
+{
+    (void)checkpoint;
+    return node_backup_begin(node, tablet, out_id);
+}
+
+enum tl_err node_backup_claim_checkpoint(struct node *node, uint64_t id, uint64_t *out_checkpoint)
+{
+    *out_checkpoint = id;
+    return node_backup_end(node, id);
+}
+
+enum tl_err node_backup_renew(struct node *node, uint64_t id)
+{
+    return node_backup_end(node, id);
 }
 
 enum tl_err node_backup_end(struct node *node, uint64_t id)

@@ -304,13 +304,16 @@ Test(backup_file, a_group_whose_rows_do_not_add_up_is_refused_and_can_be_replace
     FILE *file = tmpfile();
     struct backup_writer *writer = backup_writer_create(file, &head);
     add_group(writer, 0, 4, 2);
-    cr_assert_eq(backup_writer_rewind(writer), TL_OK);
+    cr_assert_eq(backup_writer_rewind(writer, 0), TL_OK);
+    add_group(writer, 0, 3, CHUNKS_COUNT);
+    add_group(writer, 7, 3, 2);
+    cr_assert_eq(backup_writer_rewind(writer, 0), TL_OK);
     add_group(writer, 0, 5, CHUNKS_COUNT);
     struct chunks wrong = make_chunks(7, 8, 1);
     for (uint32_t i = 0; i < CHUNKS_COUNT; i++) {
         cr_assert_eq(add(writer, &wrong, i), i + 1 < CHUNKS_COUNT ? TL_OK : TL_ERR_INVALID);
     }
-    cr_assert_eq(backup_writer_rewind(writer), TL_OK);
+    cr_assert_eq(backup_writer_rewind(writer, 7), TL_OK);
     add_group(writer, 7, 9, CHUNKS_COUNT);
     struct image image = finish(writer, file), expected = make_image();
     cr_assert_eq(image.count, expected.count);
