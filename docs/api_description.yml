@@ -1903,6 +1903,10 @@ paths:
               additionalProperties: false
               properties:
                 group: {type: integer, minimum: 0}
+                checkpoint:
+                  type: string
+                  pattern: '^[0-9a-f]{16}$'
+                  description: The random id of a later checkpoint, as of which the snapshot of this tablet is created
       responses:
         '201':
           description: The snapshot is being prepared; it expires after 60 s without a request
@@ -1944,6 +1948,44 @@ paths:
   /v1/snapshots/{id}:
     parameters:
       - $ref: '#/components/parameters/SnapshotId'
+    get:
+      tags: [backup]
+      summary: Keeps a snapshot, and this node's other snapshots of its checkpoint, from expiring
+      responses:
+        '200': {$ref: '#/components/responses/Empty'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '507': {$ref: '#/components/responses/Error'}
+    post:
+      tags: [backup]
+      summary: Takes the checkpoint that a snapshot waits for; this is possible once for a checkpoint
+      responses:
+        '200':
+          description: The checkpoint is valid
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [indexes]
+                properties:
+                  indexes:
+                    type: array
+                    description: For each tablet, the log index that its snapshot must have
+                    minItems: 24
+                    maxItems: 24
+                    items: {type: integer, minimum: 1}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
     delete:
       tags: [backup]
       summary: Releases a snapshot

@@ -70,6 +70,8 @@ STATUSES_NOT_TRIED = (
     ("409", "a member would have to run an older version", "post /v1/cluster/upgrade"),
     ("507", "an older version would have to form the cluster", "post /v1/cluster/upgrade"),
     ("503", "the cut would have to take longer than the request timeout", "get /v1/snapshots/{id}/{number}"),
+    *((status, "the snapshot would have to fail after its creation", "get /v1/snapshots/{id}") for status in ("429", "503", "507")),
+    *((status, "the cluster would have to fail after the snapshot's creation", "post /v1/snapshots/{id}") for status in ("429", "503")),
     ("507", "the table would have to grow on a full disk", "get /v1/snapshots/{id}/{number}"),
     ("202", "a removal would have to wait, as it does in moves.py", "put /v1/cluster/members/{address}"),
 )
@@ -240,7 +242,7 @@ def operations(cluster, secured, isolated):
         "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=newborn)],
         **kvs(unable, joining, newborn, small),  # adds the node
         **maintenance(newborn, full),
-        **snapshots(one, newborn),
+        **snapshots(one, sharded, newborn),
         **restore(empty, newborn),
         **tokens(secured, isolated),
         "get /v1/overview": [ask(200, "/v1/overview", at=node) for node in cluster.nodes],
@@ -403,7 +405,7 @@ def maintenance(newborn, full):
     }
 
 
-def snapshots(one, newborn):
+def snapshots(one, sharded, newborn):
     """A node holds at most two snapshots. The test keeps the id of the second one."""
     path, unknown, held = "/v1/snapshots", "/v1/snapshots/" + 16 * "0", []
 
@@ -411,12 +413,18 @@ def snapshots(one, newborn):
         response = send(one, "post", ask(201, path, {"group": 1}))
         held.append(f"{path}/{response.json()['id']}")
 
+    def take_checkpoint():
+        response = send(sharded, "post", ask(201, path, {"group": 1, "checkpoint": 16 * "7"}))
+        return ask(200, f"{path}/{response.json()['id']}", at=sharded)
+
     return {
         "post /v1/snapshots": [
             ask(201, path, {"group": 0}), create, ask(429, path, {"group": 1}), ask(400, path, {}),
             ask(404, path, {"group": 9}), ask(503, path, {"group": 1}, newborn)],
         "get /v1/snapshots/{id}/{number}": [
             lambda: ask(200, held[0] + "/0"), ask(400, unknown + "/0?limit=1"), ask(404, unknown + "/0")],
+        "get /v1/snapshots/{id}": [lambda: ask(200, held[0]), ask(400, unknown + "?limit=1"), ask(404, unknown)],
+        "post /v1/snapshots/{id}": [take_checkpoint, ask(400, unknown + "?limit=1"), ask(404, unknown)],
         "delete /v1/snapshots/{id}": [lambda: ask(200, held[0]), ask(400, unknown + "?limit=1"), ask(404, unknown)],
     }
 

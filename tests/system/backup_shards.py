@@ -3,12 +3,13 @@
 
 import argparse
 import glob
-import itertools
 import json
 import os
 import shutil
 import threading
 import time
+
+from urllib.parse import quote
 
 from backup import (CHUNK, Proxy, back_up_directory, expect, flush, kill_all, new_cluster, read, rows_of_file,
                     rows_of_node, verify)
@@ -129,15 +130,23 @@ def check_limits(node):
 
 # ---- data directories with intents ----
 
-def keys_in(node, tablet, count):
-    """Returns keys of one tablet."""
-    for tag in itertools.count():
-        if node.get(f"%7B{tag}%7D").headers["Trilith-Tablet"] == str(tablet):
-            return [f"{{{tag}}}{i}" for i in range(count)]
+def find_tags(node, tablets):
+    """Returns a tag of each tablet."""
+    def run(operation, **fields):
+        body = json.dumps({"then": [{"op": operation, "key": str(tag), **fields} for tag in range(100)]})
+        assert node.request("POST", "/v1/txn", body, JSON).status == 200
+
+    run("put", value="")
+    tags = ["{" + next(rows_of_node(node, f"&group={tablet}"))[0].decode() + "}" for tablet in tablets]
+    run("delete")
+    return tags
 
 
-def applied(node, tablet):
-    return next(group["applied"] for group in node.request("GET", "/v1/status").json()["groups"] if group["group"] == tablet)
+def applied_steps(node, tablet, name):
+    """Returns how many commands of this kind the node has applied to the tablet."""
+    applied = next(group["applied"] for group in node.request("GET", "/v1/status").json()["groups"] if group["group"] == tablet)
+    blocks = node.request("GET", f"/v1/log?group={tablet}").json()["blocks"]
+    return sum(block["index"] <= applied and (block.get("operation") or {}).get("op") == name for block in blocks)
 
 
 def send_and_forget(node, body):
@@ -168,28 +177,31 @@ def salvage(node, table, damage):
 def test_open_intents(_):
     """Tablet 1 has the intents of two transactions. The home of one commits it, and the other home never gets it."""
     # With the long election timeout, the coordinator does not notice in time that the homes are stopped.
-    with Cluster(3, ["--shards", "3", "--election-timeout", "3s"]) as old:
+    with Cluster(6, ["--shards", "3", "--election-timeout", "3s"]) as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
-        first, second, third = (next(n for n in old.nodes if n.address in shard["members"]) for shard in shards)
+        old.wait_preferred_leaders()
+        members = [[n for n in old.nodes if n.address in shard["members"]] for shard in shards]
+        first, second, third = (nodes[0] for nodes in members)
         first.patience = 30
-        homes = [shard["tablets"][0] for shard in shards[1:]]
-        paid, gone, unpaid, other, late = keys_in(first, 1, 5)
-        (payee,), (nobody,) = (keys_in(first, home, 1) for home in homes)
+        home = shards[1]["tablets"][0]
+        tag, *tags = find_tags(first, [1, home, shards[2]["tablets"][0]])
+        paid, gone, unpaid, other, late = (f"{tag}{i}" for i in range(5))
+        payee, nobody = tags
         before = {paid: "10", gone: "x", unpaid: "10", other: "early value", payee: "10", nobody: "10"}
         for key, value in before.items():
-            assert first.request("POST", "/v1/txn", json.dumps({"then": [{"op": "put", "key": key, "value": value}]}),
-                                 JSON).status == 200
-        index, home_index = applied(first, 1), applied(second, homes[0])
-        second.pause()
-        third.pause()
+            assert first.put(quote(key), value).status == 201
+        prepared, decided = applied_steps(first, 1, "prepare"), applied_steps(second, home, "decide")
+        for node in members[1] + members[2]:
+            node.pause()
         send_and_forget(first, {"then": [*increments((paid, -3), (payee, 3)), {"op": "delete", "key": gone}]})
         send_and_forget(first, {"then": increments((unpaid, -4), (nobody, 4))})
-        wait_for(lambda: applied(first, 1) >= index + 2, 30, "the intents")
+        wait_for(lambda: applied_steps(first, 1, "prepare") >= prepared + 2, 30, "the intents")
         flush(first, 1)
-        first.pause()
-        third.process.kill()
-        second.resume()
-        wait_for(lambda: applied(second, homes[0]) > home_index, 30, "the commit record")
+        for node in members[0]:
+            node.pause()
+        for node in members[1]:
+            node.resume()
+        wait_for(lambda: applied_steps(second, home, "decide") > decided, 30, "the commit record")
         kill_all(old)
         table = read(*glob.glob(first.dir + "/kv.1.*/data.mdb"))
         paths = [back_up_directory(node) for node in (first, second, third)]
@@ -204,7 +216,7 @@ def test_open_intents(_):
         # The cluster ends both transactions, and the log of tablet 1 then continues the earlier table.
         old.wait_ready([node.start(["--election-timeout", "300ms"]) for node in old.nodes])
         assert values(rows_of_node(first)) == after
-        assert first.put(late.replace("{", "%7B").replace("}", "%7D"), "1").status == 201
+        assert first.put(quote(late), "1").status == 201
         kill_all(old)
         skipped, intents_count, rows = salvage(first, table, flip_items(b"r" + paid.encode()))
         assert any(gone in text for text in skipped) and intents_count == 0, (skipped, intents_count)

@@ -36,6 +36,7 @@ struct source {
     const struct cli_member *member;
     struct trilith_client *client; /* created on first use */
     bool is_checked;         /* true if the node reported our cluster id and has responded since */
+    bool is_silent;          /* true if the last request has waited in vain for a response */
     uint32_t failures_count; /* the failures for the current group, or for all tablets */
     uint32_t tablets_count;  /* the snapshots that it has registered for the current checkpoint */
     bool has_failed;     /* true if it has not responded to a registration for that checkpoint */
@@ -123,10 +124,13 @@ static bool request(struct source *source, const char *method, const char *path,
                     struct trilith_response *out_response)
 {
     static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
+    uint64_t begun_ms = backup_clock_ms();
     enum trilith_status status =
         trilith_request(source->client, method, path, json, json != NULL ? strlen(json) : 0,
                         headers, false, out_response);
     if (out_response->http_status == 0) source->is_checked = false;
+    source->is_silent =
+        out_response->http_status == 0 && backup_clock_ms() - begun_ms >= QUICK_FAILURE_MS;
     return status == TRILITH_OK;
 }
 
@@ -230,7 +234,7 @@ static struct held hold(struct fetch *fetch, struct source *source, raft_group g
 static void release(struct held *held)
 {
     struct source *source = TL_TAKE(&held->source);
-    if (source == NULL || !source->is_checked) return;
+    if (source == NULL || source->is_silent) return;
     char path[PATH_BYTES];
     (void)snprintf(path, sizeof path, "/v1/snapshots/%s", held->id);
     struct trilith_response response;
@@ -280,7 +284,6 @@ static void get_chunk(void *context, struct trilith_client *client, void *job)
     uint32_t repeats_count = 0;
     uint64_t pause_ms = backup_clock_ms() + RENEW_MS;
     for (bool was_busy = false;;) {
-        uint64_t begun_ms = backup_clock_ms();
         get->is_ok = request(source, "GET", path, NULL, &get->response);
         if (get->is_ok) {
             source->is_checked = true; /* Only the process that we checked knows the snapshot. */
@@ -290,8 +293,8 @@ static void get_chunk(void *context, struct trilith_client *client, void *job)
         bool is_busy = strcmp(get->response.code, "busy") == 0;
         if (is_busy && was_busy) get->busy_ms = now_ms;
         was_busy = is_busy;
-        bool is_repeated = get->response.http_status == 0 && now_ms - begun_ms < QUICK_FAILURE_MS &&
-                           repeats_count++ < REPEATS_MAX;
+        bool is_repeated =
+            get->response.http_status == 0 && !source->is_silent && repeats_count++ < REPEATS_MAX;
         bool is_wanted = !backup_is_interrupted() && !atomic_load(&fetch->is_abandoned);
         get->is_paused = is_wanted && get->held->index != 0 && get->busy_ms >= pause_ms;
         if (!is_wanted || (!is_busy && !is_repeated) || get->is_paused) return;
