@@ -6,16 +6,16 @@ import glob
 import json
 import os
 import shutil
-import threading
 import time
 
+from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
-from backup import (CHUNK, Proxy, back_up_directory, expect, flush, kill_all, new_cluster, read, rows_of_file,
-                    rows_of_node, verify)
+from backup import (CHUNK, Proxy, back_up_directory, expect, flip, flush, kill_all, new_cluster, read,
+                    rows_of_file, rows_of_node, verify)
 from lib.cluster import Cluster, wait_for
 from lib.load import Caller
-from salvage import change, flip_items
+from salvage import LOG, TABLE, change, flip_items, flip_value, items_of, trim_log
 
 ACCOUNTS, ITEMS, BACKUPS = 100, 8, 4
 JSON = {"Content-Type": "application/json"}
@@ -142,87 +142,97 @@ def find_tags(node, tablets):
     return tags
 
 
-def applied_steps(node, tablet, name):
-    """Returns how many commands of this kind the node has applied to the tablet."""
-    applied = next(group["applied"] for group in node.request("GET", "/v1/status").json()["groups"] if group["group"] == tablet)
+def commands(node, tablet, name):
+    """Returns the tablet's committed log entries of this kind."""
     blocks = node.request("GET", f"/v1/log?group={tablet}").json()["blocks"]
-    return sum(block["index"] <= applied and (block.get("operation") or {}).get("op") == name for block in blocks)
+    return [b for b in blocks if b["status"] == "decided" and (b.get("operation") or {}).get("op") == name]
 
 
-def send_and_forget(node, body):
-    def send():
-        try:
-            node.request_once("POST", "/v1/txn", json.dumps(body), JSON, 60)
-        except OSError:
-            pass        # The test kills the node.
+def test_open_intents(_):
+    """Two transactions have ended, but the logs are cut by damage: the first before FINISH, the second before DECIDE."""
+    with Cluster(1, ["--shards", "1"]) as old:
+        node = old.nodes[0]
+        paid, unpaid, payee, nobody = find_tags(node, [1, 2, 3, 4])
+        before = {paid: "10", paid + "gone": "x", unpaid: "10", payee: "10", nobody: "10"}
+        for key, value in before.items():
+            assert node.put(quote(key), value).status == 201
+        for steps in ([*increments((paid, -3), (payee, 3)), {"op": "delete", "key": paid + "gone"}],
+                      increments((unpaid, -4), (nobody, 4))):
+            assert node.request("POST", "/v1/txn", json.dumps({"then": steps}), JSON).status == 200
+        wait_for(lambda: commands(node, 3, "forget"), 30, "the deletion of the commit record")
+        # Recovery may have repeated a FINISH or FORGET, so the first one counts.
+        cuts = [next(b["hash"] for b in commands(node, tablet, "finish") if b["index"] > commands(node, tablet, "prepare")[-1]["index"])
+                for tablet in (1, 2)]
+        cuts += [commands(node, 3, "forget")[0]["hash"], commands(node, 4, "decide")[-1]["hash"]]
+        kill_all(old)
+        for table in glob.glob(node.dir + "/kv.*"):     # A flush may have stored the entries there, too.
+            shutil.rmtree(table)
+        trim_log(node.dir)
+        for stored in (bytes.fromhex(text)[::-1] for text in cuts):
+            change(node.dir, LOG, lambda data, stored=stored: data.replace(stored, flip(stored, 0)))
+        path = back_up_directory(node, 1, "is saved only up to index")
+        assert [group["intents"] for group in verify(path)["groups"][1:5]] == [1, 1, 0, 0]
+        for options, source in (([], path), (["--shards", "1"], "-")):
+            with new_cluster(1, *options) as new:
+                expect(0, "across tablets: 1 completed, 1 dropped.", new.nodes, "restore", source, input=read(path))
+                assert values(rows_of_node(new.nodes[0])) == {paid: "7", unpaid: "10", payee: "13", nobody: "10"}
 
-    threading.Thread(target=send, daemon=True).start()
+
+def catch_intent(node, homes, transact):
+    """Starts a transaction while its home is stopped. Returns the table of tablet 1 if that has the intent, which it lacks
+    if the node has noticed the stop too early."""
+    prepared = len(commands(node, 1, "prepare"))
+    for home in homes:
+        home.pause()
+    with ThreadPoolExecutor() as pool:
+        request = pool.submit(transact)
+        wait_for(lambda: request.done() or len(commands(node, 1, "prepare")) > prepared, 30, "the intent")
+        flush(node, 1)
+        table = read(*glob.glob(f"{node.dir}/{TABLE}"))
+        for home in homes:
+            home.resume()
+    return any(key.startswith(b"n") for key in items_of(table)) and table
 
 
-def salvage(node, table, damage):
-    """Salvages a copy of the node's directory in which tablet 1 has this table, with damage. An early entry of the log is
-    damaged too, so that the log cannot replace the table. Returns the skipped ranges, the number of intents, and the rows."""
-    copy, path = node.dir + ".copy", node.dir + ".salvaged"
-    shutil.copytree(node.dir, copy)
-    change(copy, "kv.1.*/data.mdb", lambda _: damage(table))
-    change(copy, "log/data.mdb", lambda data: data.replace(b"early value", b"eerly value"))
-    expect(1, "Saved", [], "backup", "--dir", copy, "--salvage", path, env={**os.environ, "TMPDIR": node.cluster.dir})
-    report = verify(path)
-    result = [item["text"] for item in report["skipped"]], report["groups"][1]["intents"], values(rows_of_file(path))
-    shutil.rmtree(copy)
+def salvage(node, table):
+    """Salvages the node's directory with this table for tablet 1. Returns the skipped ranges and the rows."""
+    path = node.dir + ".salvaged"
+    change(node.dir, TABLE, lambda _: table)
+    expect(1, "Saved", [], "backup", "--dir", node.dir, "--salvage", path, env={**os.environ, "TMPDIR": node.cluster.dir})
+    result = [item["text"] for item in verify(path)["skipped"]], values(rows_of_file(path, [1]))
     os.unlink(path)
     return result
 
 
-def test_open_intents(_):
-    """Tablet 1 has the intents of two transactions. The home of one commits it, and the other home never gets it."""
-    # With the long election timeout, the coordinator does not notice in time that the homes are stopped.
-    with Cluster(6, ["--shards", "3", "--election-timeout", "3s"]) as old:
+def test_salvage(_):
+    """A damaged table has an intent, and the log continues it with the end of the transaction and a later write."""
+    with Cluster(4, ["--shards", "2"]) as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
-        old.wait_preferred_leaders()
-        members = [[n for n in old.nodes if n.address in shard["members"]] for shard in shards]
-        first, second, third = (nodes[0] for nodes in members)
-        first.patience = 30
-        home = shards[1]["tablets"][0]
-        tag, *tags = find_tags(first, [1, home, shards[2]["tablets"][0]])
-        paid, gone, unpaid, other, late = (f"{tag}{i}" for i in range(5))
-        payee, nobody = tags
-        before = {paid: "10", gone: "x", unpaid: "10", other: "early value", payee: "10", nobody: "10"}
-        for key, value in before.items():
-            assert first.put(quote(key), value).status == 201
-        prepared, decided = applied_steps(first, 1, "prepare"), applied_steps(second, home, "decide")
-        for node in members[1] + members[2]:
-            node.pause()
-        send_and_forget(first, {"then": [*increments((paid, -3), (payee, 3)), {"op": "delete", "key": gone}]})
-        send_and_forget(first, {"then": increments((unpaid, -4), (nobody, 4))})
-        wait_for(lambda: applied_steps(first, 1, "prepare") >= prepared + 2, 30, "the intents")
-        flush(first, 1)
-        for node in members[0]:
-            node.pause()
-        for node in members[1]:
-            node.resume()
-        wait_for(lambda: applied_steps(second, home, "decide") > decided, 30, "the commit record")
-        kill_all(old)
-        table = read(*glob.glob(first.dir + "/kv.1.*/data.mdb"))
-        paths = [back_up_directory(node) for node in (first, second, third)]
-        assert verify(paths[0])["groups"][1]["intents"] == 2
-        after = {key: value for key, value in {**before, paid: "7", payee: "13"}.items() if key != gone}
-        with new_cluster(1) as new:
-            expect(0, "across tablets: 1 completed, 1 dropped.", new.nodes, "restore", *paths)
-            assert values(rows_of_node(new.nodes[0])) == after
+        (node, _), homes = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)
+        node.patience = 30
+        tag, payee = find_tags(node, [1, shards[1]["tablets"][0]])
+        paid, gone, other, late = (f"{tag}{i}" for i in range(4))
+        for key, value in ((paid, "10"), (gone, "x"), (other, "early value")):
+            assert node.put(quote(key), value).status == 201
+        body = json.dumps({"then": [*increments((paid, -3), (payee, 3)), {"op": "delete", "key": gone}]})
 
-        skipped, intents_count, _ = salvage(first, table, flip_items(b"r" + other.encode()))
-        assert len(skipped) == 1 and intents_count == 2, (skipped, intents_count)
-        # The cluster ends both transactions, and the log of tablet 1 then continues the earlier table.
-        old.wait_ready([node.start(["--election-timeout", "300ms"]) for node in old.nodes])
-        assert values(rows_of_node(first)) == after
-        assert first.put(quote(late), "1").status == 201
+        def transact():
+            return node.request_once("POST", "/v1/txn", body, {**JSON, "Idempotency-Key": "once"}, 60).status == 200
+
+        tables = []
+        wait_for(lambda: tables.append(catch_intent(node, homes, transact)) or tables[-1], 60, "a table with an intent")
+        wait_for(transact, 30, "the transaction")
+        assert node.get(quote(paid)).body == b"7" and node.put(quote(late), "1").status == 201
+        wait_for(lambda: late in (block["operation"]["key"] for block in commands(node, 1, "put")), 30, "the last write")
         kill_all(old)
-        skipped, intents_count, rows = salvage(first, table, flip_items(b"r" + paid.encode()))
-        assert any(gone in text for text in skipped) and intents_count == 0, (skipped, intents_count)
-        assert paid not in rows and (rows[unpaid], rows[late]) == ("10", "1"), rows
-        skipped, intents_count, rows = salvage(first, table, flip_items(b"n"))
-        assert skipped == ["group 1: a range of intents"] and intents_count == 1 and late not in rows, (skipped, rows)
+        trim_log(node.dir)
+        # With damage in an early entry, the log cannot replace the table.
+        change(node.dir, LOG, lambda data: data.replace(b"early value", b"eerly value"))
+        assert salvage(node, flip_value(other)(tables[-1])) == ([f"group 1: key '{other}'"], {paid: "7", late: "1"})
+        assert salvage(node, flip_value(paid)(tables[-1])) == ([f"group 1: key '{key}'" for key in (paid, gone)],
+                                                               {gone: "x", other: "early value", late: "1"})
+        assert salvage(node, flip_items(b"n")(tables[-1])) == (["group 1: a range of intents"],
+                                                               {paid: "10", gone: "x", other: "early value"})
 
 
 def main():

@@ -83,6 +83,13 @@ def flip_items(prefix, count=1):
 
 # ---- the directory ----
 
+def trim_log(directory):
+    """Removes the zeros after the last page of the log, which would only slow the copies down."""
+    with open(f"{directory}/{LOG}", "r+b") as log:
+        metas = log.read(2 * PAGE)
+        log.truncate(PAGE * (struct.unpack_from("<Q", metas, newest_meta(metas) + 136)[0] + 1))
+
+
 def by_key(rows):
     return {row[0].decode(): row[1:] for row in rows}
 
@@ -128,9 +135,7 @@ class Source:
         self.wanted = self.observe()
         self.flush()
         self.node.kill(signal.SIGTERM)
-        with open(f"{self.node.dir}/{LOG}", "r+b") as log:      # The zeros after the last page would only slow the copies down.
-            metas = log.read(2 * PAGE)
-            log.truncate(PAGE * (struct.unpack_from("<Q", metas, newest_meta(metas) + 136)[0] + 1))
+        trim_log(self.node.dir)
         groups = json.loads(expect(0, "", [], "-o", "json", "inspect", self.node.dir).stdout)["groups"]
         assert groups[1]["first"] > 1, groups
 
