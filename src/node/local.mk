@@ -32,7 +32,8 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c \
     tests/lib/lmdb_fault.c tests/lib/tmpdir.c \
     tests/unit/node/node_cluster.c tests/unit/node/test_interval_tree.c \
     tests/unit/node/test_log_time.c \
-    tests/unit/node/test_node_admin.c tests/unit/node/test_node_bootstrap.c \
+    tests/unit/node/test_node_admin.c tests/unit/node/test_node_backup.c \
+    tests/unit/node/test_node_bootstrap.c \
     tests/unit/node/test_node_digest.c tests/unit/node/test_node_fetch.c \
     tests/unit/node/test_node_expiry.c tests/unit/node/test_node_watch.c \
     tests/unit/node/test_node_leader_transfer.c tests/unit/node/test_node_links.c \

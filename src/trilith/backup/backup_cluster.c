@@ -48,7 +48,7 @@ struct source {
 struct held {
     struct source *source; /* the node that holds the snapshot; NULL if there is no snapshot */
     char id[SNAPSHOT_ID_BYTES + 1];
-    raft_index index; /* the index that the snapshot must have for its checkpoint, or 0 */
+    bool is_of_checkpoint;
 };
 
 /* A request for one chunk of a snapshot, and its result. */
@@ -221,6 +221,7 @@ static struct held hold(struct fetch *fetch, struct source *source, raft_group g
     const char *id = cli_json_text(root, "id");
     if (strspn(id, "0123456789abcdef") == SNAPSHOT_ID_BYTES && id[SNAPSHOT_ID_BYTES] == '\0') {
         held.source = source;
+        held.is_of_checkpoint = checkpoint != 0;
         memcpy(held.id, id, sizeof held.id);
     } else {
         set_error(fetch, source, "the response has no snapshot id");
@@ -296,7 +297,7 @@ static void get_chunk(void *context, struct trilith_client *client, void *job)
         bool is_repeated =
             get->response.http_status == 0 && !source->is_silent && repeats_count++ < REPEATS_MAX;
         bool is_wanted = !backup_is_interrupted() && !atomic_load(&fetch->is_abandoned);
-        get->is_paused = is_wanted && get->held->index != 0 && get->busy_ms >= pause_ms;
+        get->is_paused = is_wanted && get->held->is_of_checkpoint && get->busy_ms >= pause_ms;
         if (!is_wanted || (!is_busy && !is_repeated) || get->is_paused) return;
         trilith_response_clear(&get->response);
         backup_pause();
@@ -314,7 +315,7 @@ static enum outcome write_chunk(struct fetch *fetch, const struct held *held, st
         return OUTCOME_RETRY;
     }
     fetch->written_count++;
-    fetch->has_tablet_chunks |= held->index != 0;
+    fetch->has_tablet_chunks |= held->is_of_checkpoint;
     fetch->progress_ms = backup_clock_ms();
     return OUTCOME_DONE;
 }
@@ -340,11 +341,6 @@ static enum outcome take_first_chunk(struct fetch *fetch, const struct held *hel
         set_error(fetch, held->source,
                   err == TL_ERR_NEWER_FORMAT ? "the snapshot needs a newer version of trilith"
                                              : "the first chunk of the snapshot is damaged");
-        return OUTCOME_RETRY;
-    }
-    /* The table may have been replaced by a later one between the checkpoint and its flush. */
-    if (held->index != 0 && info.state.index != held->index) {
-        set_error(fetch, held->source, "the snapshot is not that of the checkpoint");
         return OUTCOME_RETRY;
     }
     *out_chunks_count = info.chunks_count;
@@ -511,7 +507,7 @@ static bool take_checkpoint(struct fetch *fetch)
     bool is_valid = root != NULL;
     for (uint32_t i = 0; i < TABLETS_COUNT && is_valid; i++) {
         json_int_t index = json_integer_value(json_array_get(json_object_get(root, "indexes"), i));
-        fetch->tablets[i].index = (raft_index)index;
+        backup_writer_require_index(fetch->output->writer, i + 1, (raft_index)index);
         is_valid = index > 0;
         if (!is_valid)
             set_error(fetch, fetch->culprit, "the response lacks an index of the checkpoint");

@@ -38,6 +38,7 @@ struct stream {
     EVP_MD_CTX *hash; /* the running SHA-256; NULL while a reader merges */
     struct position position;
     struct backup_summary summary;
+    raft_index required_indexes[BACKUP_GROUPS_MAX]; /* 0 if a group may have any index */
 };
 
 struct backup_writer {
@@ -245,6 +246,10 @@ static enum tl_err take_chunk(struct stream *stream, struct bytes source,
     err = position.next == 0 ? snapshot_info_decode(source, &position.info)
                              : check_items(&position, out_chunk, &reason);
     if (err != TL_OK) return fail_chunk(stream, err, reason);
+    raft_index required = stream->required_indexes[position.group];
+    if (required != 0 && position.info.state.index != required) {
+        return fail(stream, TL_ERR_INVALID, "the snapshot is not that of the checkpoint");
+    }
     bool is_last = ++position.next == position.info.chunks_count;
     reason = is_last ? check_group(&position) : NULL;
     if (reason != NULL) return fail_chunk(stream, TL_ERR_INVALID, reason);
@@ -276,6 +281,12 @@ void backup_writer_set_losses(struct backup_writer *writer, struct backup_losses
     writer->stream.summary.head.is_partial = true;
     writer->stream.summary.losses = *losses;
     *losses = (struct backup_losses){.truncated = 0};
+}
+
+void backup_writer_require_index(struct backup_writer *writer, raft_group group, raft_index index)
+{
+    TL_ASSERT(group < BACKUP_GROUPS_MAX);
+    writer->stream.required_indexes[group] = index;
 }
 
 void backup_writer_destroy(struct backup_writer *writer)

@@ -77,6 +77,10 @@ void backup_writer_set_losses(struct backup_writer *writer, struct backup_losses
 void backup_writer_destroy(struct backup_writer *writer); /* accepts NULL */
 const struct backup_summary *backup_writer_summary(const struct backup_writer *writer);
 
+/* Makes the writer refuse a snapshot of the group that has another index. A replica's snapshot can
+ * be later than its checkpoint, if the table was replaced meanwhile. */
+void backup_writer_require_index(struct backup_writer *writer, raft_group group, raft_index index);
+
 /* Checks and writes the next chunk. The groups of the head follow each other in ascending order.
  *
  * TL_ERR_INVALID, TL_ERR_NEWER_FORMAT  The chunk is refused, and the writer can continue.

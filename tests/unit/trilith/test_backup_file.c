@@ -321,6 +321,21 @@ Test(backup_file, a_group_whose_rows_do_not_add_up_is_refused_and_can_be_replace
     free_chunks(&wrong);
 }
 
+Test(backup_file, a_snapshot_of_another_moment_than_the_checkpoint_is_refused)
+{
+    FILE *file = tmpfile();
+    struct backup_writer *writer = backup_writer_create(file, &head);
+    add_group(writer, 0, 5, CHUNKS_COUNT);
+    backup_writer_require_index(writer, 7, 9);
+    for (raft_index index = 8; index <= 10; index += 2) {
+        struct chunks wrong = make_chunks(7, index, 0);
+        cr_assert_eq(add(writer, &wrong, 0), TL_ERR_INVALID);
+        free_chunks(&wrong);
+    }
+    add_group(writer, 7, 9, CHUNKS_COUNT);
+    (void)finish(writer, file);
+}
+
 Test(backup_file, the_hash_of_heads_does_not_depend_on_their_order)
 {
     struct backup_head heads[] = {head, head, head};

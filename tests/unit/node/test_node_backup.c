@@ -1,0 +1,148 @@
+/* node: the snapshots of tablets at a checkpoint. */
+
+#include <criterion/criterion.h>
+
+#include "node_cluster.h"
+#include "trilith/wire/attempt.h"
+#include "trilith/wire/snapshot_chunk.h"
+
+#define TABLET tablet_of_key(bytes_of("{a}"))
+
+static struct cluster *cluster;
+static struct site *site;
+
+static void form(void)
+{
+    cluster = cluster_create(1);
+    site = &cluster->sites[0];
+    site->options.shards_count = 1;
+    cluster_form(cluster);
+}
+
+static void destroy(void)
+{
+    cluster_destroy(cluster);
+}
+
+TestSuite(node_backup_checkpoint, .timeout = 600, .init = form, .fini = destroy);
+
+static struct checkpoint checkpoint; /* the result of the last checkpoint */
+
+static void on_done(struct node_write *write, enum tl_err err, const struct kv_result *result)
+{
+    cr_assert_eq(err, TL_OK, "%s", tl_err_text(err));
+    if (write->group == 0) cr_assert(checkpoint_decode(result->results, &checkpoint));
+    TL_CONTAINER_OF(write, struct effort, write)->calls_count++;
+}
+
+static struct effort make_effort(void)
+{
+    return (struct effort){
+        .write = {.deadline_ns = cluster->now_ns + 5 * CLUSTER_S, .on_done = on_done}};
+}
+
+/* Returns whether the write ends within 100 ms. */
+static bool put(struct effort *effort, const char *key)
+{
+    *effort = make_effort();
+    effort->write.group = TABLET;
+    effort->write.entry = effort_entry(key, "v", false, 0, 0);
+    cr_assert_eq(node_write(site->node, &effort->write), TL_OK);
+    return cluster_run(cluster, 100 * CLUSTER_MS, effort_is_over, effort);
+}
+
+static uint64_t register_tablet(raft_group tablet, uint64_t checkpoint_id)
+{
+    uint64_t id;
+    cr_assert_eq(node_backup_register(site->node, tablet, checkpoint_id, &id), TL_OK);
+    return id;
+}
+
+/* Takes the snapshot's checkpoint, and returns the index of TABLET. */
+static raft_index take_checkpoint(uint64_t id)
+{
+    uint64_t checkpoint_id;
+    struct effort effort = make_effort();
+    cr_assert_eq(node_backup_claim_checkpoint(site->node, id, &checkpoint_id), TL_OK);
+    cr_assert_eq(node_checkpoint(site->node, &effort.write, checkpoint_id), TL_OK);
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, effort_is_over, &effort));
+    return checkpoint.indexes[TABLET - 1];
+}
+
+struct first_chunk {
+    struct node_chunk_read read;
+    bool is_done;
+    enum tl_err err;
+    struct snapshot_info info;
+};
+
+static void on_chunk(struct node_chunk_read *read, enum tl_err err, struct bytes chunk)
+{
+    struct first_chunk *first = TL_CONTAINER_OF(read, struct first_chunk, read);
+    first->is_done = true;
+    first->err = err;
+    if (err == TL_OK) cr_assert_eq(snapshot_info_decode(chunk, &first->info), TL_OK);
+}
+
+static bool has_chunk(void *context)
+{
+    return ((const struct first_chunk *)context)->is_done;
+}
+
+static enum tl_err read_state(uint64_t id, struct group_state *out_state)
+{
+    struct first_chunk first = {
+        .read = {.id = id, .deadline_ns = cluster->now_ns + CLUSTER_S, .on_done = on_chunk}};
+    cr_assert_eq(node_chunk_read(site->node, &first.read), TL_OK);
+    cr_assert(cluster_run(cluster, 5 * CLUSTER_S, has_chunk, &first));
+    *out_state = first.info.state;
+    return first.err;
+}
+
+/* Writes wait only if the tablet has so many memtables to flush that it cannot end another. The
+ * snapshot thread begins late, when the table has passed both states. */
+Test(node_backup_checkpoint, a_snapshot_has_the_state_at_the_release_despite_slow_flushes)
+{
+    struct effort effort;
+    uint64_t plain;
+    site->holds_flush = site->holds_snapshots = true;
+    cr_assert(put(&effort, "{a}1"));
+    const uint64_t ids[] = {register_tablet(TABLET, 7), register_tablet(TABLET, 8)};
+    raft_index indexes[2] = {take_checkpoint(ids[0])};
+    cr_assert(put(&effort, "{a}2"));
+    cr_assert_eq(node_backup_begin(site->node, TABLET, &plain), TL_OK);
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    indexes[1] = take_checkpoint(ids[1]);
+    cr_assert_not(put(&effort, "{a}3"));
+    site->holds_flush = false;
+    cr_assert(cluster_run(cluster, CLUSTER_S, effort_is_over, &effort));
+    cluster_pass(cluster, 40 * CLUSTER_S);
+    site->holds_snapshots = false;
+    for (uint32_t i = 0; i < 2; i++) {
+        struct group_state state;
+        cr_assert_eq(read_state(ids[i], &state), TL_OK);
+        cr_assert_eq(state.index, indexes[i]);
+        cr_assert_eq(state.rows_count, i + 1);
+    }
+}
+
+Test(node_backup_checkpoint, registrations_are_bounded_and_expire_together)
+{
+    uint64_t other;
+    const uint64_t ids[] = {register_tablet(1, 7), register_tablet(2, 7), register_tablet(1, 8)};
+    cr_assert_eq(node_backup_register(site->node, 3, 9, &other), TL_ERR_FULL);
+    cluster_pass(cluster, NODE_BACKUP_IDLE_NS - CLUSTER_S);
+    cr_assert_eq(node_backup_renew(site->node, ids[0]), TL_OK);
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    cr_assert_eq(node_backup_renew(site->node, ids[1]), TL_OK);
+    cr_assert_eq(node_backup_renew(site->node, ids[2]), TL_ERR_NOT_FOUND);
+    (void)register_tablet(1, 9);
+}
+
+Test(node_backup_checkpoint, another_checkpoint_does_not_produce_the_snapshot)
+{
+    struct group_state state;
+    uint64_t id = register_tablet(TABLET, 7);
+    (void)take_checkpoint(register_tablet(TABLET, 8));
+    cr_assert_eq(read_state(id, &state), TL_ERR_TIMEOUT);
+}
