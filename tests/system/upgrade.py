@@ -227,13 +227,13 @@ def check_unfinished(c, versions):
     first, last = c.nodes[0], c.nodes[-1]
     wait_for(lambda: "The upgrade is not finished" in status_text(c.nodes), 10, "status to report the unfinished upgrade")
     check_sessions_are_refused(first)
-    expect(0, "saved one after the other" if "--shards" in c.options else "Saved", c.nodes, "backup", "/dev/null")
     assert last.kill(signal.SIGTERM) == 0
     wait_for(lambda: not is_connected(first), 10, "the loss of the connection")
     expect(1, f"{last.address} is not connected (member_down", [first], "upgrade", "finish")
     replace(c, [last], versions["old"])     # The refused command has not prevented a rollback.
     replace(c, [last], versions["new"])
     assert formats_of(c.nodes) == {OLD_FORMAT}
+    expect(0, "saved one after the other" if "--shards" in c.options else "Saved", c.nodes, "backup", "/dev/null")
 
 
 def check_finished(c, versions):

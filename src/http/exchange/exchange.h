@@ -784,7 +784,8 @@ void exchange_write_group(struct exchange *exchange, raft_group group, struct co
 /* Like exchange_write_group(), for a write that the node must not repeat. */
 void exchange_write_group_once(struct exchange *exchange, raft_group group, struct command *command,
                                exchange_on_written on_written);
-/* Requests a checkpoint of a sharded cluster (node_checkpoint()), and calls on_written now or later. */
+/* Requests a checkpoint of a sharded cluster (node_checkpoint()), and calls on_written now or
+ * later. */
 void exchange_checkpoint(struct exchange *exchange, uint64_t id, exchange_on_written on_written);
 
 /* Reports that the view of exchange->group could not be read, and returns TL_ERR_DAMAGED. */

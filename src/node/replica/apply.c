@@ -215,12 +215,12 @@ static bool apply_next(struct node_group *group)
 {
     struct node *node = group->node;
     raft_index index = group->state.group.index + 1;
+    uint64_t hold_id = group->state.group.hold_id;
     const struct buf *entry = find_entry(group, index);
     if (entry == NULL || awaits_prefetch(group, entry)) return false;
     TL_ASSERT(entry_index(entry) == index);
     struct kv_result result;
     bool is_awaited = node_group_awaits(group, index);
-    uint64_t hold_id = group->state.group.hold_id;
     enum tl_err err =
         kv_state_apply(&group->state, group->storage.kv, entry, is_awaited ? &result : NULL);
     if (err != TL_OK) {

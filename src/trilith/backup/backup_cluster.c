@@ -5,9 +5,9 @@
  * is requested early, so that its node prepares it while the current one is read. Similarly, a
  * second thread requests the next chunk while the current chunk is checked and written.
  *
- * The tablets of a sharded cluster are saved at a checkpoint instead. Their snapshots are registered
- * on the members before the checkpoint is taken. After a failure all tablets restart with a new
- * checkpoint, because no other member has the state of the old one. */
+ * The tablets of a sharded cluster are saved at a checkpoint instead. Their snapshots are
+ * registered on the members before the checkpoint is taken. After a failure all tablets restart
+ * with a new checkpoint, because no other member has the state of the old one. */
 
 #include <errno.h>
 #include <inttypes.h>

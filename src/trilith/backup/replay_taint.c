@@ -322,9 +322,9 @@ static enum tl_err apply(struct taint *taint, const struct buf *entry)
     return err;
 }
 
-/* Returns a new entry that changes no row, in place of a command. For a FINISH it is one that aborts,
- * and so ends the locks. Otherwise it is a request whose condition fails. That leaves an idempotency
- * record, so that a retry is not executed, and the next request of a session is. */
+/* Returns a new entry that changes no row, in place of a command. For a FINISH it is one that
+ * aborts, and so ends the locks. Otherwise it is a request whose condition fails. That leaves an
+ * idempotency record, so that a retry is not executed, and the next request of a session is. */
 static struct buf *encode_substitute(const struct command *command)
 {
     if (command->type == COMMAND_FINISH) {

@@ -24,8 +24,8 @@ struct restore_intents {
     struct text commits;   /* an array of struct commit */
 };
 
-/* Takes an intent or a commit record that has passed its checks. `state` is the state of its tablet.
- * An intent with is_older is dropped, because the tablet may have executed it since. */
+/* Takes an intent or a commit record that has passed its checks, with the state of its tablet. An
+ * intent with is_older is dropped, because the tablet may have executed it since. */
 void restore_intents_add(struct restore_intents *intents, struct bytes env_key, struct bytes value,
                          const struct group_state *state, bool is_older);
 
