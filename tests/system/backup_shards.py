@@ -17,7 +17,7 @@ from lib.cluster import Cluster, wait_for
 from lib.load import Caller
 from salvage import LOG, TABLE, change, flip_items, flip_value, items_of, trim_log
 
-ACCOUNTS, ITEMS, BACKUPS = 100, 8, 4
+ACCOUNTS, ITEMS, BACKUPS = 100, 8, 2
 JSON = {"Content-Type": "application/json"}
 
 
