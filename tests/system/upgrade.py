@@ -242,6 +242,7 @@ def check_unfinished(c, versions):
     replace(c, [last], versions["old"])     # The refused command has not prevented a rollback.
     replace(c, [last], versions["new"])
     assert formats_of(c.nodes) == {OLD_FORMAT}
+    expect(0, "saved one after the other" if "--shards" in c.options else "Saved", c.nodes, "backup", "/dev/null")
 
 
 def check_finished(c, versions):

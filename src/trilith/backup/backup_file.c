@@ -38,12 +38,14 @@ struct stream {
     EVP_MD_CTX *hash; /* the running SHA-256; NULL while a reader merges */
     struct position position;
     struct backup_summary summary;
+    raft_index required_indexes[BACKUP_GROUPS_MAX]; /* 0 if a group may have any index */
 };
 
 struct backup_writer {
     struct stream stream;
-    EVP_MD_CTX *mark_hash; /* the state of the hash before the current group */
-    uint64_t mark_bytes;
+    /* The state of the hash and the size of the file before each group that has begun. */
+    EVP_MD_CTX *mark_hashes[BACKUP_GROUPS_MAX];
+    uint64_t mark_bytes[BACKUP_GROUPS_MAX];
 };
 
 /* A cursor over one group for the merge. The first pass records where the group begins. */
@@ -244,6 +246,10 @@ static enum tl_err take_chunk(struct stream *stream, struct bytes source,
     err = position.next == 0 ? snapshot_info_decode(source, &position.info)
                              : check_items(&position, out_chunk, &reason);
     if (err != TL_OK) return fail_chunk(stream, err, reason);
+    raft_index required = stream->required_indexes[position.group];
+    if (required != 0 && position.info.state.index != required) {
+        return fail(stream, TL_ERR_INVALID, "the snapshot is not that of the checkpoint");
+    }
     bool is_last = ++position.next == position.info.chunks_count;
     reason = is_last ? check_group(&position) : NULL;
     if (reason != NULL) return fail_chunk(stream, TL_ERR_INVALID, reason);
@@ -264,7 +270,7 @@ struct backup_writer *backup_writer_create(FILE *out, const struct backup_head *
     writer->stream.file = out;
     writer->stream.hash = sha_create();
     writer->stream.summary.head = *head;
-    writer->mark_hash = sha_create();
+    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) writer->mark_hashes[i] = sha_create();
     begin_group(&writer->stream, 0);
     return writer;
 }
@@ -277,12 +283,18 @@ void backup_writer_set_losses(struct backup_writer *writer, struct backup_losses
     *losses = (struct backup_losses){.truncated = 0};
 }
 
+void backup_writer_require_index(struct backup_writer *writer, raft_group group, raft_index index)
+{
+    TL_ASSERT(group < BACKUP_GROUPS_MAX);
+    writer->stream.required_indexes[group] = index;
+}
+
 void backup_writer_destroy(struct backup_writer *writer)
 {
     if (writer == NULL) return;
     backup_losses_clear(&writer->stream.summary.losses);
     EVP_MD_CTX_free(writer->stream.hash);
-    EVP_MD_CTX_free(writer->mark_hash);
+    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) EVP_MD_CTX_free(writer->mark_hashes[i]);
     free(writer);
 }
 
@@ -340,22 +352,22 @@ enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk)
         if (stream->summary.head.is_partial && !write_losses(stream)) return TL_ERR_IO;
     }
     if (decoded.number == 0) {
-        sha_copy(writer->mark_hash, stream->hash);
-        writer->mark_bytes = stream->summary.bytes;
+        sha_copy(writer->mark_hashes[decoded.group], stream->hash);
+        writer->mark_bytes[decoded.group] = stream->summary.bytes;
     }
     return write_sized(stream, chunk) ? TL_OK : TL_ERR_IO;
 }
 
-enum tl_err backup_writer_rewind(struct backup_writer *writer)
+enum tl_err backup_writer_rewind(struct backup_writer *writer, raft_group group)
 {
     struct stream *stream = &writer->stream;
-    TL_ASSERT(stream->position.next > 0);
-    off_t offset = (off_t)writer->mark_bytes;
+    TL_ASSERT(group <= stream->position.group && writer->mark_bytes[group] > 0);
+    off_t offset = (off_t)writer->mark_bytes[group];
     if (fseeko(stream->file, offset, SEEK_SET) != 0) return TL_ERR_IO;
     if (ftruncate(fileno(stream->file), offset) != 0) return TL_ERR_IO;
-    sha_copy(stream->hash, writer->mark_hash);
-    stream->summary.bytes = writer->mark_bytes;
-    begin_group(stream, stream->position.group);
+    sha_copy(stream->hash, writer->mark_hashes[group]);
+    stream->summary.bytes = writer->mark_bytes[group];
+    begin_group(stream, group);
     return TL_OK;
 }
 

@@ -662,6 +662,24 @@ enum tl_err node_backup_begin(struct node *node, raft_group group, uint64_t *out
     return fake.maintenance_err;
 }
 
+enum tl_err node_backup_register(struct node *node, raft_group tablet, uint64_t checkpoint,
+                                 uint64_t *out_id)
+{
+    (void)checkpoint;
+    return node_backup_begin(node, tablet, out_id);
+}
+
+enum tl_err node_backup_claim_checkpoint(struct node *node, uint64_t id, uint64_t *out_checkpoint)
+{
+    *out_checkpoint = id;
+    return node_backup_end(node, id);
+}
+
+enum tl_err node_backup_renew(struct node *node, uint64_t id)
+{
+    return node_backup_end(node, id);
+}
+
 enum tl_err node_backup_end(struct node *node, uint64_t id)
 {
     (void)node;

@@ -1,0 +1,252 @@
+#!/usr/bin/env python3
+"""Tests that a backup of a sharded cluster shows one moment, and the restore and salvage of unfinished transactions."""
+
+import argparse
+import glob
+import json
+import os
+import shutil
+import time
+
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote
+
+from backup import (CHUNK, Proxy, back_up_directory, expect, flip, flush, kill_all, new_cluster, read,
+                    rows_of_file, rows_of_node, verify)
+from lib.cluster import Cluster, wait_for
+from lib.load import Caller
+from salvage import LOG, TABLE, change, flip_items, flip_value, items_of, trim_log
+
+ACCOUNTS, ITEMS, BACKUPS = 100, 8, 2
+JSON = {"Content-Type": "application/json"}
+
+
+def values(rows):
+    return {key.decode(): value.decode() for key, value, *_ in rows}
+
+
+def increments(*pairs):
+    return [{"op": "incr", "key": key, "by": by} for key, by in pairs]
+
+
+# ---- backups of a running cluster ----
+
+class Teller(Caller):
+    """This client transfers amounts between accounts, so their sum stays 0."""
+
+    def run(self):
+        while not self.stop_now.is_set():
+            one, other = (f"account/{n}" for n in self.random.sample(range(ACCOUNTS), 2))
+            amount = self.random.randrange(1, 1000)
+            body = json.dumps({"then": increments((one, amount), (other, -amount))})
+            self.operations += self.request("POST", "/v1/txn", body, JSON).status == 200
+
+
+class Renamer(Caller):
+    """This client keeps renaming an item. It deletes the old key only after it has written the new one."""
+
+    def run(self):
+        while not self.stop_now.is_set():
+            prefix = f"/v1/kv/item/{self.number}/"
+            if self.request("PUT", f"{prefix}{self.operations + 1}", "x", {}).status in (200, 201):
+                self.request("DELETE", f"{prefix}{self.operations}", None, {})
+                self.operations += 1
+
+
+def check_moment(rows):
+    balances = [int(value) for key, value in rows.items() if key.startswith("account/")]
+    items = {key.split("/")[1] for key in rows if key.startswith("item/")}
+    assert balances and (sum(balances), len(items)) == (0, ITEMS), f"the sum is {sum(balances)}, and the items are {items}"
+
+
+def tablets_saved_by(node):
+    return node.log_text().count("event=backup_begin") - node.log_text().count("event=backup_begin group=0 ")
+
+
+def test_one_moment(backups_count):
+    with Cluster(6, ["--shards", "2"]) as old:
+        clients = [Teller(old, i, seed=1) for i in range(4)] + [Renamer(old, i, seed=2) for i in range(ITEMS)]
+        path = os.path.join(old.dir, "backup")
+
+        def back_up(endpoints):
+            before = [client.operations for client in clients]
+            wait_for(lambda: all(client.operations > count for client, count in zip(clients, before)), 60, "all clients")
+            expect(0, "Saved", endpoints, "backup", path)
+            check_moment(values(rows_of_file(path)))
+            assert not any(group["intents"] for group in verify(path)["groups"])
+
+        def fail():
+            """Kills the node when its first tablet is partly in the file."""
+            if not tablets_saved_by(victim) > saved_count:
+                return "later"
+            return victim.kill()
+
+        for client in clients:
+            client.start()
+        try:
+            for _ in range(backups_count):
+                back_up(old.nodes[:1])
+            assert all(map(tablets_saved_by, old.nodes)), "the tablets are not spread over the nodes"
+            victim = old.nodes[-1]
+            saved_count = tablets_saved_by(victim)
+            with Proxy(victim, CHUNK + "1", fail) as proxy:
+                back_up([*old.nodes[:-1], proxy])
+        finally:
+            for client in clients:
+                client.stop_now.set()
+        kill_all(old)
+        with new_cluster(1, "--shards", "1") as new:
+            assert b"unfinished" not in expect(0, "Restored", new.nodes, "restore", path).stdout
+            assert values(rows_of_node(new.nodes[0])) == values(rows_of_file(path))
+
+
+def test_wrong_snapshot(_):
+    """The command takes a new checkpoint if a snapshot has another index, or if the checkpoint is not known to be valid."""
+    with Cluster(1, ["--shards", "1"]) as cluster:
+        node, path = cluster.nodes[0], os.path.join(cluster.dir, "backup")
+        # The third request for a snapshot is for tablet 2, and the first one for a whole snapshot takes the checkpoint.
+        for pattern, effects in (("/v1/snapshots", ["later", "later", "plain"]), (r"/v1/snapshots/\w+", ["later", "drop"])):
+            with Proxy(node, pattern, iter(effects).__next__) as proxy:
+                expect(0, "Saved", [proxy], "backup", path)
+            # The last entry of each tablet is the end of the last checkpoint.
+            saved = [group["index"] for group in verify(path)["groups"][1:]]
+            assert saved == [group["applied"] for group in node.request("GET", "/v1/status").json()["groups"][1:]], saved
+        check_limits(node)
+
+
+def check_limits(node):
+    def register(tablet, checkpoint):
+        return node.request("POST", "/v1/snapshots", json.dumps({"group": tablet, "checkpoint": f"{checkpoint:016x}"}), JSON)
+
+    ids = [register(tablet, checkpoint).json()["id"] for checkpoint in (7, 8) for tablet in (1, 2)]
+    assert register(1, 7).json()["id"] == ids[0] and register(3, 9).status == 429
+    assert register(1, 1).status == register(0, 7).status == 400
+    assert len(node.request("POST", "/v1/snapshots/" + ids[0]).json()["indexes"]) == 24
+    assert node.request("POST", "/v1/snapshots/" + ids[1]).status == 404        # An id must not be used twice.
+    for path in ("/v1/snapshots/" + name for name in ids[:2]):
+        assert [node.request(method, path).status for method in ("GET", "DELETE", "GET")] == [200, 200, 404]
+    assert register(3, 9).status == 201
+
+
+# ---- data directories with intents ----
+
+def find_tags(node, tablets):
+    """Returns a tag of each tablet."""
+    def run(operation, **fields):
+        body = json.dumps({"then": [{"op": operation, "key": str(tag), **fields} for tag in range(100)]})
+        assert node.request("POST", "/v1/txn", body, JSON).status == 200
+
+    run("put", value="")
+    tags = ["{" + next(rows_of_node(node, f"&group={tablet}"))[0].decode() + "}" for tablet in tablets]
+    run("delete")
+    return tags
+
+
+def commands(node, tablet, name):
+    """Returns the tablet's committed log entries of this kind."""
+    blocks = node.request("GET", f"/v1/log?group={tablet}").json()["blocks"]
+    return [b for b in blocks if b["status"] == "decided" and (b.get("operation") or {}).get("op") == name]
+
+
+def test_open_intents(_):
+    """Two transactions have ended, but the logs are cut by damage: the first before FINISH, the second before DECIDE."""
+    with Cluster(1, ["--shards", "1"]) as old:
+        node = old.nodes[0]
+        paid, unpaid, payee, nobody = find_tags(node, [1, 2, 3, 4])
+        before = {paid: "10", paid + "gone": "x", unpaid: "10", payee: "10", nobody: "10"}
+        for key, value in before.items():
+            assert node.put(quote(key), value).status == 201
+        for steps in ([*increments((paid, -3), (payee, 3)), {"op": "delete", "key": paid + "gone"}],
+                      increments((unpaid, -4), (nobody, 4))):
+            assert node.request("POST", "/v1/txn", json.dumps({"then": steps}), JSON).status == 200
+        wait_for(lambda: commands(node, 3, "forget"), 30, "the deletion of the commit record")
+        # Recovery may have repeated a FINISH or FORGET, so the first one counts.
+        cuts = [next(b["hash"] for b in commands(node, tablet, "finish") if b["index"] > commands(node, tablet, "prepare")[-1]["index"])
+                for tablet in (1, 2)]
+        cuts += [commands(node, 3, "forget")[0]["hash"], commands(node, 4, "decide")[-1]["hash"]]
+        kill_all(old)
+        for table in glob.glob(node.dir + "/kv.*"):     # A flush may have stored the entries there, too.
+            shutil.rmtree(table)
+        trim_log(node.dir)
+        for stored in (bytes.fromhex(text)[::-1] for text in cuts):
+            change(node.dir, LOG, lambda data, stored=stored: data.replace(stored, flip(stored, 0)))
+        path = back_up_directory(node, 1, "is saved only up to index")
+        assert [group["intents"] for group in verify(path)["groups"][1:5]] == [1, 1, 0, 0]
+        for options, source in (([], path), (["--shards", "1"], "-")):
+            with new_cluster(1, *options) as new:
+                expect(0, "across tablets: 1 completed, 1 dropped.", new.nodes, "restore", source, input=read(path))
+                assert values(rows_of_node(new.nodes[0])) == {paid: "7", unpaid: "10", payee: "13", nobody: "10"}
+
+
+def catch_intent(node, homes, transact):
+    """Starts a transaction while its home is stopped. Returns the table of tablet 1 if that has the intent, which it lacks
+    if the node has noticed the stop too early."""
+    prepared = len(commands(node, 1, "prepare"))
+    for home in homes:
+        home.pause()
+    with ThreadPoolExecutor() as pool:
+        request = pool.submit(transact)
+        wait_for(lambda: request.done() or len(commands(node, 1, "prepare")) > prepared, 30, "the intent")
+        flush(node, 1)
+        table = read(*glob.glob(f"{node.dir}/{TABLE}"))
+        for home in homes:
+            home.resume()
+    return any(key.startswith(b"n") for key in items_of(table)) and table
+
+
+def salvage(node, table):
+    """Salvages the node's directory with this table for tablet 1. Returns the skipped ranges and the rows."""
+    path = node.dir + ".salvaged"
+    change(node.dir, TABLE, lambda _: table)
+    expect(1, "Saved", [], "backup", "--dir", node.dir, "--salvage", path, env={**os.environ, "TMPDIR": node.cluster.dir})
+    result = [item["text"] for item in verify(path)["skipped"]], values(rows_of_file(path, [1]))
+    os.unlink(path)
+    return result
+
+
+def test_salvage(_):
+    """A damaged table has an intent, and the log continues it with the end of the transaction and a later write."""
+    with Cluster(4, ["--shards", "2"]) as old:
+        shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
+        (node, _), homes = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)
+        node.patience = 30
+        tag, payee = find_tags(node, [1, shards[1]["tablets"][0]])
+        paid, gone, other, late = (f"{tag}{i}" for i in range(4))
+        for key, value in ((paid, "10"), (gone, "x"), (other, "early value")):
+            assert node.put(quote(key), value).status == 201
+        body = json.dumps({"then": [*increments((paid, -3), (payee, 3)), {"op": "delete", "key": gone}]})
+
+        def transact():
+            return node.request_once("POST", "/v1/txn", body, {**JSON, "Idempotency-Key": "once"}, 60).status == 200
+
+        tables = []
+        wait_for(lambda: tables.append(catch_intent(node, homes, transact)) or tables[-1], 60, "a table with an intent")
+        wait_for(transact, 30, "the transaction")
+        assert node.get(quote(paid)).body == b"7" and node.put(quote(late), "1").status == 201
+        wait_for(lambda: late in (block["operation"]["key"] for block in commands(node, 1, "put")), 30, "the last write")
+        kill_all(old)
+        trim_log(node.dir)
+        # With damage in an early entry, the log cannot replace the table.
+        change(node.dir, LOG, lambda data: data.replace(b"early value", b"eerly value"))
+        assert salvage(node, flip_value(other)(tables[-1])) == ([f"group 1: key '{other}'"], {paid: "7", late: "1"})
+        assert salvage(node, flip_value(paid)(tables[-1])) == ([f"group 1: key '{key}'" for key in (paid, gone)],
+                                                               {gone: "x", other: "early value", late: "1"})
+        assert salvage(node, flip_items(b"n")(tables[-1])) == (["group 1: a range of intents"],
+                                                               {paid: "10", gone: "x", other: "early value"})
+
+
+def main():
+    tests = {name.removeprefix("test_"): test for name, test in globals().items() if name.startswith("test_")}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--backups", type=int, default=BACKUPS, help="the number of backups in the test `one_moment`")
+    parser.add_argument("--only", choices=tests, help="run only this test")
+    arguments = parser.parse_args()
+    for name, test in tests.items():
+        if arguments.only in (None, name):
+            began = time.monotonic()
+            test(arguments.backups)
+            print(f"backup_shards: {name}: ok in {time.monotonic() - began:.1f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main()
