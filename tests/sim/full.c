@@ -164,7 +164,7 @@ struct sim_node *full_fill_leader(struct sim *sim)
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
         struct node_group_status status;
-        if (!node->is_wanted) continue;
+        if (!node->is_wanted || !host_has(node, NODE_DATA_GROUP)) continue;
         node_get_group_status(node->node, NODE_DATA_GROUP, &status);
         if (status.raft.role != RAFT_LEADER || status.raft.conf.voters_count < 3) continue;
         sim->full.number++; /* ignore the pending end of the previous period */

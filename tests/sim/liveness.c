@@ -3,6 +3,7 @@
  *   SETTLE   The load continues for a second. Then clients start no new operations.
  *   RECOVER  Within RECOVER_NS every client has its response, all members of a group know the same
  *            leader, and all replicas have applied the whole log (oracle.c compares their states).
+ *            A checkpoint has succeeded, and no intent, commit record or hold is left.
  *   YIELD    Only in runs with full disks: the leader's disk is filled, and the leader must hand
  *            over within YIELD_NS. Then the space is freed, and RECOVER is repeated.
  *   PROBE    One write and one read through every node must succeed at the first attempt.
@@ -75,6 +76,7 @@ static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *o
 {
     raft_id leader = RAFT_ID_NONE;
     const char *missing = members_find_unsettled(sim, group, out_node);
+    if (missing == NULL) missing = serial_find_unsettled(sim, group);
     if (missing != NULL) return missing;
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
@@ -108,6 +110,7 @@ static void check_recover(struct sim *sim)
     uint32_t node = 0;
     raft_group group = 0;
     const char *missing = workload_is_idle(sim) ? NULL : "has clients that wait";
+    if (!checkpoints_are_over(sim)) missing = "and others take no checkpoint";
     if (!network_is_whole(sim)) missing = "is not connected";
     if (sim->operator.is_transferring) missing = "is asked to hand over";
     if (!full_is_over(sim)) missing = "may not have seen yet that there is room again";

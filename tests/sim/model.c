@@ -25,6 +25,9 @@ void model_deinit(struct model *model)
         free(key->versions);
     }
     for (size_t i = 0; i < model->steps_count; i++) buf_release(model->steps[i].results);
+    for (size_t i = 0; i < model->intents_count; i++) buf_release(model->intents[i].prepare);
+    free(model->intents);
+    free(model->commits);
     free(model->keys);
     free(model->steps);
     free(model->records);
@@ -34,8 +37,7 @@ void model_deinit(struct model *model)
     *model = (struct model){0};
 }
 
-/* Room for one more in an array that doubles. */
-static void *grow(void *array, size_t count, size_t *capacity, size_t item_bytes)
+void *model_grow(void *array, size_t count, size_t *capacity, size_t item_bytes)
 {
     if (count < *capacity) return array;
     *capacity = *capacity == 0 ? 64 : 2 * *capacity;
@@ -120,6 +122,7 @@ bool model_has_header(const struct model_version *version, const struct row_head
 /* Returns what the key holds now, or NULL if it is absent. */
 static const struct model_version *key_now(const struct model_key *key)
 {
+    if (key->versions_count == 0) return NULL; /* it has only been locked */
     const struct model_version *version = &key->versions[key->versions_count - 1];
     return version->exists ? version : NULL;
 }
@@ -290,7 +293,7 @@ static void set_expiry(const struct model *model, const struct change *change,
 static void add_version(struct model_key *key, const struct model_version *version)
 {
     key->versions =
-        grow(key->versions, key->versions_count, &key->versions_capacity, sizeof *key->versions);
+        model_grow(key->versions, key->versions_count, &key->versions_capacity, sizeof *key->versions);
     key->versions[key->versions_count++] = *version;
 }
 
@@ -312,7 +315,7 @@ static void add_event(struct model *model, const struct model_key *key, const st
     model->events_bytes += EVENT_HEAD_BYTES + event.key.count + version_bytes(&event.row) +
                            version_bytes(&event.previous);
     model->events =
-        grow(model->events, model->events_count, &model->events_capacity, sizeof *model->events);
+        model_grow(model->events, model->events_count, &model->events_capacity, sizeof *model->events);
     model->events[model->events_count++] = event;
 }
 
@@ -372,6 +375,71 @@ static struct kv_result run_command(struct model *model, const struct command *c
     return change.result;
 }
 
+/* ---- locks ---- */
+
+static enum model_lock lock_of_op(const struct txn_op *op, struct bytes key)
+{
+    bool is_used = op->type == COMMAND_DELETE_RANGE ? bytes_are_within(key, op->key, op->value)
+                                                    : bytes_equal(key, op->key);
+    if (!is_used) return MODEL_LOCK_NONE;
+    bool is_read = op->type == COMMAND_GET || op->type == COMMAND_TOUCH;
+    return is_read ? MODEL_LOCK_SHARED : MODEL_LOCK_EXCLUSIVE;
+}
+
+enum model_lock model_lock_needed(const struct command *command, struct bytes key)
+{
+    struct txn *txn = txn_of_command(command);
+    enum model_lock lock = lock_of_op(
+        &(struct txn_op){.type = command->type, .key = command->key, .value = command->value}, key);
+    if (txn == NULL) return lock;
+    for (uint32_t i = 0; i < txn->conditions_count; i++) {
+        if (bytes_equal(txn->conditions[i].key, key)) lock = MODEL_LOCK_SHARED;
+    }
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
+            enum model_lock needed = lock_of_op(&txn->ops[branch][i], key);
+            if (needed > lock) lock = needed;
+        }
+    }
+    txn_destroy(txn);
+    return lock;
+}
+
+static struct command prepare_of(const struct model_attempt *intent)
+{
+    struct command prepare;
+    enum tl_err err = command_decode(entry_payload(intent->prepare), &prepare);
+    TL_ASSERT(err == TL_OK);
+    return prepare;
+}
+
+/* Returns whether an intent keeps the key from being used with this lock. */
+static bool is_locked(const struct model *model, struct bytes key, enum model_lock needed)
+{
+    for (size_t i = 0; i < model->intents_count && needed != MODEL_LOCK_NONE; i++) {
+        const struct command prepare = prepare_of(&model->intents[i]);
+        enum model_lock held = model_lock_needed(&prepare, key);
+        if (held == MODEL_LOCK_EXCLUSIVE) return true;
+        if (held == MODEL_LOCK_SHARED && needed == MODEL_LOCK_EXCLUSIVE) return true;
+    }
+    return false;
+}
+
+/* Returns whether a hold or a lock refuses the command. Each locked key is in model.keys. */
+static bool is_blocked(const struct model *model, const struct command *command)
+{
+    enum command_type type = command->type;
+    if (type == COMMAND_FINISH || type == COMMAND_RESOLVE || type == COMMAND_FORGET ||
+        type == COMMAND_RELEASE || type == COMMAND_MARK || type == COMMAND_RENEW) {
+        return false;
+    }
+    for (size_t i = 0; i < model->keys_count && model->intents_count > 0; i++) {
+        struct bytes key = buf_bytes(model->keys[i].key);
+        if (is_locked(model, key, model_lock_needed(command, key))) return true;
+    }
+    return model->hold_id != 0;
+}
+
 /* ---- ranges, leases and ticks ---- */
 
 /* The keys that one entry deletes. A run has too few keys to reach the limits of an entry. */
@@ -429,7 +497,7 @@ static void begin_lease(struct model *model, struct model_lease lease)
     lease.end_index = 0;
     lease.deadline_us = deadline_after(model, lease.ttl_s);
     model->leases =
-        grow(model->leases, model->leases_count, &model->leases_capacity, sizeof *model->leases);
+        model_grow(model->leases, model->leases_count, &model->leases_capacity, sizeof *model->leases);
     model->leases[model->leases_count++] = lease;
 }
 
@@ -480,12 +548,14 @@ struct deadlines {
     struct model_lease *lease;
 };
 
-static struct deadlines find_deadlines(const struct model *model)
+static struct deadlines find_deadlines(const struct model *model, bool skips_locked)
 {
     struct deadlines found = {.first_us = UINT64_MAX};
     for (size_t i = 0; i < model->keys_count; i++) {
         const struct model_version *version = key_now(&model->keys[i]);
         if (version == NULL || version->header.expiry.deadline_us == 0) continue;
+        if (skips_locked && is_locked(model, buf_bytes(model->keys[i].key), MODEL_LOCK_EXCLUSIVE))
+            continue;
         found.count++;
         if (version->header.expiry.deadline_us >= found.first_us) continue;
         found.first_us = version->header.expiry.deadline_us;
@@ -509,7 +579,7 @@ static struct deadlines find_deadlines(const struct model *model)
 static void add_expiry(struct model *model, struct model_expiry expiry)
 {
     TL_ASSERT(model->expiries_count < KV_DELETION_KEYS_MAX);
-    model->expiries = grow(model->expiries, model->expiries_count, &model->expiries_capacity,
+    model->expiries = model_grow(model->expiries, model->expiries_count, &model->expiries_capacity,
                            sizeof *model->expiries);
     model->expiries[model->expiries_count++] = expiry;
 }
@@ -518,7 +588,7 @@ static struct kv_result run_tick(struct model *model)
 {
     struct deletion deletion = deletion_begin(model);
     for (;;) {
-        struct deadlines due = find_deadlines(model);
+        struct deadlines due = find_deadlines(model, true);
         if (due.first_us > model->lease_time_us) return deletion_end(model, &deletion);
         if (due.lease != NULL) {
             add_expiry(model, (struct model_expiry){true, due.lease->index, due.lease->ttl_s});
@@ -718,6 +788,176 @@ static struct kv_result run_txn(struct model *model, const struct command *comma
     return result;
 }
 
+/* ---- transactions across tablets, and holds ---- */
+
+static struct model_attempt *find_attempt(struct model_attempt *attempts, size_t count,
+                                          struct attempt_id id)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (attempt_id_compare(attempts[i].id, id) == 0) return &attempts[i];
+    }
+    return NULL;
+}
+
+static struct path *path_of_branch(const struct txn *part, enum txn_branch branch)
+{
+    static struct path path;
+    path.count = part->ops_count[branch];
+    for (uint32_t i = 0; i < path.count; i++) path.ops[i] = &part->ops[branch][i];
+    return &path;
+}
+
+/* The votes are not modelled, because serial.c checks what follows from them. A run has too few
+ * clients to reach the limits of intents and commit records. */
+static struct kv_result run_prepare(struct model *model, const struct command *command)
+{
+    struct attempt_id id = attempt_step_of(command).id;
+    bool is_refused = find_attempt(model->intents, model->intents_count, id) != NULL;
+    struct txn *part = txn_of_command(command);
+    for (uint32_t i = 0; i < part->conditions_count; i++) key_make(model, part->conditions[i].key);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
+        for (uint32_t i = 0; i < part->ops_count[branch]; i++)
+            key_make(model, part->ops[branch][i].key);
+    }
+    txn_destroy(part);
+    for (size_t i = 0; i < model->keys_count; i++) {
+        const struct model_version *version = key_now(&model->keys[i]);
+        uint64_t deadline_us = version != NULL ? version->header.expiry.deadline_us : 0;
+        is_refused |= deadline_us != 0 && deadline_us <= model->lease_time_us &&
+                      model_lock_needed(command, buf_bytes(model->keys[i].key)) != MODEL_LOCK_NONE;
+    }
+    if (is_refused) return (struct kv_result){.status = KV_LOCKED};
+    model->intents = model_grow(model->intents, model->intents_count, &model->intents_capacity,
+                                sizeof *model->intents);
+    model->intents[model->intents_count++] =
+        (struct model_attempt){.id = id, .prepare = command_encode(command)};
+    return (struct kv_result){.status = KV_PREPARED};
+}
+
+static struct kv_result run_finish(struct model *model, const struct command *command,
+                                   raft_index index, struct model_step *step)
+{
+    const struct attempt_step finish = attempt_step_of(command);
+    struct model_attempt *intent = find_attempt(model->intents, model->intents_count, finish.id);
+    if (intent == NULL) return (struct kv_result){.status = KV_NOT_FOUND};
+    const struct command prepare = prepare_of(intent);
+    step->origin = prepare.origin;
+    if (finish.outcome != ATTEMPT_ABORTED) {
+        struct txn *part = txn_of_command(&prepare);
+        const struct path *path = path_of_branch(part, (enum txn_branch)finish.outcome);
+        if (try_path(model, prepare, path, index).status == KV_TXN)
+            keep_path(model, prepare, path, index, step);
+        txn_destroy(part);
+    }
+    buf_release(intent->prepare);
+    *intent = model->intents[--model->intents_count];
+    return (struct kv_result){.status = KV_DELETED};
+}
+
+static struct kv_result run_decide(struct model *model, const struct command *command,
+                                   raft_index index, struct model_step *step)
+{
+    const struct attempt_step decide = attempt_step_of(command);
+    if (decide.id.start_us < model->fence_us ||
+        find_attempt(model->commits, model->commits_count, decide.id) != NULL) {
+        return (struct kv_result){.status = KV_FENCED};
+    }
+    struct txn *part = txn_of_command(command);
+    enum txn_branch branch = decide.conditions_hold ? TXN_THEN : TXN_ELSE;
+    for (uint32_t i = 0; i < part->conditions_count; i++) {
+        if (!model_satisfies(model, &part->conditions[i], index)) branch = TXN_ELSE;
+    }
+    const struct verdict *verdict = &decide.verdicts[branch];
+    const struct path *path = path_of_branch(part, branch);
+    struct kv_result result = try_path(model, *command, path, index);
+    if (result.status != KV_TXN) result.number = verdict->positions.data[result.number];
+    if (verdict->status != KV_TXN && (result.status == KV_TXN || verdict->position < result.number))
+        result = (struct kv_result){.status = verdict->status, .number = verdict->position};
+    if (result.status == KV_TXN) keep_path(model, *command, path, index, step);
+    txn_destroy(part);
+    result.flags = branch == TXN_ELSE ? KV_RESULT_ELSE : 0;
+    if (result.status != KV_TXN || verdict->writers == 0) return result;
+    model->commits = model_grow(model->commits, model->commits_count, &model->commits_capacity,
+                                sizeof *model->commits);
+    model->commits[model->commits_count++] = (struct model_attempt){.id = decide.id};
+    return result;
+}
+
+static struct kv_result run_resolve(struct model *model, const struct command *command)
+{
+    struct attempt_id id = attempt_step_of(command).id;
+    if (find_attempt(model->commits, model->commits_count, id) != NULL)
+        return (struct kv_result){.status = KV_TXN};
+    model->fence_us = TL_MAX(model->fence_us, id.start_us + 1);
+    return (struct kv_result){.status = KV_FENCED};
+}
+
+static struct kv_result run_forget(struct model *model, const struct command *command)
+{
+    for (size_t at = 0; at < command->value.count; at += ATTEMPT_ID_BYTES) {
+        struct model_attempt *record = find_attempt(model->commits, model->commits_count,
+                                                    attempt_id_get(command->value.data + at));
+        if (record != NULL) *record = model->commits[--model->commits_count];
+    }
+    return (struct kv_result){.status = KV_DELETED};
+}
+
+static struct kv_result run_release(struct model *model, const struct command *command)
+{
+    if (model->hold_id != (uint64_t)command->by) return (struct kv_result){.status = KV_NOT_FOUND};
+    model->hold_id = 0;
+    return (struct kv_result){.status = KV_DELETED};
+}
+
+/* Returns the index at which model_predict() executes operations on the key. */
+static raft_index predicted_index(const struct model *models, raft_group home, struct bytes key)
+{
+    return models[tablet_of_key(key)].steps_count + (tablet_of_key(key) != home);
+}
+
+void model_predict(const struct model *models, raft_group home, const struct command *command,
+                   struct model_prediction *out_prediction)
+{
+    struct txn *txn = txn_of_command(command);
+    enum txn_branch branch = TXN_THEN;
+    for (uint32_t i = 0; i < txn->conditions_count; i++) {
+        struct bytes key = txn->conditions[i].key;
+        if (!model_satisfies(&models[tablet_of_key(key)], &txn->conditions[i],
+                             predicted_index(models, home, key))) {
+            branch = TXN_ELSE;
+        }
+    }
+    struct kv_result result = {.status = KV_TXN, .flags = branch == TXN_ELSE ? KV_RESULT_ELSE : 0};
+    struct buf *results = buf_create(MODEL_RESULTS_BYTES_MAX);
+    struct model_write *writes = out_prediction->writes;
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < txn->ops_count[branch] && result.status == KV_TXN; i++) {
+        const struct txn_op *op = &txn->ops[branch][i];
+        struct command single = *command;
+        struct change change = op_change(&models[tablet_of_key(op->key)], op, &single,
+                                         predicted_index(models, home, op->key));
+        if (change.is_change) {
+            writes[count++] = (struct model_write){op->key, change.value, op->ttl_s};
+            change.result.revision = 0;
+            change.result.version = change.value != NULL ? change.result.version + 1 : 0;
+        } else if (change.result.status != KV_NOT_FOUND && change.result.status != KV_FOUND) {
+            result.status = change.result.status;
+            result.number = i;
+            while (count > 0) buf_release(writes[--count].value);
+            break;
+        }
+        encode_op_result(&change, results);
+    }
+    out_prediction->result = result;
+    out_prediction->results = buf_copy(buf_bytes(results));
+    out_prediction->may_write = txn_traits(txn).may_write;
+    out_prediction->writes_count = count;
+    buf_release(results);
+    txn_destroy(txn);
+}
+
+/* ---- any command ---- */
+
 static struct kv_result run_any(struct model *model, const struct command *command,
                                 raft_index index, struct model_step *step)
 {
@@ -737,12 +977,33 @@ static struct kv_result run_any(struct model *model, const struct command *comma
         return run_mark(model, command);
     case COMMAND_COMPACT:
         return run_compact(model, command);
+    case COMMAND_PREPARE:
+        return run_prepare(model, command);
+    case COMMAND_DECIDE:
+        return run_decide(model, command, index, step);
+    case COMMAND_FINISH:
+        return run_finish(model, command, index, step);
+    case COMMAND_RESOLVE:
+        return run_resolve(model, command);
+    case COMMAND_FORGET:
+        return run_forget(model, command);
+    case COMMAND_HOLD:
+        model->hold_id = (uint64_t)command->by;
+        return (struct kv_result){.status = KV_CREATED};
+    case COMMAND_RELEASE:
+        return run_release(model, command);
     default:
         return run_command(model, command, index, step->time_us);
     }
 }
 
 /* ---- at most once ---- */
+
+/* A DECIDE has the fingerprint of the whole transaction, which serial.c checks. */
+static struct hash128 fingerprint_of(const struct command *command)
+{
+    return command->type == COMMAND_DECIDE ? command->fingerprint : command_fingerprint(command);
+}
 
 /* The time from which a record's age counts for eviction. */
 static uint64_t queue_time_us(const struct model_record *record)
@@ -793,7 +1054,7 @@ static void write_record(struct model *model, struct model_record *old,
     struct model_record record = {
         .key = command->idempotency_key,
         .sequence = command->sequence,
-        .fingerprint = command_fingerprint(command),
+        .fingerprint = fingerprint_of(command),
         .time_us = time_us,
         .result = *result,
     };
@@ -809,7 +1070,7 @@ static void write_record(struct model *model, struct model_record *old,
     } else {
         *(record.sequence != 0 ? &model->sessions_count : &model->plain_count) += 1;
     }
-    model->records = grow(model->records, model->records_count, &model->records_capacity,
+    model->records = model_grow(model->records, model->records_count, &model->records_capacity,
                           sizeof *model->records);
     model->records[model->records_count++] = record;
     if (is_moved) evict_records(model, time_us, NULL);
@@ -822,7 +1083,7 @@ static struct kv_result repeat(struct model *model, const struct command *comman
         model->stale_sequences_count++;
         return (struct kv_result){.status = KV_STALE_SEQUENCE};
     }
-    if (!hash_equal(record->fingerprint, command_fingerprint(command))) {
+    if (!hash_equal(record->fingerprint, fingerprint_of(command))) {
         return (struct kv_result){.status = KV_KEY_REUSED};
     }
     model->idempotent_retries_count++;
@@ -855,7 +1116,7 @@ static struct kv_result run_keyed(struct model *model, const struct command *com
         return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .number = (int64_t)wait_us};
     }
     struct kv_result result = run_any(model, command, index, step);
-    write_record(model, record, command, time_us, &result);
+    if (result.status != KV_FENCED) write_record(model, record, command, time_us, &result);
     return result;
 }
 
@@ -870,8 +1131,11 @@ static enum tl_err step_command(struct model *model, const struct buf *entry,
     model->entry_hash = entry_hash(entry);
     if (command.sequence != 0) model->formats = TL_MAX(model->formats, FORMATS_SESSIONS);
     model->lease_time_us = TL_MAX(model->lease_time_us, command.stamp_us);
-    step->result = command.has_idempotency_key ? run_keyed(model, &command, index, step)
-                                               : run_any(model, &command, index, step);
+    if (is_blocked(model, &command)) {
+        step->result.status = KV_LOCKED;
+    } else {
+        step->result = (command.has_idempotency_key ? run_keyed : run_any)(model, &command, index, step);
+    }
     step->result.index = index;
     step->result.time_us = step->time_us;
     step->result.group_revision = model->revision;
@@ -893,18 +1157,22 @@ enum tl_err model_apply(struct model *model, const struct buf *entry)
            model->leases[model->leases_first].end_index != 0) {
         model->leases_first++;
     }
-    struct deadlines deadlines = find_deadlines(model);
+    struct deadlines deadlines = find_deadlines(model, false);
     step.deadlines_count = deadlines.count;
     step.leases_count = deadlines.leases_count;
     step.first_deadline_us = deadlines.first_us;
     step.lease_time_us = model->lease_time_us;
+    step.intents_count = model->intents_count;
+    step.commits_count = model->commits_count;
+    step.fence_us = model->fence_us;
+    step.hold_id = model->hold_id;
     step.formats = model->formats;
     step.compacted_revision = model->compacted_revision;
     step.revision = model->revision;
     step.rows_count = model->rows_count;
     step.records_count = model->plain_count + model->sessions_count;
     model->steps =
-        grow(model->steps, model->steps_count, &model->steps_capacity, sizeof *model->steps);
+        model_grow(model->steps, model->steps_count, &model->steps_capacity, sizeof *model->steps);
     model->steps[model->steps_count++] = step;
     return TL_OK;
 }

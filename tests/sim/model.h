@@ -74,6 +74,16 @@ struct model_step {
     uint64_t leases_count;
     /* UINT64_MAX if there is no deadline. */
     uint64_t first_deadline_us;
+    uint64_t intents_count;
+    uint64_t commits_count;
+    uint64_t fence_us;
+    uint64_t hold_id;
+};
+
+/* An intent, or a commit record. */
+struct model_attempt {
+    struct attempt_id id;
+    struct buf *prepare; /* an intent's copy of its PREPARE; NULL in a commit record */
 };
 
 struct model_record {
@@ -120,7 +130,30 @@ struct model {
     struct model_expiry *expiries; /* the keys and leases that the last entry expired */
     size_t expiries_count;
     size_t expiries_capacity;
+    struct model_attempt *intents;
+    size_t intents_count;
+    size_t intents_capacity;
+    struct model_attempt *commits;
+    size_t commits_count;
+    size_t commits_capacity;
+    uint64_t fence_us;
+    uint64_t hold_id;
 };
+
+/* What a transaction across tablets would do. The caller releases its bufs. */
+struct model_prediction {
+    struct kv_result result; /* without `results` */
+    struct buf *results;     /* the results of the branch, in which writes have no revision */
+    bool may_write;
+    uint32_t writes_count;
+    struct model_write {
+        struct bytes key;
+        struct buf *value; /* NULL for a deletion */
+        uint64_t ttl_s;
+    } writes[TXN_LIST_MAX];
+};
+
+enum model_lock { MODEL_LOCK_NONE, MODEL_LOCK_SHARED, MODEL_LOCK_EXCLUSIVE };
 
 void model_init(struct model *model);
 void model_deinit(struct model *model);
@@ -139,5 +172,14 @@ const struct model_lease *model_find_lease(const struct model *model, uint64_t i
 size_t model_events_after(const struct model *model, uint64_t revision);
 /* Returns whether the header of a row is that of the version. */
 bool model_has_header(const struct model_version *version, const struct row_header *header);
+/* Returns the lock that a command which is not extended needs on the key. */
+enum model_lock model_lock_needed(const struct command *command, struct bytes key);
+/* Executes a transaction across tablets on `models`, which is indexed by tablet, without changing
+ * them. It sees the state of its home before that tablet's last entry. */
+void model_predict(const struct model *models, raft_group home, const struct command *command,
+                   struct model_prediction *out_prediction);
+
+/* Returns an array that has space for one more item. Its capacity doubles. */
+void *model_grow(void *array, size_t count, size_t *capacity, size_t item_bytes);
 
 #endif

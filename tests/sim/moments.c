@@ -6,7 +6,7 @@
 
 #define WAIT_NS (2 * SIM_S) /* the longest wait for a moment before another is drawn */
 
-enum fault { FAULT_CRASH, FAULT_ISOLATE, FAULT_PAUSE, FAULT_HANG };
+enum fault { FAULT_CRASH, FAULT_ISOLATE, FAULT_PAUSE, FAULT_HANG, FAULT_DISCONNECT };
 
 static void push_next(struct sim *sim, uint64_t delay_ns)
 {
@@ -103,6 +103,23 @@ void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct
     }
 }
 
+void moments_note_step(struct sim *sim, const struct sim_node *leader, uint64_t origin)
+{
+    static const enum fault faults[] = {FAULT_CRASH, FAULT_ISOLATE, FAULT_PAUSE, FAULT_PAUSE,
+                                        FAULT_DISCONNECT, FAULT_DISCONNECT, FAULT_DISCONNECT,
+                                        FAULT_DISCONNECT};
+    struct prng *prng = &sim->cross_random;
+    /* A checkpoint has no origin, and has steps in all tablets. */
+    uint32_t ppm = sim->swarm.step_fault_ppm / (origin != 0 ? 1 : 4);
+    if (sim_is_quiet(sim) || !prng_chance(prng, ppm)) return;
+    struct sim_event event = {.kind = EVENT_MOMENT, .node = SIM_WORLD, .peer = leader->number};
+    if (origin != 0 && prng_chance(prng, 700000)) event.peer = sim->attempts[origin - 1].node;
+    event.a = faults[prng_below(prng, TL_COUNT_OF(faults))];
+    event.b = sim->nodes[event.peer].incarnation;
+    sim_push(sim, sim->now_ns, &event);
+    sim->result->counters.at_step++;
+}
+
 static void inject(struct sim *sim, struct sim_node *node, enum fault fault)
 {
     sim_trace(sim, "the moment has come at n%u: fault %d", node->number, (int)fault);
@@ -118,6 +135,11 @@ static void inject(struct sim *sim, struct sim_node *node, enum fault fault)
         break;
     case FAULT_HANG:
         nemesis_hang(sim, node);
+        break;
+    case FAULT_DISCONNECT: /* the replies to forwarded writes are lost */
+        for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
+            if (i != node->number) network_reset_link(sim, i, node->number, PEER_CLASS_FORWARD);
+        }
         break;
     }
 }

@@ -232,12 +232,15 @@ static bool take_lease_item(struct table_check *check, const struct mem_table_it
            bytes_equal(lease.owner, bytes_of(own->owner));
 }
 
-static bool has_expiry_of(const struct group_state *state, const struct model_step *step)
+static bool has_state_of(const struct group_state *state, const struct model_step *step)
 {
     return state->formats == step->formats && state->lease_time_us == step->lease_time_us &&
            state->deadlines_count == step->deadlines_count &&
            state->leases_count == step->leases_count &&
-           state->compacted_revision == step->compacted_revision;
+           state->compacted_revision == step->compacted_revision &&
+           state->intents_count == step->intents_count &&
+           state->commits_count == step->commits_count && state->fence_us == step->fence_us &&
+           state->hold_id == step->hold_id;
 }
 
 static void check_table_item(struct table_check *check, const struct mem_table_item *item)
@@ -295,12 +298,12 @@ static void on_table_open(void *context, struct mem_disk *disk, raft_group group
                  check.node, version->index, check.rows_count, check.records_count, state.revision,
                  step->rows_count, step->records_count, step->revision);
     }
-    if (!has_expiry_of(&state, step) || check.deadlines_count != step->deadlines_count ||
+    if (!has_state_of(&state, step) || check.deadlines_count != step->deadlines_count ||
         check.leases_count != step->leases_count ||
         check.attachments_count != check.leased_rows_count) {
         sim_fail(sim,
                  "[23] node %u recovers a table at %" PRIu64
-                 " whose formats, lease time, deadlines or leases are not the model's",
+                 " whose formats, lease time, deadlines, leases or attempts are not the model's",
                  check.node, version->index);
     }
 }
@@ -351,7 +354,7 @@ void oracle_deinit(struct sim *sim)
 
 /* Invariant 14: a write that was reported as not executed is not committed, and a write without an
  * Idempotency-Key is committed at most once. */
-static void note_command(struct sim *sim, raft_group group, raft_index index)
+void oracle_note_executed(struct sim *sim, raft_group group, raft_index index)
 {
     uint64_t number = model_step(&sim->models[group], index)->origin;
     if (number == 0 || number > sim->attempts_count) {
@@ -460,8 +463,8 @@ static void ghost_push(struct ghost_log *ghost, const struct buf *entry, raft_te
     };
 }
 
-/* Ticks and marks are the only commands that a leader proposes without a client. */
-static void take_command(struct sim *sim, raft_group group, const struct buf *entry)
+/* No client sends ticks, marks, or the steps of attempts and checkpoints. */
+static void take_command(struct sim *sim, const struct sim_node *node, raft_group group, const struct buf *entry)
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
@@ -476,10 +479,13 @@ static void take_command(struct sim *sim, raft_group group, const struct buf *en
         sim->result->counters.marks++;
         sim->result->counters.marks_with_revision +=
             model->revision > model_step(model, index - 1)->revision;
-    } else if (command.type != COMMAND_TICK) {
-        note_command(sim, group, index);
+    } else if (command.type >= COMMAND_PREPARE) {
+        moments_note_step(sim, node, model_step(model, index)->origin);
+    } else if (command.type != COMMAND_TICK && model_step(model, index)->result.status != KV_LOCKED) {
+        oracle_note_executed(sim, group, index);
         if (!sim->is_over) tentative_on_committed(sim, group, entry);
     }
+    serial_on_committed(sim, group, &command);
     expiry_on_committed(sim, group, entry);
 }
 
@@ -509,7 +515,7 @@ static void ghost_extend(struct sim *sim, const struct sim_node *node, raft_grou
         enum tl_err err = model_apply(&sim->models[group], entry);
         if (err != TL_OK) sim_fail(sim, "entry %" PRIu64 " does not decode", index);
         if (err != TL_OK) return;
-        if (entry_type_of(entry) == ENTRY_COMMAND) take_command(sim, group, entry);
+        if (entry_type_of(entry) == ENTRY_COMMAND) take_command(sim, node, group, entry);
         tablets_check_command(sim, group, entry);
         clocks_on_committed(sim, group, entry);
     }
@@ -648,7 +654,7 @@ static void check_state(struct sim *sim, const struct sim_node *node, raft_group
                     hash_equal(state->chain_hash, ghost->hash);
     if (group != 0) {
         const struct model_step *step = model_step(&sim->models[group], state->index);
-        is_valid = is_valid && state->revision == step->revision && has_expiry_of(state, step) &&
+        is_valid = is_valid && state->revision == step->revision && has_state_of(state, step) &&
                    state->rows_count == step->rows_count &&
                    group_state_records_count(state) == step->records_count;
     }
@@ -924,18 +930,18 @@ static void judge_count(struct sim *sim, const struct judgement *judgement)
 
 /* Checks a "not found" from another node. The key must have been absent at some index at or after
  * the last index that was acknowledged before the read was sent. */
-static void judge_absent(struct sim *sim, const struct judgement *judgement)
+static void judge_absent(struct sim *sim, const struct judgement *judgement, raft_index floor)
 {
     const struct model *model = &sim->models[judgement->group];
     uint8_t room[16];
     struct bytes key = bytes_make(room, workload_key(sim, judgement->keys[0], room));
-    for (raft_index i = judgement->floor; i <= model->steps_count; i++) {
+    for (raft_index i = floor; i <= model->steps_count; i++) {
         const struct model_version *version = model_find(model, key, i);
         if (version == NULL || !version->exists) return;
     }
     sim_fail(sim,
              "[18] attempt %" PRIu64 " does not find %.*s, which is there since before %" PRIu64,
-             judgement->attempt, (int)key.count, (const char *)key.data, judgement->floor);
+             judgement->attempt, (int)key.count, (const char *)key.data, floor);
 }
 
 /* Invariants 17 to 19: a read sees exactly one index; linearizable: one at or above everything
@@ -945,8 +951,9 @@ static void judge_read(struct sim *sim, const struct judgement *judgement)
     if (judgement->is_of_altered) return;
     sim->result->counters.reads_checked++;
     const struct model *model = &sim->models[judgement->group];
+    raft_index floor = serial_read_floor(sim, judgement);
     if (judgement->is_absent) {
-        judge_absent(sim, judgement);
+        judge_absent(sim, judgement, floor);
         return;
     }
     raft_index applied = judgement->applied;
@@ -955,9 +962,9 @@ static void judge_read(struct sim *sim, const struct judgement *judgement)
                  judgement->attempt, applied, model->steps_count);
         return;
     }
-    if (applied < judgement->floor) {
+    if (applied < floor) {
         sim_fail(sim, "[18] the read %" PRIu64 " is of %" PRIu64 ", but must include %" PRIu64,
-                 judgement->attempt, applied, judgement->floor);
+                 judgement->attempt, applied, floor);
     }
     if (judgement->causal_token_us > 0 &&
         (applied == 0 || model_step(model, applied)->time_us < judgement->causal_token_us)) {
@@ -977,6 +984,10 @@ static void judge(struct sim *sim, const struct judgement *judgement)
 {
     if (judgement->is_read) {
         judge_read(sim, judgement);
+    } else if (judgement->is_checkpoint) {
+        serial_judge_checkpoint(sim, judgement);
+    } else if (judgement->is_cross) {
+        serial_judge_txn(sim, judgement);
     } else {
         judge_write(sim, judgement);
     }

@@ -101,6 +101,8 @@ static void dispatch(struct sim *sim, const struct sim_event *event)
         upgrade_on_event(sim);
     } else if (event->kind == EVENT_WATCHER || event->kind == EVENT_WATCH_RESUME) {
         watchers_on_event(sim, event);
+    } else if (event->kind == EVENT_CHECKPOINT) {
+        checkpoints_on_event(sim, event);
     } else if (event->kind == EVENT_LIVENESS_CHECK) {
         liveness_check(sim);
     } else {
@@ -176,6 +178,7 @@ static void run(struct sim *sim)
     prng_init(&sim->more_random, sim->options.seed ^ 0x6d6f7265);
     prng_init(&sim->timed_random, sim->options.seed ^ 0x74696d6564);
     prng_init(&sim->drain_random, sim->options.seed ^ 0x647261696e);
+    prng_init(&sim->cross_random, sim->options.seed ^ 0x63726f7373);
     mem_disks_reset(sim->options.seed ^ 0x73746f7265);
     maybe_begin_mirrors(sim);
     oracle_init(sim);
@@ -188,6 +191,7 @@ static void run(struct sim *sim)
     moments_init(sim);
     upgrade_init(sim);
     watchers_init(sim);
+    checkpoints_init(sim);
     run_events(sim);
     sim->result->end_ns = sim->now_ns;
     host_deinit(sim);
@@ -198,6 +202,7 @@ static void run(struct sim *sim)
     clocks_deinit(sim);
     watchers_deinit(sim);
     expiry_deinit(sim);
+    serial_deinit(sim);
     free(sim->attempts);
     mem_disks_reset(0);
 }

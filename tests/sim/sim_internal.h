@@ -2,11 +2,12 @@
  *
  * Role:       The run:      sim.c (main loop), swarm.c (parameters of a seed)
  *             The cluster:  host.c (nodes, disks), network.c, bandwidth.c, tablets.c (sharding)
- *             The users:    workload.c and reading.c (clients), watchers.c, members.c and upgrade.c
- *                           (the operator)
+ *             The users:    workload.c and reading.c (clients), watchers.c, checkpoints.c,
+ *                           members.c and upgrade.c (the operator)
  *             The faults:   nemesis.c, moments.c, deposal.c, clocks.c, and for disks rollback.c,
  *                           rot.c and full.c
- *             The checks:   oracle*.c (safety), expiry.c (lease clock), tentative.c, liveness.c
+ *             The checks:   oracle*.c (safety), serial.c (all tablets together), expiry.c (lease
+ *                           clock), tentative.c, liveness.c
  * Thread:     one.
  */
 
@@ -29,6 +30,7 @@
 #define SIM_CLIENTS_MAX 8u
 #define SIM_KEYS_MAX 8u
 #define SIM_WATCHERS_MAX 6u
+#define SIM_CHECKPOINT_CLIENTS 2u
 #define SIM_LEASES_MAX 3u /* the clients use the leases that were granted last */
 #define SIM_HISTORY_AMPLE_BYTES (256u << 20)
 #define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* the actual number is sim.groups_count */
@@ -89,6 +91,7 @@ enum event_kind {
     EVENT_UPGRADE,
     EVENT_WATCHER,      /* peer: the watcher */
     EVENT_WATCH_RESUME, /* peer: the watcher; a: the number of its watch */
+    EVENT_CHECKPOINT, /* peer: the client */
     EVENT_STORM_END,
     EVENT_LIVENESS_CHECK,
 };
@@ -197,6 +200,10 @@ struct swarm {
     bool has_fast_clocks;       /* some monotonic clocks gain a 64th */
     uint32_t pause_in_turn_ppm; /* per reading of the monotonic clock in a turn */
     bool is_punctual;           /* true if no fault delays a leader, so expiry must be on time */
+    /* transactions across tablets, and checkpoints */
+    uint32_t cross_ppm; /* writes that are transactions across tablets */
+    uint64_t checkpoint_mean_ns; /* a client's mean time between checkpoints; 0 for none */
+    uint32_t step_fault_ppm; /* the chance of a fault when a step of either is committed */
 };
 
 struct request;
@@ -346,6 +353,8 @@ struct attempt {
     uint64_t begun_ns;
     uint64_t begun_real_ns; /* clocks_real_ns() at that time */
     raft_index first_index; /* its index in the committed log; 0: not committed */
+    uint32_t node;
+    struct buf *cross_entry; /* owned; the request if it is across tablets, and otherwise NULL */
     /* The remaining fields concern requests of the older causal APIs. */
     bool is_causal;
     uint8_t key;
@@ -508,6 +517,11 @@ struct judgement {
     uint64_t rows_count;
     /* transactions: a copy of the results in `result` */
     struct buf *results;
+    bool is_cross;
+    size_t pending[SIM_KEYS_MAX]; /* reads: serial.pending when the read was sent */
+    /* checkpoints: `results` has the checkpoint */
+    bool is_checkpoint;
+    size_t changes_before; /* serial.changes_count when the request was sent */
 };
 
 /* ---- clocks.c ---- */
@@ -593,6 +607,39 @@ struct sim_upgrade {
     bool is_marked; /* the committed log of group 0 allows the newest formats */
 };
 
+/* ---- serial.c ---- */
+
+struct sim_serial {
+    uint64_t point; /* the number of commands that all tablets have committed */
+    struct decision *decisions;
+    size_t decisions_count;
+    size_t decisions_capacity;
+    struct serial_change *changes;
+    size_t changes_count;
+    size_t changes_capacity;
+    struct executed_step *steps;
+    size_t steps_count;
+    size_t steps_capacity;
+    size_t pending[SIM_KEYS_MAX]; /* the position of each key's pending change plus 1, or 0 */
+    size_t events_counts[SIM_GROUPS_MAX]; /* the events of each model that are in `changes` */
+};
+
+/* ---- checkpoints.c ---- */
+
+struct checkpoint_client {
+    struct sim *sim;
+    struct node_write write;
+    bool is_busy;
+    bool is_after_storm; /* true if the request was sent after the storm */
+    size_t changes_before;
+};
+
+struct sim_checkpoints {
+    struct checkpoint_client clients[SIM_CHECKPOINT_CLIENTS];
+    uint64_t ids_count;
+    bool has_recovered; /* true if a request after the storm has succeeded */
+};
+
 struct watcher;
 
 struct sim {
@@ -610,6 +657,7 @@ struct sim {
     struct prng more_random;  /* for newer features, so that old seeds keep their runs */
     struct prng timed_random; /* for formats, watches and expiry */
     struct prng drain_random; /* for crashes in drains of the tail */
+    struct prng cross_random; /* for transactions across tablets, and checkpoints */
 
     struct sim_node nodes[SIM_NODES_MAX];
     struct sim_node *at_disk; /* the node that may crash at a crash point now; NULL: none */
@@ -619,6 +667,8 @@ struct sim {
     struct sim_clocks clocks;
     struct sim_rollback rollback;
     struct sim_upgrade upgrade;
+    struct sim_serial serial;
+    struct sim_checkpoints checkpoints;
     struct sim_expiry expiries[SIM_GROUPS_MAX];
     struct watcher *watchers;   /* an array of swarm.watchers_count items */
     bool is_in_turn;            /* a node has its turn, and has not been paused in it */
@@ -770,6 +820,9 @@ void moments_init(struct sim *sim);
 void moments_note(struct sim *sim, const struct sim_node *node, enum sim_moment moment);
 void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct log_op *ops,
                       uint32_t ops_count);
+/* Called when `leader` has committed a step of a transaction across tablets or of a checkpoint. A
+ * fault of that node or of the step's coordinator may follow. */
+void moments_note_step(struct sim *sim, const struct sim_node *leader, uint64_t origin);
 void moments_on_event(struct sim *sim, const struct sim_event *event);
 
 /* ---- full.c ---- */
@@ -829,6 +882,27 @@ void oracle_observe_message(struct sim *sim, struct sim_node *from, struct bytes
  * `judgement`. */
 void oracle_judge(struct sim *sim, const struct judgement *judgement);
 void oracle_on_attempt_done(struct sim *sim, uint64_t attempt, enum attempt_state state);
+/* Records that this entry has executed the request of its origin. */
+void oracle_note_executed(struct sim *sim, raft_group group, raft_index index);
+
+/* ---- serial.c ---- */
+void serial_deinit(struct sim *sim);
+/* Checks each committed command of a data group in order, after the model has applied it. */
+void serial_on_committed(struct sim *sim, raft_group group, const struct command *command);
+/* Records what a read that is being sent must include. */
+void serial_begin_read(const struct sim *sim, struct judgement *judgement);
+/* Returns the lowest index that is allowed for the response to a read. */
+raft_index serial_read_floor(struct sim *sim, const struct judgement *judgement);
+void serial_judge_txn(struct sim *sim, const struct judgement *judgement);
+void serial_judge_checkpoint(struct sim *sim, const struct judgement *judgement);
+/* Describes what attempts and checkpoints have left in the group. Returns NULL if nothing. */
+const char *serial_find_unsettled(const struct sim *sim, raft_group group);
+
+/* ---- checkpoints.c ---- */
+void checkpoints_init(struct sim *sim);
+void checkpoints_on_event(struct sim *sim, const struct sim_event *event);
+/* Returns whether a checkpoint has succeeded after the storm, and no request is open. */
+bool checkpoints_are_over(const struct sim *sim);
 
 /* ---- clocks.c ---- */
 void clocks_init(struct sim *sim);

@@ -681,6 +681,44 @@ static void profile_restarts(struct swarm *swarm)
     swarm->has_snapshots = false;
 }
 
+/* Most writes are transactions across tablets, and most faults follow one of their steps. Requests
+ * outlast the recovery of their own attempts. A quarter of the seeds each have changing shards,
+ * full disks or expiring keys. */
+static void profile_transactions(struct swarm *swarm)
+{
+    uint32_t variant = (swarm->clients_count + swarm->keys_count) % 4;
+    swarm->clients_count = TL_MAX(swarm->clients_count, 4);
+    (variant == 0 ? profile_rebalance : profile_shards)(swarm);
+    swarm->bootstrap_formats = FORMATS_NEWEST;
+    swarm->storm_ns = 8 * SIM_S;
+    swarm->cross_ppm = 600000;
+    swarm->checkpoint_mean_ns = 200 * SIM_MS;
+    swarm->step_fault_ppm = 40000;
+    swarm->keyed_ppm = 500000;
+    swarm->read_ppm = 300000;
+    swarm->late_repeat_ppm = 50000;
+    swarm->request_timeout_ns = swarm->ttl_s_max * SIM_S;
+    swarm->think_mean_ns = 10 * SIM_MS;
+    swarm->has_wild_clocks = swarm->clients_count % 2 == 0;
+    swarm->clock_weight = 2;
+    swarm->fault_mean_ns = 2 * SIM_S;
+    swarm->pause_mean_ns = SIM_S;
+    swarm->partition_mean_ns = 500 * SIM_MS;
+    swarm->down_mean_ns = 200 * SIM_MS;
+    swarm->crash_in_commit_ppm = swarm->crash_in_flush_ppm = swarm->commit_error_ppm = 0;
+    swarm->hang_weight = swarm->stall_ppm = 0;
+    swarm->loss_ppm = TL_MIN(swarm->loss_ppm, 10000);
+    swarm->delay_mean_ns = TL_MIN(swarm->delay_mean_ns, 2 * SIM_MS);
+    swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 2 * SIM_MS);
+    if (variant == 1) swarm->full_weight = 8;
+    if (variant == 2) {
+        swarm->timed_ppm = 900000;
+        swarm->ttl_s_max = 1;
+        swarm->think_mean_ns = swarm->clients_count * 30 * SIM_MS;
+        swarm->step_fault_ppm = 100000;
+    }
+}
+
 static void profile_errors(struct swarm *swarm)
 {
     swarm->commit_error_ppm = 5000;
@@ -728,7 +766,7 @@ static const struct profile {
     {"absences", profile_absences},     {"calm", profile_calm},
     {"clocks", profile_clocks},         {"shards", profile_shards},
     {"tentative", profile_tentative},   {"rebalance", profile_rebalance},
-    {"reshards", profile_reshards},     {"watches", profile_watches},
+    {"reshards", profile_reshards},     {"transactions", profile_transactions}, {"watches", profile_watches},
     {"expiry", profile_expiry},         {"restarts", profile_restarts},
 };
 
@@ -754,6 +792,17 @@ static void maybe_shard(struct swarm *swarm, uint64_t seed)
     prng_init(&draw.prng, seed ^ 0x736861726473);
     if (!prng_chance(&draw.prng, SHARDS_PPM)) return;
     applied[prng_below(&draw.prng, TL_COUNT_OF(applied))](swarm);
+}
+
+/* The sharded seeds of the mixture have transactions across tablets and checkpoints. */
+static void maybe_cross(struct swarm *swarm, uint64_t seed)
+{
+    if (swarm->shards_count == 0 && swarm->replicas_count == 0) return;
+    struct draw draw;
+    prng_init(&draw.prng, seed ^ 0x6163726f7373);
+    swarm->cross_ppm = (uint32_t)PICK(&draw, 100000, 300000, 700000);
+    swarm->checkpoint_mean_ns = PICK(&draw, 0, 100 * SIM_MS, SIM_S);
+    swarm->step_fault_ppm = (uint32_t)PICK(&draw, 0, 10000, 30000);
 }
 
 /* Only tablets use the shared tail of the log. A small tail is drained often. In a large one,
@@ -807,6 +856,7 @@ void swarm_draw(struct swarm *swarm, uint64_t seed, const char *profile)
     if (swarm->rot_weight == 0) swarm->alter_ppm = 0;
     if (swarm->rollback_weight > 0 || swarm->wipes_most) swarm->full_weight = 0;
     if (swarm->full_weight > 0) swarm->free_bytes_min = 16u << 20;
+    if (profile == NULL) maybe_cross(swarm, seed);
     maybe_mirror(swarm, seed);
     swarm->has_prefetch = seed % 4 == 3;
 }

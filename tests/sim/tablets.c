@@ -50,11 +50,10 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
     TL_ASSERT(err == TL_OK); /* the model has already decoded it */
-    if (command.type == COMMAND_MARK || command.type == COMMAND_TICK) return;
     if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
-    bool is_valid = command.type == COMMAND_TXN || is_of_group(command.key, group);
-    if (command.type == COMMAND_TXN) {
-        struct txn *txn = txn_of_command(&command);
+    struct txn *txn = txn_of_command(&command);
+    bool is_valid = command.key.count == 0 || is_of_group(command.key, group);
+    if (txn != NULL) {
         for (uint32_t i = 0; i < txn->conditions_count; i++) {
             is_valid = is_valid && is_of_group(txn->conditions[i].key, group);
         }
@@ -285,6 +284,7 @@ void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err
     sim->result->counters.reads_fetched++;
     if (err == TL_ERR_NOT_FOUND) {
         judgement->is_absent = true;
+        judgement->keys_count = 1;
         return;
     }
     judgement->applied = result->applied;

@@ -20,7 +20,7 @@ struct request {
     struct node_write write;
     struct node_read read;
     struct node_fetch *fetch; /* a read that any node may execute; otherwise NULL */
-    uint8_t fetch_keys[2][16];
+    uint8_t keys[2][16]; /* the keys that the read or the fetch refers to */
     struct sim *sim;
     uint32_t client;
     uint32_t node;
@@ -286,10 +286,11 @@ static void set_txn(struct sim *sim, struct client *client, struct txn *txn)
     command->value = buf_bytes(client->txn);
 }
 
-static void draw_txn(struct sim *sim, struct client *client, struct key_range range)
+/* Returns a new transaction, whose keys are stored in `keys`. */
+static struct txn *make_txn(struct sim *sim, struct client *client, struct key_range range,
+                            uint8_t keys[SIM_KEYS_MAX][16])
 {
     struct txn *txn = txn_create(TXN_ITEMS_DRAWN_MAX, TXN_ITEMS_DRAWN_MAX, TXN_ITEMS_DRAWN_MAX);
-    uint8_t keys[SIM_KEYS_MAX][16];
     int count = snprintf((char *)client->value, sizeof client->value, "<%u.%" PRIu64 ">",
                          client->number, client->ops_count);
     TL_ASSERT(count > 0);
@@ -302,7 +303,44 @@ static void draw_txn(struct sim *sim, struct client *client, struct key_range ra
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         txn->ops_count[branch] = draw_ops(sim, client, range, keys, txn->ops[branch]);
     }
+    return txn;
+}
+
+static void draw_txn(struct sim *sim, struct client *client, struct key_range range)
+{
+    uint8_t keys[SIM_KEYS_MAX][16];
+    set_txn(sim, client, make_txn(sim, client, range, keys));
+}
+
+static bool is_across_tablets(const struct txn *txn)
+{
+    return __builtin_popcount(node_tablets_of_txn(txn)) > 1;
+}
+
+/* Draws a transaction with keys of several tablets. Some of them only read. */
+static void draw_cross_txn(struct sim *sim, struct client *client)
+{
+    uint8_t keys[SIM_KEYS_MAX][16];
+    struct txn *txn = NULL;
+    do {
+        txn_destroy(txn);
+        txn = make_txn(sim, client, (struct key_range){.count = sim->swarm.keys_count}, keys);
+    } while (!is_across_tablets(txn));
+    bool is_read_only = prng_chance(&sim->cross_random, 200000);
+    for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT && is_read_only; branch++) {
+        for (struct txn_op *op = txn->ops[branch]; op < txn->ops[branch] + txn->ops_count[branch]; op++)
+            *op = (struct txn_op){.type = COMMAND_GET, .key = op->key};
+    }
     set_txn(sim, client, txn);
+}
+
+static bool is_cross(const struct sim *sim, const struct command *command)
+{
+    if (sim->swarm.cross_ppm == 0 || command->type != COMMAND_TXN) return false;
+    struct txn *txn = txn_of_command(command);
+    bool is_across = is_across_tablets(txn);
+    txn_destroy(txn);
+    return is_across;
 }
 
 /* ---- the extended commands of etcd's API ---- */
@@ -432,7 +470,9 @@ static void draw_write(struct sim *sim, struct client *client)
     bool is_limited = prng_chance(&sim->work_random, 200000);
     command->value_bytes_max = is_limited ? 64 : TL_MAX(4096u, 2 * sim->swarm.padding_max);
     buf_release(TL_TAKE(&client->txn));
-    if (prng_chance(&sim->work_random, 150000)) {
+    if (sim->upgrade.is_marked && prng_chance(&sim->cross_random, sim->swarm.cross_ppm)) {
+        draw_cross_txn(sim, client);
+    } else if (prng_chance(&sim->work_random, 150000)) {
         if (is_extended(sim)) {
             draw_extended(sim, client, key);
         } else {
@@ -531,6 +571,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
     struct attempt *attempt = &sim->attempts[client->attempt - 1];
     attempt->is_causal = client->is_causal;
     attempt->key = client->read_keys[0];
+    attempt->node = node;
     if (client->is_causal) attempt->is_keyed = true; /* by the node, when it sends it later */
     struct judgement *judgement = &request->judgement;
     judgement->is_read = client->is_read;
@@ -547,6 +588,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
         judgement->keys_count = client->read_keys_count;
         memcpy(judgement->keys, client->read_keys, sizeof client->read_keys);
         judgement->scan = client->scan;
+        serial_begin_read(sim, judgement);
     } else {
         judgement->floor = acked;
         client->command.origin = client->attempt;
@@ -554,6 +596,8 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
         request->may_grow = writes_value(request->type) || request->type == COMMAND_GRANT;
         request->entry = command_encode(&client->command);
         request->causal_token_us = client->command.causal_token_us;
+        judgement->is_cross = is_cross(sim, &client->command);
+        if (judgement->is_cross) attempt->cross_entry = command_encode(&client->command);
     }
     struct sim_event event = {.kind = EVENT_REQUEST, .node = node, .data = request};
     uint64_t delay = sim_exponential(&sim->work_random, CLIENT_DELAY_NS);
@@ -730,6 +774,7 @@ static void read_ready(struct node_read *read, enum tl_err err)
     if (err == TL_OK && !is_broken(request)) {
         if (read->is_tentative) { /* what is here, however old */
             request->judgement.floor = 0;
+            memset(request->judgement.pending, 0, sizeof request->judgement.pending);
             request->sim->result->counters.reads_alone++;
         }
         read_soon(request);
@@ -749,7 +794,7 @@ static void link_request(struct request *request)
 static void start_write(struct sim_node *node, struct request *request)
 {
     const struct node_write write = {
-        .group = request->judgement.group,
+        .group = request->judgement.is_cross ? NODE_ACROSS_TABLETS : request->judgement.group,
         .entry = TL_TAKE(&request->entry),
         .deadline_ns = request->read.deadline_ns,
         .causal_token_us = request->causal_token_us,
@@ -775,6 +820,11 @@ static void start_read(struct sim_node *node, struct request *request)
     request->read.causal_token_us = request->judgement.causal_token_us;
     request->read.may_be_tentative = request->is_causal;
     request->read.seen_us = request->seen_us;
+    request->read.reads_rows = true;
+    if (request->judgement.keys_count == 1 && !request->judgement.scan.is_scan) {
+        size_t count = workload_key(request->sim, request->judgement.keys[0], request->keys[0]);
+        request->read.key = bytes_make(request->keys[0], count);
+    }
     request->read.on_ready = read_ready;
     request->read.context = request;
     link_request(request);
@@ -814,7 +864,7 @@ static void start_fetch(struct sim_node *node, struct request *request)
     struct judgement *judgement = &request->judgement;
     struct node_fetch *fetch = request->fetch = calloc(1, sizeof *fetch);
     TL_ASSERT(fetch != NULL);
-    tablets_make_fetch(request->sim, judgement, request->fetch_keys, &fetch->fetch);
+    tablets_make_fetch(request->sim, judgement, request->keys, &fetch->fetch);
     fetch->deadline_ns = request->read.deadline_ns;
     fetch->on_done = fetch_done;
     fetch->context = request;
@@ -836,7 +886,9 @@ static void on_request(struct sim *sim, struct request *request)
         finish(request, TL_ERR_NO_LEADER, true); /* connection refused */
         return;
     }
-    if (!request->is_read && entry_formats(request->entry) > node_formats(node->node)) {
+    uint32_t formats = request->is_read ? 0 : entry_formats(request->entry);
+    if (request->judgement.is_cross) formats = TL_MAX(formats, FORMATS_ATTEMPTS);
+    if (formats > 0 && formats > node_formats(node->node)) {
         finish(request, TL_ERR_STARTING, true); /* HTTP answers `not_enabled` */
         return;
     }
@@ -871,7 +923,7 @@ static void on_reply(struct sim *sim, const struct reply *reply)
         /* The tablets' log times are not to be compared. */
         if (!sim_is_sharded(sim))
             client->causal_token_us = TL_MAX(client->causal_token_us, reply->time_us);
-        if (!client->is_read) sim->last_revision[reply->key] = reply->revision;
+        if (!client->is_read && reply->index != 0) sim->last_revision[reply->key] = reply->revision;
         if (reply->lease != 0) sim->leases[reply->lease % SIM_LEASES_MAX] = reply->lease;
         push_next(sim, client);
         return;
