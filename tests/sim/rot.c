@@ -111,6 +111,13 @@ static void check_log(struct sim *sim, const struct sim_node *node)
     sim->is_log_checked = node_log_query(node->node, &sim->log_check) == TL_OK;
 }
 
+/* Returns a data group that clients use. */
+static raft_group draw_data_group(struct sim *sim)
+{
+    if (!sim_is_sharded(sim)) return NODE_DATA_GROUP;
+    return tablets_group_of(sim, (uint32_t)prng_below(&sim->cross_random, sim->swarm.keys_count));
+}
+
 /* An operator starts a scrub, or the rewrite of a table. */
 static void maintain(struct sim *sim, struct sim_node *node)
 {
@@ -118,7 +125,7 @@ static void maintain(struct sim *sim, struct sim_node *node)
     uint64_t number;
     bool is_scrub = prng_chance(&sim->more_random, 500000);
     enum tl_err err =
-        is_scrub ? node_scrub(node->node, &number) : node_defrag(node->node, NODE_DATA_GROUP);
+        is_scrub ? node_scrub(node->node, &number) : node_defrag(node->node, draw_data_group(sim));
     sim_trace(sim, "n%u: %s: %s", node->number, is_scrub ? "scrub" : "defrag", tl_err_name(err));
 }
 
@@ -131,13 +138,14 @@ void rot_inject(struct sim *sim, struct sim_node *node)
         return;
     }
     if (!members_can_lose(sim, node)) return;
-    raft_group group = prng_chance(&sim->more_random, 800000) ? NODE_DATA_GROUP : 0;
+    raft_group group = prng_chance(&sim->more_random, 800000) ? draw_data_group(sim) : 0;
+    if (!node->disk->logs[group].exists) return;
     uint64_t dice = prng_below(&sim->more_random, 10);
     if (dice == 0) {
         node->disk->logs[group].is_head_damaged = true;
         sim->result->counters.heads_damaged++;
         sim_trace(sim, "n%u: the hard state of g%" PRIu32 " rots", node->number, group);
-    } else if (dice < 4) {
+    } else if (dice < 4 || (dice < 8 && sim_is_sharded(sim))) {
         (void)damage_item(sim, node, group);
     } else {
         (void)damage_record(sim, node, group);

@@ -681,41 +681,63 @@ static void profile_restarts(struct swarm *swarm)
     swarm->has_snapshots = false;
 }
 
+/* Makes the machines fast, and the faults short and rare, so that many transactions commit. */
+static void make_responsive(struct swarm *swarm)
+{
+    swarm->bootstrap_spread_ns = SIM_MS;
+    swarm->memtable_rows_max = TL_MAX(swarm->memtable_rows_max, 8);
+    swarm->delay_min_ns = TL_MIN(swarm->delay_min_ns, 100 * SIM_US);
+    swarm->delay_mean_ns = TL_MIN(swarm->delay_mean_ns, SIM_MS);
+    swarm->loss_ppm = TL_MIN(swarm->loss_ppm, 1000);
+    swarm->reset_ppm = TL_MIN(swarm->reset_ppm, 100);
+    swarm->commit_min_ns = TL_MIN(swarm->commit_min_ns, 500 * SIM_US);
+    swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, SIM_MS);
+    swarm->flush_mean_ns = TL_MIN(swarm->flush_mean_ns, 5 * SIM_MS);
+    swarm->log_read_mean_ns = TL_MIN(swarm->log_read_mean_ns, SIM_MS);
+    swarm->snapshot_mean_ns = TL_MIN(swarm->snapshot_mean_ns, 5 * SIM_MS);
+    swarm->fault_mean_ns = 2 * SIM_S;
+    swarm->partition_mean_ns = 300 * SIM_MS;
+    swarm->down_mean_ns = 100 * SIM_MS;
+    swarm->crash_in_commit_ppm = swarm->crash_in_flush_ppm = swarm->commit_error_ppm = 0;
+    swarm->crash_at_point_ppm = swarm->hang_weight = swarm->stall_ppm = 0;
+    swarm->moment_mean_ns = 0;
+}
+
 /* Most writes are transactions across tablets, and most faults follow one of their steps. Requests
- * outlast the recovery of their own attempts. A quarter of the seeds each have changing shards,
- * full disks or expiring keys. */
+ * outlast the recovery of their own attempts. A fifth of the seeds each have changing shards, full
+ * disks, expiring keys or damaged disks. */
 static void profile_transactions(struct swarm *swarm)
 {
-    uint32_t variant = (swarm->clients_count + swarm->keys_count) % 4;
+    uint32_t variant = (swarm->clients_count + swarm->keys_count) % 5;
+    swarm->has_wild_clocks = swarm->clients_count % 2 == 0;
     swarm->clients_count = TL_MAX(swarm->clients_count, 4);
     (variant == 0 ? profile_rebalance : profile_shards)(swarm);
+    make_responsive(swarm);
     swarm->bootstrap_formats = FORMATS_NEWEST;
-    swarm->storm_ns = 8 * SIM_S;
+    swarm->storm_ns = 12 * SIM_S;
     swarm->cross_ppm = 600000;
     swarm->checkpoint_mean_ns = 200 * SIM_MS;
-    swarm->step_fault_ppm = 40000;
+    swarm->step_fault_ppm = 10000;
     swarm->keyed_ppm = 500000;
-    swarm->read_ppm = 300000;
+    swarm->read_ppm = 400000;
     swarm->late_repeat_ppm = 50000;
     swarm->request_timeout_ns = swarm->ttl_s_max * SIM_S;
     swarm->think_mean_ns = 10 * SIM_MS;
-    swarm->has_wild_clocks = swarm->clients_count % 2 == 0;
     swarm->clock_weight = 2;
-    swarm->fault_mean_ns = 2 * SIM_S;
     swarm->pause_mean_ns = SIM_S;
-    swarm->partition_mean_ns = 500 * SIM_MS;
-    swarm->down_mean_ns = 200 * SIM_MS;
-    swarm->crash_in_commit_ppm = swarm->crash_in_flush_ppm = swarm->commit_error_ppm = 0;
-    swarm->hang_weight = swarm->stall_ppm = 0;
-    swarm->loss_ppm = TL_MIN(swarm->loss_ppm, 10000);
-    swarm->delay_mean_ns = TL_MIN(swarm->delay_mean_ns, 2 * SIM_MS);
-    swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 2 * SIM_MS);
-    if (variant == 1) swarm->full_weight = 8;
-    if (variant == 2) {
+    if (variant == 1) {
+        swarm->full_weight = 4;
+    } else if (variant == 2) {
         swarm->timed_ppm = 900000;
         swarm->ttl_s_max = 1;
         swarm->think_mean_ns = swarm->clients_count * 30 * SIM_MS;
-        swarm->step_fault_ppm = 100000;
+        swarm->step_fault_ppm = 50000;
+    } else if (variant == 3) {
+        swarm->shards_count = 0;
+        swarm->replicas_count = 3;
+        swarm->rot_weight = 16;
+        swarm->alter_ppm = 0;
+        swarm->fault_mean_ns = 700 * SIM_MS;
     }
 }
 
