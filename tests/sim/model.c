@@ -292,8 +292,8 @@ static void set_expiry(const struct model *model, const struct change *change,
 
 static void add_version(struct model_key *key, const struct model_version *version)
 {
-    key->versions =
-        model_grow(key->versions, key->versions_count, &key->versions_capacity, sizeof *key->versions);
+    key->versions = model_grow(key->versions, key->versions_count, &key->versions_capacity,
+                               sizeof *key->versions);
     key->versions[key->versions_count++] = *version;
 }
 
@@ -314,8 +314,8 @@ static void add_event(struct model *model, const struct model_key *key, const st
     if (change->old != NULL) event.previous = *change->old;
     model->events_bytes += EVENT_HEAD_BYTES + event.key.count + version_bytes(&event.row) +
                            version_bytes(&event.previous);
-    model->events =
-        model_grow(model->events, model->events_count, &model->events_capacity, sizeof *model->events);
+    model->events = model_grow(model->events, model->events_count, &model->events_capacity,
+                               sizeof *model->events);
     model->events[model->events_count++] = event;
 }
 
@@ -496,8 +496,8 @@ static void begin_lease(struct model *model, struct model_lease lease)
     lease.index = model->steps_count + 1;
     lease.end_index = 0;
     lease.deadline_us = deadline_after(model, lease.ttl_s);
-    model->leases =
-        model_grow(model->leases, model->leases_count, &model->leases_capacity, sizeof *model->leases);
+    model->leases = model_grow(model->leases, model->leases_count, &model->leases_capacity,
+                               sizeof *model->leases);
     model->leases[model->leases_count++] = lease;
 }
 
@@ -580,7 +580,7 @@ static void add_expiry(struct model *model, struct model_expiry expiry)
 {
     TL_ASSERT(model->expiries_count < KV_DELETION_KEYS_MAX);
     model->expiries = model_grow(model->expiries, model->expiries_count, &model->expiries_capacity,
-                           sizeof *model->expiries);
+                                 sizeof *model->expiries);
     model->expiries[model->expiries_count++] = expiry;
 }
 
@@ -1071,7 +1071,7 @@ static void write_record(struct model *model, struct model_record *old,
         *(record.sequence != 0 ? &model->sessions_count : &model->plain_count) += 1;
     }
     model->records = model_grow(model->records, model->records_count, &model->records_capacity,
-                          sizeof *model->records);
+                                sizeof *model->records);
     model->records[model->records_count++] = record;
     if (is_moved) evict_records(model, time_us, NULL);
 }
@@ -1134,7 +1134,8 @@ static enum tl_err step_command(struct model *model, const struct buf *entry,
     if (is_blocked(model, &command)) {
         step->result.status = KV_LOCKED;
     } else {
-        step->result = (command.has_idempotency_key ? run_keyed : run_any)(model, &command, index, step);
+        step->result =
+            (command.has_idempotency_key ? run_keyed : run_any)(model, &command, index, step);
     }
     step->result.index = index;
     step->result.time_us = step->time_us;

@@ -103,17 +103,27 @@ void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct
     }
 }
 
+/* Returns the node that coordinates the request, or for 0 the checkpoints. */
+static uint32_t find_coordinator(const struct sim *sim, uint64_t origin)
+{
+    if (origin != 0) return sim->attempts[origin - 1].node;
+    uint32_t number = sim->swarm.nodes_count - 1;
+    while (number > 0 && !host_leads(sim, &sim->nodes[number], 0)) number--;
+    return number;
+}
+
 void moments_note_step(struct sim *sim, const struct sim_node *leader, uint64_t origin)
 {
-    static const enum fault faults[] = {FAULT_CRASH, FAULT_ISOLATE, FAULT_PAUSE, FAULT_PAUSE,
-                                        FAULT_DISCONNECT, FAULT_DISCONNECT, FAULT_DISCONNECT,
+    static const enum fault faults[] = {FAULT_CRASH,     FAULT_ISOLATE,    FAULT_PAUSE,
+                                        FAULT_PAUSE,     FAULT_DISCONNECT, FAULT_DISCONNECT,
                                         FAULT_DISCONNECT};
     struct prng *prng = &sim->cross_random;
-    /* A checkpoint has no origin, and has steps in all tablets. */
-    uint32_t ppm = sim->swarm.step_fault_ppm / (origin != 0 ? 1 : 4);
-    if (sim_is_quiet(sim) || !prng_chance(prng, ppm)) return;
-    struct sim_event event = {.kind = EVENT_MOMENT, .node = SIM_WORLD, .peer = leader->number};
-    if (origin != 0 && prng_chance(prng, 700000)) event.peer = sim->attempts[origin - 1].node;
+    if (sim_is_quiet(sim) || !prng_chance(prng, sim->swarm.step_fault_ppm)) return;
+    const uint32_t coordinator = find_coordinator(sim, origin);
+    const uint32_t victims[] = {coordinator, coordinator, leader->number,
+                                (uint32_t)prng_below(prng, sim->swarm.nodes_count)};
+    struct sim_event event = {.kind = EVENT_MOMENT, .node = SIM_WORLD};
+    event.peer = victims[prng_below(prng, TL_COUNT_OF(victims))];
     event.a = faults[prng_below(prng, TL_COUNT_OF(faults))];
     event.b = sim->nodes[event.peer].incarnation;
     sim_push(sim, sim->now_ns, &event);

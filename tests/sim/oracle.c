@@ -464,7 +464,8 @@ static void ghost_push(struct ghost_log *ghost, const struct buf *entry, raft_te
 }
 
 /* No client sends ticks, marks, or the steps of attempts and checkpoints. */
-static void take_command(struct sim *sim, const struct sim_node *node, raft_group group, const struct buf *entry)
+static void take_command(struct sim *sim, const struct sim_node *node, raft_group group,
+                         const struct buf *entry)
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
@@ -479,9 +480,11 @@ static void take_command(struct sim *sim, const struct sim_node *node, raft_grou
         sim->result->counters.marks++;
         sim->result->counters.marks_with_revision +=
             model->revision > model_step(model, index - 1)->revision;
-    } else if (command.type >= COMMAND_PREPARE) {
-        moments_note_step(sim, node, model_step(model, index)->origin);
-    } else if (command.type != COMMAND_TICK && model_step(model, index)->result.status != KV_LOCKED) {
+    } else if (command.type == COMMAND_PREPARE || command.type == COMMAND_DECIDE ||
+               command.type == COMMAND_HOLD) {
+        moments_note_step(sim, node, command.origin);
+    } else if (command.type != COMMAND_TICK && command.type < COMMAND_PREPARE &&
+               model_step(model, index)->result.status != KV_LOCKED) {
         oracle_note_executed(sim, group, index);
         if (!sim->is_over) tentative_on_committed(sim, group, entry);
     }

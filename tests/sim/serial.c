@@ -8,9 +8,11 @@
  *
  *   105  A DECIDE has the outcome of the whole transaction, and so has the client's response.
  *   106  The entries of an attempt make exactly the changes of that outcome, each of them once.
+ *        Its commit record is kept while one of them is pending.
  *   107  No command uses a key with a pending change, and a linearizable read includes the changes
  *        that were pending when it was sent.
  *   108  A checkpoint has exactly the changes up to one point, which is after its request was sent.
+ *        Each tablet was held and had no intents at the checkpoint's entry.
  *   109  No PREPARE, DECIDE or HOLD is committed again after it was executed.
  */
 
@@ -39,7 +41,7 @@ struct serial_change {
     raft_index index; /* the entry that has made the change; SIM_NEVER while it is pending */
     uint64_t revision;
     /* The remaining fields are 0 for a change within one tablet. */
-    size_t decision; /* the position in serial.decisions, plus 1 */
+    size_t decision;   /* the position in serial.decisions, plus 1 */
     struct buf *value; /* NULL for a deletion */
     uint64_t ttl_s;
 };
@@ -194,7 +196,8 @@ static bool is_of_attempt(const struct sim *sim, size_t number, struct attempt_i
 {
     const struct sim_serial *serial = &sim->serial;
     return number != 0 &&
-           attempt_id_compare(serial->decisions[serial->changes[number - 1].decision - 1].id, id) == 0;
+           attempt_id_compare(serial->decisions[serial->changes[number - 1].decision - 1].id, id) ==
+               0;
 }
 
 /* Invariant 106: the event of a DECIDE or FINISH is a pending change of its attempt. */
@@ -214,21 +217,23 @@ static void take_pending(struct sim *sim, const struct model_event *event, struc
             return;
         }
     }
-    sim_fail(sim, "[106] entry %" PRIu64 " changes %.*s in a way that attempt %" PRIu64
-             " has not decided", row->index, (int)event->key.count, (const char *)event->key.data,
-             row->header.origin);
+    sim_fail(sim,
+             "[106] entry %" PRIu64 " changes %.*s in a way that attempt %" PRIu64
+             " has not decided",
+             row->index, (int)event->key.count, (const char *)event->key.data, row->header.origin);
 }
 
-/* Invariant 106: a DECIDE or FINISH leaves no change of its attempt pending in its tablet. */
+/* Invariant 106: no change of the attempt is pending in the tablet, or for 0 in any. */
 static void check_complete(struct sim *sim, raft_group group, struct attempt_id id)
 {
     for (uint32_t key = 0; key < SIM_KEYS_MAX; key++) {
         size_t number = sim->serial.pending[key];
-        if (!is_of_attempt(sim, number, id) || sim->serial.changes[number - 1].group != group)
-            continue;
-        sim_fail(sim, "[106] group %" PRIu32 ": attempt %" PRIu64 " ends without its change of key %u",
-                 group, sim->serial.decisions[sim->serial.changes[number - 1].decision - 1].origin,
-                 key);
+        if (!is_of_attempt(sim, number, id)) continue;
+        const struct serial_change *change = &sim->serial.changes[number - 1];
+        if (group != 0 && change->group != group) continue;
+        sim_fail(sim, "[106] attempt %" PRIu64 " %s without its change of key %u",
+                 sim->serial.decisions[change->decision - 1].origin,
+                 group != 0 ? "ends" : "is forgotten", key);
     }
 }
 
@@ -260,15 +265,18 @@ void serial_on_committed(struct sim *sim, raft_group group, const struct command
     sim->serial.point++;
     sim->result->counters.commands_locked += result->status == KV_LOCKED;
     if (type >= COMMAND_PREPARE) {
-        sim_trace(sim, "g%" PRIu32 " entry %zu of type %d and attempt %" PRIu64 ": status %d flags %d",
-                  group, model->steps_count, (int)type, model_step(model, model->steps_count)->origin,
-                  (int)result->status, result->flags);
+        sim_trace(
+            sim, "g%" PRIu32 " entry %zu of type %d and attempt %" PRIu64 ": status %d flags %d",
+            group, model->steps_count, (int)type, model_step(model, model->steps_count)->origin,
+            (int)result->status, result->flags);
     }
     if (type == COMMAND_PREPARE || type == COMMAND_DECIDE || type == COMMAND_HOLD)
         check_once(sim, group, command, result);
     if (type == COMMAND_DECIDE) take_decide(sim, group, command, result);
     if (type == COMMAND_RESOLVE) take_resolve(sim, command, result);
     if (type < COMMAND_PREPARE && result->status != KV_LOCKED) check_no_pending_key(sim, command);
+    for (size_t at = 0; type == COMMAND_FORGET && at < command->value.count; at += ATTEMPT_ID_BYTES)
+        check_complete(sim, 0, attempt_id_get(command->value.data + at));
     take_events(sim, group, command);
 }
 
@@ -342,11 +350,13 @@ static bool has_results(struct sim *sim, const struct decision *decision, struct
 {
     struct txn *txn = txn_of_command(&decision->request);
     enum txn_branch branch = (decision->result.flags & KV_RESULT_ELSE) != 0 ? TXN_ELSE : TXN_THEN;
-    struct reader given = reader_make(results), expected = reader_make(buf_bytes(decision->results));
+    struct reader given = reader_make(results),
+                  expected = reader_make(buf_bytes(decision->results));
     bool is_equal = true;
     for (uint32_t i = 0; i < txn->ops_count[branch] && is_equal; i++) {
         struct txn_result a, b;
-        is_equal = txn_result_decode(&given, &a) == TL_OK && txn_result_decode(&expected, &b) == TL_OK;
+        is_equal =
+            txn_result_decode(&given, &a) == TL_OK && txn_result_decode(&expected, &b) == TL_OK;
         if (!is_equal) break;
         raft_group group = tablet_of_key(txn->ops[branch][i].key);
         bool is_write = b.status != KV_FOUND && b.status != KV_NOT_FOUND;
@@ -370,7 +380,8 @@ static bool is_response_to(struct sim *sim, const struct decision *decision,
     bool may_be_lost = original != decision
                            ? original->results->count > RECORD_RESULTS_BYTES_MAX
                            : decision->is_resolved && !decision->request.has_idempotency_key;
-    return (may_be_lost && result->results.count == 0) || has_results(sim, original, result->results);
+    return (may_be_lost && result->results.count == 0) ||
+           has_results(sim, original, result->results);
 }
 
 void serial_judge_txn(struct sim *sim, const struct judgement *judgement)
@@ -400,13 +411,16 @@ void serial_judge_checkpoint(struct sim *sim, const struct judgement *judgement)
     for (raft_group g = 1; g < sim->groups_count; g++) {
         raft_index index = checkpoint.indexes[g - 1];
         const struct model *model = &sim->models[g];
-        if (index >= 1 && index <= model->steps_count &&
+        if (index > 1 && index <= model->steps_count &&
             model_step(model, index)->revision == checkpoint.revisions[g - 1] &&
-            model_step(model, index)->intents_count == 0) {
+            model_step(model, index)->intents_count == 0 &&
+            model_step(model, index - 1)->hold_id != 0) {
             continue;
         }
-        sim_fail(sim, "[108] group %" PRIu32 ": a checkpoint has another revision than its entry %" PRIu64
-                 ", or an intent", g, index);
+        sim_fail(sim,
+                 "[108] group %" PRIu32 ": entry %" PRIu64
+                 " of a checkpoint has another revision, an intent, or no hold",
+                 g, index);
     }
     uint64_t last_point = changes_before > 0 ? serial->changes[changes_before - 1].point : 0;
     for (size_t i = changes_before; i < serial->changes_count; i++) {

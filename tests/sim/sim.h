@@ -151,20 +151,20 @@
     X(pauses_in_turns)          \
     X(renewals_on_full_disks)   \
     X(ticks_on_full_disks)      \
-    X(cross_then) \
-    X(cross_else) \
-    X(cross_failed) \
-    X(cross_read_only) \
-    X(cross_replayed) \
-    X(cross_fenced) \
-    X(cross_without_revision) \
-    X(resolved_commits) \
-    X(resolved_aborts) \
-    X(commands_locked) \
-    X(reads_of_pending) \
-    X(checkpoints) \
-    X(checkpoints_refused) \
-    X(at_step) \
+    X(cross_then)               \
+    X(cross_else)               \
+    X(cross_failed)             \
+    X(cross_read_only)          \
+    X(cross_replayed)           \
+    X(cross_fenced)             \
+    X(cross_without_revision)   \
+    X(resolved_commits)         \
+    X(resolved_aborts)          \
+    X(commands_locked)          \
+    X(reads_of_pending)         \
+    X(checkpoints)              \
+    X(checkpoints_refused)      \
+    X(at_step)                  \
     X(watches)                  \
     X(watches_resumed)          \
     X(watches_without_replica)  \

@@ -91,7 +91,7 @@ enum event_kind {
     EVENT_UPGRADE,
     EVENT_WATCHER,      /* peer: the watcher */
     EVENT_WATCH_RESUME, /* peer: the watcher; a: the number of its watch */
-    EVENT_CHECKPOINT, /* peer: the client */
+    EVENT_CHECKPOINT,   /* peer: the client */
     EVENT_STORM_END,
     EVENT_LIVENESS_CHECK,
 };
@@ -201,9 +201,9 @@ struct swarm {
     uint32_t pause_in_turn_ppm; /* per reading of the monotonic clock in a turn */
     bool is_punctual;           /* true if no fault delays a leader, so expiry must be on time */
     /* transactions across tablets, and checkpoints */
-    uint32_t cross_ppm; /* writes that are transactions across tablets */
+    uint32_t cross_ppm;          /* writes that are transactions across tablets */
     uint64_t checkpoint_mean_ns; /* a client's mean time between checkpoints; 0 for none */
-    uint32_t step_fault_ppm; /* the chance of a fault when a step of either is committed */
+    uint32_t step_fault_ppm;     /* the chance of a fault after a PREPARE, DECIDE or HOLD */
 };
 
 struct request;
@@ -820,8 +820,8 @@ void moments_init(struct sim *sim);
 void moments_note(struct sim *sim, const struct sim_node *node, enum sim_moment moment);
 void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct log_op *ops,
                       uint32_t ops_count);
-/* Called when `leader` has committed a step of a transaction across tablets or of a checkpoint. A
- * fault of that node or of the step's coordinator may follow. */
+/* Called when `leader` has committed a PREPARE, DECIDE or HOLD. A
+ * fault may follow, mostly of that node or of the step's coordinator. */
 void moments_note_step(struct sim *sim, const struct sim_node *leader, uint64_t origin);
 void moments_on_event(struct sim *sim, const struct sim_event *event);
 

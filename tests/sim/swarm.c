@@ -703,8 +703,8 @@ static void make_responsive(struct swarm *swarm)
     swarm->moment_mean_ns = 0;
 }
 
-/* Most writes are transactions across tablets, and most faults follow one of their steps. Requests
- * outlast the recovery of their own attempts. A fifth of the seeds each have changing shards, full
+/* Most writes are transactions across tablets, and most faults follow one of their steps. Some
+ * requests outlast the recovery of their own attempts. A fifth of the seeds each have changing shards, full
  * disks, expiring keys or damaged disks. */
 static void profile_transactions(struct swarm *swarm)
 {
@@ -717,11 +717,11 @@ static void profile_transactions(struct swarm *swarm)
     swarm->storm_ns = 12 * SIM_S;
     swarm->cross_ppm = 600000;
     swarm->checkpoint_mean_ns = 200 * SIM_MS;
-    swarm->step_fault_ppm = 10000;
+    swarm->step_fault_ppm = 20000;
     swarm->keyed_ppm = 500000;
     swarm->read_ppm = 400000;
     swarm->late_repeat_ppm = 50000;
-    swarm->request_timeout_ns = swarm->ttl_s_max * SIM_S;
+    swarm->request_timeout_ns = TL_MAX(swarm->request_timeout_ns * 3 / 2, 300 * SIM_MS);
     swarm->think_mean_ns = 10 * SIM_MS;
     swarm->clock_weight = 2;
     swarm->pause_mean_ns = SIM_S;
@@ -731,7 +731,7 @@ static void profile_transactions(struct swarm *swarm)
         swarm->timed_ppm = 900000;
         swarm->ttl_s_max = 1;
         swarm->think_mean_ns = swarm->clients_count * 30 * SIM_MS;
-        swarm->step_fault_ppm = 50000;
+        swarm->step_fault_ppm = 60000;
     } else if (variant == 3) {
         swarm->shards_count = 0;
         swarm->replicas_count = 3;
@@ -788,8 +788,9 @@ static const struct profile {
     {"absences", profile_absences},     {"calm", profile_calm},
     {"clocks", profile_clocks},         {"shards", profile_shards},
     {"tentative", profile_tentative},   {"rebalance", profile_rebalance},
-    {"reshards", profile_reshards},     {"transactions", profile_transactions}, {"watches", profile_watches},
-    {"expiry", profile_expiry},         {"restarts", profile_restarts},
+    {"reshards", profile_reshards},     {"transactions", profile_transactions},
+    {"watches", profile_watches},       {"expiry", profile_expiry},
+    {"restarts", profile_restarts},
 };
 
 static const struct profile *find_profile(const char *name)

@@ -49,7 +49,7 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     struct command command;
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
+    TL_ASSERT(err == TL_OK);                          /* the model has already decoded it */
     if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
     struct txn *txn = txn_of_command(&command);
     bool is_valid = command.key.count == 0 || is_of_group(command.key, group);

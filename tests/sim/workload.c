@@ -20,7 +20,7 @@ struct request {
     struct node_write write;
     struct node_read read;
     struct node_fetch *fetch; /* a read that any node may execute; otherwise NULL */
-    uint8_t keys[2][16]; /* the keys that the read or the fetch refers to */
+    uint8_t keys[2][16];      /* the keys that the read or the fetch refers to */
     struct sim *sim;
     uint32_t client;
     uint32_t node;
@@ -328,7 +328,8 @@ static void draw_cross_txn(struct sim *sim, struct client *client)
     } while (!is_across_tablets(txn));
     bool is_read_only = prng_chance(&sim->cross_random, 200000);
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT && is_read_only; branch++) {
-        for (struct txn_op *op = txn->ops[branch]; op < txn->ops[branch] + txn->ops_count[branch]; op++)
+        for (struct txn_op *op = txn->ops[branch]; op < txn->ops[branch] + txn->ops_count[branch];
+             op++)
             *op = (struct txn_op){.type = COMMAND_GET, .key = op->key};
     }
     set_txn(sim, client, txn);
