@@ -103,9 +103,10 @@ check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench
 # The two batches take equally long with `make -j2`.
 check-sim: check-sim-first check-sim-second
 check-sim-first: trilith-sim
-	./trilith-sim --seed 1 --seeds 140
+	./trilith-sim --seed 1 --seeds 120
+	./trilith-sim --seed 1 --seeds 8 --profile transactions
 check-sim-second: trilith-sim
-	./trilith-sim --seed 141 --seeds 110
+	./trilith-sim --seed 121 --seeds 100
 	for profile in watches expiry restarts; do \
 	    ./trilith-sim --seed 1 --seeds 30 --profile $$profile || exit 1; done
 # With this many seeds, the simulator fails if one of its counters is still zero.

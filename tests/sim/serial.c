@@ -14,12 +14,15 @@
  *   108  A checkpoint has exactly the changes up to one point, which is after its request was sent.
  *        Each tablet was held and had no intents at the checkpoint's entry.
  *   109  No PREPARE, DECIDE or HOLD is committed again after it was executed.
+ *   110  Without faults no attempt needs a recovery, and no request fails because of a lock.
  */
 
 #include "sim_internal.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
+
+#define STARTED_NS (2 * SIM_S) /* the time by which the first elections have no effect any more */
 
 /* A DECIDE whose outcome a client may get. */
 struct decision {
@@ -81,13 +84,14 @@ static size_t add_change(struct sim_serial *serial, struct serial_change change)
 
 /* ---- the committed logs ---- */
 
-/* Invariant 107. */
-static void check_no_pending_key(struct sim *sim, const struct command *command)
+/* Invariant 107, for the keys of one tablet, or for 0 of all. */
+static void check_no_pending_key(struct sim *sim, raft_group group, const struct command *command)
 {
     for (uint32_t number = 0; number < SIM_KEYS_MAX; number++) {
         if (sim->serial.pending[number] == 0) continue;
         uint8_t space[16];
         struct bytes key = bytes_make(space, workload_key(sim, number, space));
+        if (group != 0 && tablet_of_key(key) != group) continue;
         if (model_lock_needed(command, key) == MODEL_LOCK_NONE) continue;
         sim_fail(sim, "[107] attempt %" PRIu64 " uses %.*s, which has a pending change",
                  command->origin, (int)key.count, (const char *)key.data);
@@ -125,7 +129,7 @@ static void execute(struct sim *sim, struct decision *decision)
 {
     struct sim_serial *serial = &sim->serial;
     struct model_prediction whole;
-    check_no_pending_key(sim, &decision->request);
+    check_no_pending_key(sim, 0, &decision->request);
     model_predict(sim->models, decision->home, &decision->request, &whole);
     decision->results = whole.results;
     if (!have_same_outcome(&whole.result, &decision->result)) {
@@ -185,6 +189,8 @@ static void take_resolve(struct sim *sim, const struct command *command,
 {
     struct sim_counters *counters = &sim->result->counters;
     *(result->status == KV_TXN ? &counters->resolved_commits : &counters->resolved_aborts) += 1;
+    if (sim->swarm.is_undisturbed && sim->now_ns > STARTED_NS)
+        sim_fail(sim, "[110] an attempt needs a RESOLVE in a cluster without faults");
     struct attempt_id id = attempt_step_of(command).id;
     for (size_t i = 0; i < sim->serial.decisions_count && result->status == KV_TXN; i++) {
         struct decision *decision = &sim->serial.decisions[i];
@@ -274,7 +280,8 @@ void serial_on_committed(struct sim *sim, raft_group group, const struct command
         check_once(sim, group, command, result);
     if (type == COMMAND_DECIDE) take_decide(sim, group, command, result);
     if (type == COMMAND_RESOLVE) take_resolve(sim, command, result);
-    if (type < COMMAND_PREPARE && result->status != KV_LOCKED) check_no_pending_key(sim, command);
+    if (type < COMMAND_PREPARE && result->status != KV_LOCKED)
+        check_no_pending_key(sim, group, command);
     for (size_t at = 0; type == COMMAND_FORGET && at < command->value.count; at += ATTEMPT_ID_BYTES)
         check_complete(sim, 0, attempt_id_get(command->value.data + at));
     take_events(sim, group, command);
@@ -292,6 +299,13 @@ const char *serial_find_unsettled(const struct sim *sim, raft_group group)
             return "and others lack a part of a committed transaction";
     }
     return NULL;
+}
+
+void serial_judge_error(struct sim *sim, uint64_t attempt, enum tl_err err)
+{
+    if (!sim->swarm.is_undisturbed || sim->now_ns <= STARTED_NS || err != TL_ERR_LOCKED) return;
+    sim_fail(sim, "[110] attempt %" PRIu64 " fails because of a lock in a cluster without faults",
+             attempt);
 }
 
 /* ---- reads ---- */

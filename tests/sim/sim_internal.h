@@ -204,6 +204,7 @@ struct swarm {
     uint32_t cross_ppm;          /* writes that are transactions across tablets */
     uint64_t checkpoint_mean_ns; /* a client's mean time between checkpoints; 0 for none */
     uint32_t step_fault_ppm;     /* the chance of a fault after a PREPARE, DECIDE or HOLD */
+    bool is_undisturbed; /* true if there is no fault, so every coordinator must end its attempts */
 };
 
 struct request;
@@ -893,6 +894,8 @@ void serial_on_committed(struct sim *sim, raft_group group, const struct command
 void serial_begin_read(const struct sim *sim, struct judgement *judgement);
 /* Returns the lowest index that is allowed for the response to a read. */
 raft_index serial_read_floor(struct sim *sim, const struct judgement *judgement);
+/* Checks an error with which a request has ended. */
+void serial_judge_error(struct sim *sim, uint64_t attempt, enum tl_err err);
 void serial_judge_txn(struct sim *sim, const struct judgement *judgement);
 void serial_judge_checkpoint(struct sim *sim, const struct judgement *judgement);
 /* Describes what attempts and checkpoints have left in the group. Returns NULL if nothing. */

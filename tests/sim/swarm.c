@@ -703,12 +703,23 @@ static void make_responsive(struct swarm *swarm)
     swarm->moment_mean_ns = 0;
 }
 
+/* Many clients compete for the locks of a cluster without faults. */
+static void make_undisturbed(struct swarm *swarm)
+{
+    profile_calm(swarm);
+    swarm->is_undisturbed = true;
+    swarm->step_fault_ppm = 0;
+    swarm->clients_count = SIM_CLIENTS_MAX;
+    swarm->request_timeout_ns = 2 * SIM_S;
+    swarm->storm_ns = 3 * SIM_S;
+}
+
 /* Most writes are transactions across tablets, and most faults follow one of their steps. Some
- * requests outlast the recovery of their own attempts. A fifth of the seeds each have changing shards, full
- * disks, expiring keys or damaged disks. */
+ * requests outlast the recovery of their own attempts. A sixth of the seeds each have changing
+ * shards, full disks, expiring keys, damaged disks or no faults. */
 static void profile_transactions(struct swarm *swarm)
 {
-    uint32_t variant = (swarm->clients_count + swarm->keys_count) % 5;
+    uint32_t variant = (swarm->clients_count + swarm->keys_count) % 6;
     swarm->has_wild_clocks = swarm->clients_count % 2 == 0;
     swarm->clients_count = TL_MAX(swarm->clients_count, 4);
     (variant == 0 ? profile_rebalance : profile_shards)(swarm);
@@ -738,6 +749,8 @@ static void profile_transactions(struct swarm *swarm)
         swarm->rot_weight = 16;
         swarm->alter_ppm = 0;
         swarm->fault_mean_ns = 700 * SIM_MS;
+    } else if (variant == 4) {
+        make_undisturbed(swarm);
     }
 }
 

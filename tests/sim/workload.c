@@ -688,6 +688,7 @@ static void finish(struct request *request, enum tl_err err, bool is_answered)
     counters->outcomes_full += is_answered && err == TL_ERR_FULL;
     counters->outcomes_unknown += is_answered && err == TL_ERR_UNKNOWN;
     counters->outcomes_refused += is_answered && state_of(err) == ATTEMPT_DEFINITE;
+    serial_judge_error(sim, request->attempt, reply->err);
     oracle_on_attempt_done(sim, request->attempt, state_of(reply->err));
     if (is_answered && err == TL_OK && request->write.is_tentative) {
         reply->is_tentative = true;

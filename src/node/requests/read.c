@@ -286,6 +286,7 @@ void node_group_begin_reads(struct node_group *group)
 static bool is_locked(const struct node_group *group, const struct node_read *read)
 {
     return read->reads_rows && read->state == READ_CONFIRMED &&
+           group->state.group.index >= read->read_index &&
            kv_state_may_change(&group->state, read->key, read->read_index);
 }
 

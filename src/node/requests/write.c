@@ -480,6 +480,13 @@ static bool awaits_entry(const struct node_group *group, const struct node_write
     return command->is_timed && !node_group_may_stamp(group);
 }
 
+/* Returns whether the command ends locks, a commit record or a hold. If it were refused during a
+ * short stall, these would stay until their recovery. */
+static bool is_cleanup(const struct command *command)
+{
+    return command->type >= COMMAND_FINISH && command->type != COMMAND_HOLD;
+}
+
 /* Proposes a write, or fails it. The write keeps its state if it has to wait for something else
  * than a lock. */
 static void propose_one(struct node_group *group, struct node_write *write,
@@ -488,7 +495,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     struct node *node = group->node;
     TL_ASSERT(write->state == WRITE_QUEUED || write->state == WRITE_LOCKED);
     TL_ASSERT(write->group == group->id);
-    if (group->apply.is_stalled) {
+    if (group->apply.is_stalled && !is_cleanup(command)) {
         node_write_finish_later(node, write, TL_ERR_STALLED);
         return;
     }
