@@ -3,8 +3,7 @@
  * The order in which entries join the ghost logs agrees with real time. Each request has its point
  * in that order: a command within one tablet at its entry, and a transaction across tablets at its
  * DECIDE. There the client's whole transaction is executed on the models of all tablets, without
- * regard to votes or locks. Its changes in the participants are pending until their FINISH. The
- * numbers are those of the invariants in docs/correctness.md.
+ * regard to votes or locks. Its changes in the participants are pending until their FINISH.
  *
  *   105  A DECIDE has the outcome of the whole transaction, and so has the client's response.
  *   106  The entries of an attempt make exactly the changes of that outcome, each of them once.
