@@ -681,6 +681,79 @@ static void profile_restarts(struct swarm *swarm)
     swarm->has_snapshots = false;
 }
 
+/* Makes the machines fast, and the faults short and rare, so that many transactions commit. */
+static void make_responsive(struct swarm *swarm)
+{
+    swarm->bootstrap_spread_ns = SIM_MS;
+    swarm->memtable_rows_max = TL_MAX(swarm->memtable_rows_max, 8);
+    swarm->delay_min_ns = TL_MIN(swarm->delay_min_ns, 100 * SIM_US);
+    swarm->delay_mean_ns = TL_MIN(swarm->delay_mean_ns, SIM_MS);
+    swarm->loss_ppm = TL_MIN(swarm->loss_ppm, 1000);
+    swarm->reset_ppm = TL_MIN(swarm->reset_ppm, 100);
+    swarm->commit_min_ns = TL_MIN(swarm->commit_min_ns, 500 * SIM_US);
+    swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, SIM_MS);
+    swarm->flush_mean_ns = TL_MIN(swarm->flush_mean_ns, 5 * SIM_MS);
+    swarm->log_read_mean_ns = TL_MIN(swarm->log_read_mean_ns, SIM_MS);
+    swarm->snapshot_mean_ns = TL_MIN(swarm->snapshot_mean_ns, 5 * SIM_MS);
+    swarm->fault_mean_ns = 2 * SIM_S;
+    swarm->partition_mean_ns = 300 * SIM_MS;
+    swarm->down_mean_ns = 100 * SIM_MS;
+    swarm->crash_in_commit_ppm = swarm->crash_in_flush_ppm = swarm->commit_error_ppm = 0;
+    swarm->crash_at_point_ppm = swarm->hang_weight = swarm->stall_ppm = 0;
+    swarm->moment_mean_ns = 0;
+}
+
+/* Many clients compete for the locks of a cluster without faults. */
+static void make_undisturbed(struct swarm *swarm)
+{
+    profile_calm(swarm);
+    swarm->is_undisturbed = true;
+    swarm->step_fault_ppm = 0;
+    swarm->clients_count = SIM_CLIENTS_MAX;
+    swarm->request_timeout_ns = 2 * SIM_S;
+    swarm->storm_ns = 3 * SIM_S;
+}
+
+/* Most writes are transactions across tablets, and most faults follow one of their steps. Some
+ * requests outlast the recovery of their own attempts. A sixth of the seeds each have changing
+ * shards, full disks, expiring keys, damaged disks or no faults. */
+static void profile_transactions(struct swarm *swarm)
+{
+    uint32_t variant = (swarm->clients_count + swarm->keys_count) % 6;
+    swarm->has_wild_clocks = swarm->clients_count % 2 == 0;
+    swarm->clients_count = TL_MAX(swarm->clients_count, 4);
+    (variant == 0 ? profile_rebalance : profile_shards)(swarm);
+    make_responsive(swarm);
+    swarm->bootstrap_formats = FORMATS_NEWEST;
+    swarm->storm_ns = 12 * SIM_S;
+    swarm->cross_ppm = 600000;
+    swarm->checkpoint_mean_ns = 200 * SIM_MS;
+    swarm->step_fault_ppm = 20000;
+    swarm->keyed_ppm = 500000;
+    swarm->read_ppm = 400000;
+    swarm->late_repeat_ppm = 50000;
+    swarm->request_timeout_ns = TL_MAX(swarm->request_timeout_ns * 3 / 2, 300 * SIM_MS);
+    swarm->think_mean_ns = 10 * SIM_MS;
+    swarm->clock_weight = 2;
+    swarm->pause_mean_ns = SIM_S;
+    if (variant == 1) {
+        swarm->full_weight = 4;
+    } else if (variant == 2) {
+        swarm->timed_ppm = 900000;
+        swarm->ttl_s_max = 1;
+        swarm->think_mean_ns = swarm->clients_count * 30 * SIM_MS;
+        swarm->step_fault_ppm = 60000;
+    } else if (variant == 3) {
+        swarm->shards_count = 0;
+        swarm->replicas_count = 3;
+        swarm->rot_weight = 16;
+        swarm->alter_ppm = 0;
+        swarm->fault_mean_ns = 700 * SIM_MS;
+    } else if (variant == 4) {
+        make_undisturbed(swarm);
+    }
+}
+
 static void profile_errors(struct swarm *swarm)
 {
     swarm->commit_error_ppm = 5000;
@@ -728,8 +801,9 @@ static const struct profile {
     {"absences", profile_absences},     {"calm", profile_calm},
     {"clocks", profile_clocks},         {"shards", profile_shards},
     {"tentative", profile_tentative},   {"rebalance", profile_rebalance},
-    {"reshards", profile_reshards},     {"watches", profile_watches},
-    {"expiry", profile_expiry},         {"restarts", profile_restarts},
+    {"reshards", profile_reshards},     {"transactions", profile_transactions},
+    {"watches", profile_watches},       {"expiry", profile_expiry},
+    {"restarts", profile_restarts},
 };
 
 static const struct profile *find_profile(const char *name)
@@ -754,6 +828,17 @@ static void maybe_shard(struct swarm *swarm, uint64_t seed)
     prng_init(&draw.prng, seed ^ 0x736861726473);
     if (!prng_chance(&draw.prng, SHARDS_PPM)) return;
     applied[prng_below(&draw.prng, TL_COUNT_OF(applied))](swarm);
+}
+
+/* The sharded seeds of the mixture have transactions across tablets and checkpoints. */
+static void maybe_cross(struct swarm *swarm, uint64_t seed)
+{
+    if (swarm->shards_count == 0 && swarm->replicas_count == 0) return;
+    struct draw draw;
+    prng_init(&draw.prng, seed ^ 0x6163726f7373);
+    swarm->cross_ppm = (uint32_t)PICK(&draw, 100000, 300000, 700000);
+    swarm->checkpoint_mean_ns = PICK(&draw, 0, 100 * SIM_MS, SIM_S);
+    swarm->step_fault_ppm = (uint32_t)PICK(&draw, 0, 10000, 30000);
 }
 
 /* Only tablets use the shared tail of the log. A small tail is drained often. In a large one,
@@ -807,6 +892,7 @@ void swarm_draw(struct swarm *swarm, uint64_t seed, const char *profile)
     if (swarm->rot_weight == 0) swarm->alter_ppm = 0;
     if (swarm->rollback_weight > 0 || swarm->wipes_most) swarm->full_weight = 0;
     if (swarm->full_weight > 0) swarm->free_bytes_min = 16u << 20;
+    if (profile == NULL) maybe_cross(swarm, seed);
     maybe_mirror(swarm, seed);
     swarm->has_prefetch = seed % 4 == 3;
 }

@@ -49,16 +49,14 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     struct command command;
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
-    if (command.type == COMMAND_MARK || command.type == COMMAND_TICK) return;
+    TL_ASSERT(err == TL_OK);                          /* the model has already decoded it */
     if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
-    bool is_valid = command.type == COMMAND_TXN || is_of_group(command.key, group);
-    if (command.key.count == 0 && command.type != COMMAND_TXN) {
-        is_valid =
-            group == (command.type == COMMAND_GRANT ? command.by : lease_id_tablet(command.lease));
-    }
-    if (command.type == COMMAND_TXN) {
-        struct txn *txn = txn_of_command(&command);
+    struct txn *txn = txn_of_command(&command);
+    bool is_valid = command.key.count == 0 || is_of_group(command.key, group);
+    if (command.type == COMMAND_GRANT) is_valid = group == command.by;
+    if (command.type == COMMAND_RENEW || command.type == COMMAND_REVOKE)
+        is_valid = group == lease_id_tablet(command.lease);
+    if (txn != NULL) {
         for (uint32_t i = 0; i < txn->conditions_count; i++) {
             is_valid = is_valid && is_of_group(txn->conditions[i].key, group);
         }
