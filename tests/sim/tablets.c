@@ -276,6 +276,7 @@ void tablets_maybe_read_past(const struct sim *sim, const struct sim_node *node,
     judgement->is_past = fetch->is_at = true;
     judgement->applied = model->steps_count - age;
     judgement->floor = judgement->causal_token_us = 0;
+    memset(judgement->pending, 0, sizeof judgement->pending);
     fetch->position = model_step(model, judgement->applied)->revision;
 }
 
