@@ -425,6 +425,18 @@ static bool is_locked(const struct model *model, struct bytes key, enum model_lo
     return false;
 }
 
+static bool has_locked_key(const struct model *model, uint64_t lease)
+{
+    for (size_t i = 0; i < model->keys_count && model->intents_count > 0; i++) {
+        const struct model_version *version = key_now(&model->keys[i]);
+        if (version != NULL && version->header.expiry.lease == lease &&
+            is_locked(model, buf_bytes(model->keys[i].key), MODEL_LOCK_EXCLUSIVE)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Returns whether a hold or a lock refuses the command. Each locked key is in model.keys. */
 static bool is_blocked(const struct model *model, const struct command *command)
 {
@@ -532,6 +544,7 @@ static struct kv_result run_renew_or_revoke(struct model *model, const struct co
     if (!lease_is_usable(model, command, &result.status)) return result;
     struct model_lease *lease = lease_find(model, command->lease, model->steps_count);
     if (command->type == COMMAND_REVOKE) {
+        if (has_locked_key(model, lease->id)) return (struct kv_result){.status = KV_LOCKED};
         struct deletion deletion = deletion_begin(model);
         end_lease(model, &deletion, lease, false);
         return deletion_end(model, &deletion);
@@ -567,7 +580,7 @@ static struct deadlines find_deadlines(const struct model *model, bool skips_loc
     }
     for (size_t i = model->leases_first; i < model->leases_count; i++) {
         struct model_lease *lease = &model->leases[i];
-        if (lease->end_index != 0) continue;
+        if (lease->end_index != 0 || (skips_locked && has_locked_key(model, lease->id))) continue;
         found.count++;
         found.leases_count++;
         bool has_lower_id = found.lease != NULL && lease->id < found.lease->id;
@@ -827,6 +840,9 @@ static struct kv_result run_prepare(struct model *model, const struct command *c
     for (size_t i = 0; i < model->keys_count; i++) {
         const struct model_version *version = key_now(&model->keys[i]);
         uint64_t deadline_us = version != NULL ? version->header.expiry.deadline_us : 0;
+        if (version != NULL && version->header.expiry.lease != 0)
+            deadline_us =
+                lease_find(model, version->header.expiry.lease, model->steps_count)->deadline_us;
         is_refused |= deadline_us != 0 && deadline_us <= model->lease_time_us &&
                       model_lock_needed(command, buf_bytes(model->keys[i].key)) != MODEL_LOCK_NONE;
     }
