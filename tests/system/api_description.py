@@ -385,7 +385,8 @@ def kvs(unable, joining, newborn, small):
 
 def write_as_etcd(node):
     """Adds entries with all the fields that only etcd's API uses. The keys are in base64."""
-    txn = {"compare": [{"key": "YQ==", "target": "LEASE", "lease": 7}, {"key": "YQ==", "target": "CREATE", "result": "LESS"}],
+    txn = {"compare": [{"key": "YQ==", "target": "LEASE", "lease": 7}, {"key": "YQ==", "target": "CREATE", "result": "LESS"},
+                       {"key": "/g==", "range_end": "/w==", "target": "VERSION"}],
            "success": [{"request_put": {"key": "YQ==", "ignore_value": True, "ignore_lease": True}}],
            "failure": [{"request_delete_range": {"key": "/g==", "range_end": "/w=="}}]}
     for path, body in (("txn", txn), ("txn", {"success": [{"request_txn": txn}]}), ("compaction", {"revision": 1})):

@@ -115,21 +115,13 @@ static void fail_contender(struct queue *queue, const struct failure *failure)
     etcd_respond_failure(exchange, failure);
 }
 
-/* Lets the call wait beyond its timeout. Ends the call and returns false if its client has gone. */
-static bool keep_waiting(struct exchange *exchange)
-{
-    exchange->is_unlimited = true;
-    if (exchange->is_client_gone) exchange_cancel(exchange);
-    return !exchange->is_client_gone;
-}
-
 /* A contender waits until the cluster has a leader again, unless its client requires one. */
 static void on_contender_failed(struct queue *queue, enum tl_err err)
 {
     bool is_outage = err == TL_ERR_NO_LEADER || err == TL_ERR_TIMEOUT;
     struct exchange *exchange = queue->call->exchange;
     if (is_outage && exchange->server->state == SERVER_OPEN && !etcd_requires_leader(exchange)) {
-        if (keep_waiting(exchange)) queue_search(queue);
+        queue_search(queue);
     } else {
         fail_contender(queue, failure_of_err(err));
     }
@@ -168,7 +160,6 @@ static void on_own_key_found(struct queue *queue, uint64_t revision, Etcd__KeyVa
     if (refusal != REFUSAL_NONE) {
         fail_contender(queue, failure_of_refusal(refusal));
     } else if (must_wait) {
-        if (!keep_waiting(call->exchange)) return;
         queue_watch(queue);
         queue_resume(queue);
     } else {
@@ -254,6 +245,11 @@ static void put_key(struct etcd_call *call, int64_t lease)
                                          .key = queue->own};
     exchange->on_cancel = withdraw;
     exchange_wait_begin(exchange, EXCHANGE_HANDLING);
+    exchange->is_unlimited = true;
+    if (exchange->is_client_gone) {
+        exchange_cancel(exchange);
+        return;
+    }
     enum tl_err err = write_ticket(contender->ticket, &command);
     if (err != TL_OK) fail_contender(queue, failure_of_err(err));
 }
