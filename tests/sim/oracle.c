@@ -481,7 +481,7 @@ static void take_command(struct sim *sim, const struct sim_node *node, raft_grou
         sim->result->counters.marks_with_revision +=
             model->revision > model_step(model, index - 1)->revision;
     } else if (command.type == COMMAND_PREPARE || command.type == COMMAND_DECIDE ||
-               command.type == COMMAND_HOLD) {
+               command.type >= COMMAND_HOLD) {
         moments_note_step(sim, node, command.origin);
     } else if (command.type != COMMAND_TICK && command.type < COMMAND_PREPARE &&
                model_step(model, index)->result.status != KV_LOCKED) {

@@ -203,7 +203,7 @@ struct swarm {
     /* transactions across tablets, and checkpoints */
     uint32_t cross_ppm;          /* writes that are transactions across tablets */
     uint64_t checkpoint_mean_ns; /* a client's mean time between checkpoints; 0 for none */
-    uint32_t step_fault_ppm;     /* the chance of a fault after a PREPARE, DECIDE or HOLD */
+    uint32_t step_fault_ppm;     /* the chance of a fault after each moments_note_step() */
     bool is_undisturbed; /* true if there is no fault, so every coordinator must end its attempts */
 };
 
@@ -821,7 +821,7 @@ void moments_init(struct sim *sim);
 void moments_note(struct sim *sim, const struct sim_node *node, enum sim_moment moment);
 void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct log_op *ops,
                       uint32_t ops_count);
-/* Called when `leader` has committed a PREPARE, DECIDE or HOLD. A
+/* Called when `leader` has committed a PREPARE, DECIDE, HOLD or RELEASE. A
  * fault may follow, mostly of that node or of the step's coordinator. */
 void moments_note_step(struct sim *sim, const struct sim_node *leader, uint64_t origin);
 void moments_on_event(struct sim *sim, const struct sim_event *event);
