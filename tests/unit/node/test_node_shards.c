@@ -745,3 +745,40 @@ Test(node_shards, a_tablet_without_a_quorum_does_not_block_the_outbox)
     cr_assert_eq(node_get_metrics(node)->tentative_committed_count, kept_count);
     cluster_destroy(cluster);
 }
+
+/* ---- checkpoints ---- */
+
+static void start_checkpoint(struct effort *effort, struct site *site, uint64_t id)
+{
+    *effort = (struct effort){.write = {.deadline_ns = site->cluster->now_ns + 60 * CLUSTER_S,
+                                        .on_done = on_written,
+                                        .context = effort}};
+    cr_assert_eq(node_checkpoint(site->node, &effort->write, id), TL_OK);
+}
+
+Test(node_shards, a_checkpoint_fails_if_a_hold_has_ended_before_its_release)
+{
+    struct cluster *cluster = form(1, 1, 0);
+    struct site *site = &cluster->sites[0];
+    struct effort checkpoint, release = {.err = TL_OK};
+    site->holds_log = true;
+    start_checkpoint(&checkpoint, site, 7);
+    cluster_pass(cluster, 10 * CLUSTER_MS);
+    /* This is the RELEASE that the tablet's leader proposes when a hold lasts too long. */
+    release.write = (struct node_write){
+        .group = 1,
+        .entry = command_encode(&(struct command){.type = COMMAND_RELEASE, .by = 7}),
+        .deadline_ns = cluster->now_ns + CLUSTER_S,
+        .on_done = on_written,
+        .context = &release,
+    };
+    cr_assert_eq(node_write(site->node, &release.write), TL_OK);
+    cluster_pass(cluster, CLUSTER_MS);
+    site->holds_log = false;
+    cr_assert(cluster_run(cluster, 60 * CLUSTER_S, effort_is_over, &checkpoint));
+    cr_assert_eq(checkpoint.err, TL_ERR_LOCKED);
+    start_checkpoint(&checkpoint, site, 8);
+    cr_assert(cluster_run(cluster, 60 * CLUSTER_S, effort_is_over, &checkpoint));
+    cr_assert_eq(checkpoint.err, TL_OK);
+    cluster_destroy(cluster);
+}
