@@ -152,12 +152,12 @@ def test_open_intents(_):
     """Two transactions have ended, but the logs are cut by damage: the first before FINISH, the second before DECIDE."""
     with Cluster(1, ["--shards", "1"]) as old:
         node = old.nodes[0]
-        paid, unpaid, payee, nobody = find_tags(node, [1, 2, 3, 4])
-        before = {paid: "10", paid + "gone": "x", unpaid: "10", payee: "10", nobody: "10"}
+        paid, unpaid, payee, untouched = find_tags(node, [1, 2, 3, 4])
+        before = {paid: "10", paid + "gone": "x", unpaid: "10", payee: "10", untouched: "10"}
         for key, value in before.items():
             assert node.put(quote(key), value).status == 201
         for steps in ([*increments((paid, -3), (payee, 3)), {"op": "delete", "key": paid + "gone"}],
-                      increments((unpaid, -4), (nobody, 4))):
+                      increments((unpaid, -4), (untouched, 4))):
             assert node.request("POST", "/v1/txn", json.dumps({"then": steps}), JSON).status == 200
         wait_for(lambda: commands(node, 3, "forget"), 30, "the deletion of the commit record")
         # Recovery may have repeated a FINISH or FORGET, so the first one counts.
@@ -175,7 +175,7 @@ def test_open_intents(_):
         for options, source in (([], path), (["--shards", "1"], "-")):
             with new_cluster(1, *options) as new:
                 expect(0, "across tablets: 1 completed, 1 dropped.", new.nodes, "restore", source, input=read(path))
-                assert values(rows_of_node(new.nodes[0])) == {paid: "7", unpaid: "10", payee: "13", nobody: "10"}
+                assert values(rows_of_node(new.nodes[0])) == {paid: "7", unpaid: "10", payee: "13", untouched: "10"}
 
 
 def catch_intent(node, homes, transact):
