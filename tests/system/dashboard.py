@@ -300,6 +300,9 @@ def check_reshard(browser, cluster):
     browser.wait_count("#map .leader", 24)
     browser.wait_count("#map .member", 24)
     browser.wait_count("#map .guest", 24)
+    reads = '{"then":[{"op":"get","key":"a"},{"op":"get","key":"stone"}]}'
+    wait_for(lambda: cluster.nodes[0].request("POST", "/v1/txn", reads).status == 200, 20, "a transaction")
+    browser.wait_until("#cross-tablet", lambda texts: re.search(r": [1-9]\d* transactions? across tablets", texts[0]), "the count")
     browser.inspect("shards")
 
     browser.run(RECORD_SUMMARIES)
