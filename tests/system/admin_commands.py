@@ -5,7 +5,7 @@ members, endpoints outside the cluster's network, broken links, full disks, and 
 import json
 import subprocess
 
-from lib.cluster import Cluster, Fake, program, run_trilith, wait_for
+from lib.cluster import Cluster, Fake, program, run_trilith, wait_for, wait_output
 
 FAULTS = ["--enable-fault-injection"]
 
@@ -13,21 +13,6 @@ FAULTS = ["--enable-fault-injection"]
 def trilith(nodes, *words, **options):
     done = run_trilith(nodes, "-o", "table", *words, text=True, **options)
     return done.returncode, done.stdout + done.stderr
-
-
-def expect(nodes, words, code, *texts, absent=()):
-    """Waits until the command has this exit code and output, and returns the output."""
-    last = [None]
-
-    def is_expected():
-        last[0] = got, output = trilith(nodes, *words)
-        return got == code and all(t in output for t in texts) and not any(t in output for t in absent)
-
-    try:
-        wait_for(is_expected, 10, f"{words} to exit with {code} and to print {texts}")
-    except AssertionError as error:
-        raise AssertionError(f"{error}: {last[0]}") from None
-    return last[0][1]
 
 
 def can_stop(node):
@@ -96,10 +81,10 @@ def commands_match_endpoints_to_members_by_id(cluster):
         return Fake(answer)
 
     proxies = [proxy(node) for node in cluster.nodes]
-    expect(proxies, ["status"], 0, *names.values(), "Can lose 1 more node.", absent=["unreachable"])
-    expect(proxies, ["members", "can-stop", "node1.invalid:8080"], 0)
-    expect(proxies, ["log", "verify", "--cluster"], 0, "are intact and agree")
-    expect(proxies, ["leader", "transfer", "--group", "0", "node1.invalid:8080"], 0, "node1.invalid:8080 leads")
+    wait_output(proxies, ["status"], 0, *names.values(), "Can lose 1 more node.", absent=["unreachable"])
+    wait_output(proxies, ["members", "can-stop", "node1.invalid:8080"], 0)
+    wait_output(proxies, ["log", "verify", "--cluster"], 0, "are intact and agree")
+    wait_output(proxies, ["leader", "transfer", "--group", "0", "node1.invalid:8080"], 0, "node1.invalid:8080 leads")
     for node in proxies:
         node.close()
 
@@ -107,16 +92,16 @@ def commands_match_endpoints_to_members_by_id(cluster):
 def status_fails_while_disks_are_full(cluster):
     for node in cluster.nodes:
         fault(node, "fullDisk", "on")
-    expect(cluster.nodes[:1], ["status"], 5, "new data is refused", absent=["No quorum"])
+    wait_output(cluster.nodes[:1], ["status"], 5, "new data is refused", absent=["No quorum"])
     assert run_trilith(cluster.nodes, "-o", "json", "status").returncode == 5
     for node in cluster.nodes:
         fault(node, "fullDisk", "off")
-    expect(cluster.nodes[:1], ["status"], 0, "Can lose 1 more node.")
+    wait_output(cluster.nodes[:1], ["status"], 0, "Can lose 1 more node.")
 
 
 def refused_dry_run_fails(cluster):
     for words in ("reshard", "7"), ("members", "add", "127.0.0.1:9"), ("leader", "transfer", "127.0.0.1:9"):
-        expect(cluster.nodes, [*words, "--dry-run"], 1, "ould be refused")
+        wait_output(cluster.nodes, [*words, "--dry-run"], 1, "ould be refused")
         assert run_trilith(cluster.nodes, "-o", "json", *words, "--dry-run").returncode == 1, words
 
 
@@ -127,36 +112,36 @@ def status_fails_if_the_endpoint_is_cut_off(cluster):
     others = [node for node in cluster.nodes if node is not alone]
     for node in others:
         fault(alone, "failLink", node.address)
-    expect([alone], ["status"], 5, "The endpoints refuse writes", f"{alone.address} is not ready: group 1")
-    expect(others, ["status"], 0, "is broken")
+    wait_output([alone], ["status"], 5, "The endpoints refuse writes", f"{alone.address} is not ready: group 1")
+    wait_output(others, ["status"], 0, "is broken")
     for node in others:
         fault(alone, "fixLink", node.address)
 
 
 def can_stop_refuses_the_second_of_three(cluster):
     a, b, c = cluster.nodes
-    expect([a], can_stop(b), 0, f"{b.address} can be stopped.")
-    expect([a], ["members", "can-stop", "127.0.0.1:9"], 3, "no member has the address")
+    wait_output([a], can_stop(b), 0, f"{b.address} can be stopped.")
+    wait_output([a], ["members", "can-stop", "127.0.0.1:9"], 3, "no member has the address")
     c.kill()
     assert trilith([a], *can_stop(b))[0] != 0
-    expect([a], can_stop(b), 4, "Groups that would lose their quorum: 0 1\n", f"{c.address} does not count")
+    wait_output([a], can_stop(b), 4, "Groups that would lose their quorum: 0 1\n", f"{c.address} does not count")
     report = json.loads(run_trilith([a], "-o", "json", *can_stop(b)).stdout)
     assert (report["can_stop"], report["would_lose_quorum"], list(report["not_counted"])) == (False, [0, 1], [c.address])
-    expect([a], can_stop(c), 0)
-    expect([a], ["status"], 0, "Cannot lose another node.", absent=["is broken"])
+    wait_output([a], can_stop(c), 0)
+    wait_output([a], ["status"], 0, "Cannot lose another node.", absent=["is broken"])
 
 
 def can_stop_counts_broken_links_and_full_disks(cluster):
     a, b, c = cluster.nodes
-    expect([a], can_stop(a), 0)
+    wait_output([a], can_stop(a), 0)
     fault(b, "failLink", c.address)
-    expect([a], can_stop(a), 4)
+    wait_output([a], can_stop(a), 4)
     fault(b, "fixLink", c.address)
-    expect([a], can_stop(a), 0)
+    wait_output([a], can_stop(a), 0)
     fault(b, "fullDisk", "on")
-    expect([a], can_stop(c), 4, f"{b.address} does not count: it has no free space")
+    wait_output([a], can_stop(c), 4, f"{b.address} does not count: it has no free space")
     fault(a, "fullDisk", "on")
-    expect([a], can_stop(c), 0)           # writes are refused already, and a restart may be the remedy
+    wait_output([a], can_stop(c), 0)           # writes are refused already, and a restart may be the remedy
     for node in a, b:
         fault(node, "fullDisk", "off")
 
@@ -164,8 +149,8 @@ def can_stop_counts_broken_links_and_full_disks(cluster):
 def status_and_can_stop_fail_without_a_quorum(cluster):
     a, b, _ = cluster.nodes
     b.kill()
-    expect([a], ["status"], 5, "No quorum")
-    expect([a], can_stop(a), 5, "unknown, because no leader responds: 0 1\n")
+    wait_output([a], ["status"], 5, "No quorum")
+    wait_output([a], can_stop(a), 5, "unknown, because no leader responds: 0 1\n")
 
 
 # ---- with shards ----
@@ -180,21 +165,21 @@ def status_shows_a_broken_link_and_no_lost_quorum(cluster):
     fault(asked, "failLink", far.address)
     wait_for(lambda: asked.request("GET", "/v1/cluster").json()["shards"][1]["without_leader"], 10, "a silent leader")
     first, second = (node.address for node in cluster.nodes if node in (asked, far))
-    output = expect([asked], ["status"], 0, "is broken", absent=["has no", "down"])
+    output = wait_output([asked], ["status"], 0, "is broken", absent=["has no", "down"])
     assert output.count("is broken") == 1 and (f"between {first} and {second}" in output
                                                or f"between {second} and {first}" in output), output
     fault(asked, "fixLink", far.address)
-    expect([asked], ["status"], 0, absent=["is broken"])
+    wait_output([asked], ["status"], 0, absent=["is broken"])
 
 
 def can_stop_names_the_tablets_of_the_weak_shard(cluster):
     first, second = split_shards(cluster)
     second[0].kill()
     tablets = " ".join(map(str, first[0].request("GET", "/v1/cluster").json()["shards"][1]["tablets"]))
-    expect(first[:1], can_stop(second[1]), 4, f"Groups that would lose their quorum: {tablets}\n")
-    expect(first[:1], can_stop(first[1]), 0)
+    wait_output(first[:1], can_stop(second[1]), 4, f"Groups that would lose their quorum: {tablets}\n")
+    wait_output(first[:1], can_stop(first[1]), 0)
     second[1].kill()
-    expect(first[:1], ["status"], 5, "Shard 2 has no quorum")
+    wait_output(first[:1], ["status"], 5, "Shard 2 has no quorum")
 
 
 # ---- several clusters ----
@@ -212,7 +197,7 @@ def endpoints_of_different_clusters_are_refused():
             assert code == 1 and "different clusters" in output and c.address in output, (words, code, output)
         key_commands_do_not_fail_over_into_another_cluster(nodes)
         a.start()                                        # its --view now names all three
-        expect([a], ["status"], 0, f"{a.address} warns: --view names nodes that are not members")
+        wait_output([a], ["status"], 0, f"{a.address} warns: --view names nodes that are not members")
 
 
 def key_commands_do_not_fail_over_into_another_cluster(nodes):
@@ -235,8 +220,8 @@ def emptied_founder_is_not_taken_for_the_member():
             founder.empty()
             founder.start()
             for words in ["status"], ["members"], ["shards"], can_stop(others[0]):
-                expect(others[:1], words, 1, "different clusters", f"the member {founder.address} has the store")
-            expect(others, ["members", "remove", founder.address, "--dry-run"], 0, "would be removed")
+                wait_output(others[:1], words, 1, "different clusters", f"the member {founder.address} has the store")
+            wait_output(others, ["members", "remove", founder.address, "--dry-run"], 0, "would be removed")
             for node in others:
                 node.kill()
             _, errors = shell.communicate("put 'stone' 2\n")

@@ -12,7 +12,7 @@ import signal
 import threading
 import time
 
-from lib.cluster import Cluster, cpu_us, run_trilith, wait_for
+from lib.cluster import Cluster, cpu_us, run_trilith, wait_for, wait_output
 from lib.secured import add_token, bearer
 
 ENABLED = ["--enable-fault-injection"]
@@ -256,22 +256,6 @@ def shown(via, *words, code=0):
     return result.stdout
 
 
-def wait_shown(via, text, *words):
-    """Waits until a command succeeds and prints `text`, and returns the output. A command asks the nodes in turn, so it can
-    miss the leader of a tablet that is being transferred to its preferred leader."""
-    results = []
-
-    def is_shown():
-        results.append(run_trilith([via], "-o", "table", *words, text=True))
-        return results[-1].returncode == 0 and text in results[-1].stdout
-
-    try:
-        wait_for(is_shown, 30, repr(text))
-    except AssertionError as error:
-        raise AssertionError(f"{error}: {results[-1]}") from None
-    return results[-1].stdout
-
-
 def non_voter():
     """A non-voter has its own role, and counts neither for `can_lose` nor as a replica to fill."""
     with Cluster(3).spread_over("a", "a", "b") as cluster:
@@ -297,14 +281,14 @@ def large():
     """A cluster of more than 16 nodes is summarised by zone and shard, also after the loss of a zone."""
     with Cluster(18, ["--shards", "6", "--election-timeout", "1s"]).spread_over("a", "b", "c") as cluster:
         via = cluster.nodes[0]
-        wait_shown(via, "Shards 1-6 can lose 1 node.", "status")
-        status = wait_shown(via, "All 18 nodes are ready", "status")
+        wait_output([via], ["status"], 0, "Shards 1-6 can lose 1 node.")
+        status = wait_output([via], ["status"], 0, "All 18 nodes are ready")
         assert "no group depends on a single zone" in status and via.address not in status
         assert all(node.address in shown(via, "status", "--all") for node in cluster.nodes[::9])
         assert len(shown(via, "shards").splitlines()) == 1 + 6 and len(shown(via, "shards", "--all").splitlines()) == 1 + 18
         assert "does not divide" in shown(via, "reshard", "5", "--dry-run")
         assert "does not divide" not in shown(via, "reshard", "4", "--dry-run")
-        wait_shown(via, "Zone b can be stopped", "members", "can-stop", "--zone", "b")
+        wait_output([via], ["members", "can-stop", "--zone", "b"], 0, "Zone b can be stopped")
         metrics = via.metrics()
         assert metrics["trilith_survives_zone_loss"] == 1
         assert sum(name.startswith("trilith_member_log_commit_age_seconds") for name in metrics) == 3
@@ -314,8 +298,8 @@ def large():
         lost = cluster.nodes[2::3]
         for node in lost:
             node.kill()
-        wait_shown(via, "Shards 1-6 cannot lose a node.", "status")
-        wait_shown(via, "6 of 18 nodes have problems", "status")
+        wait_output([via], ["status"], 0, "Shards 1-6 cannot lose a node.")
+        wait_output([via], ["status"], 0, "6 of 18 nodes have problems")
         assert {row.split()[0] for row in shown(via, "members").splitlines()[1:7]} == {node.address for node in lost}
         assert "Zone b must not be stopped" in shown(via, "members", "can-stop", "--zone", "b", code=4)
 

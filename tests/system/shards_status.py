@@ -6,7 +6,7 @@ import json
 import re
 import time
 
-from lib.cluster import Cluster, program, run_on_terminal, run_trilith, wait_for
+from lib.cluster import Cluster, program, run_on_terminal, run_trilith, wait_for, wait_output
 
 KEYS = 60
 
@@ -20,21 +20,6 @@ def trilith(node, *words, code=0):
 def rows(text):
     """Of a table: one for each node, by its address, with the words of its line."""
     return {words[1]: words for words in map(str.split, text.splitlines()) if len(words) > 1 and ":" in words[1]}
-
-
-def wait_shown(node, verb, *sentences):
-    """Until the output has all sentences; returns it."""
-    shown = [""]
-
-    def is_shown():
-        shown[0] = run_trilith([node], "-o", "table", verb, text=True).stdout
-        return all(sentence in shown[0] for sentence in sentences)
-
-    try:
-        wait_for(is_shown, 30, f"{sentences} in trilith {verb}")
-    except AssertionError as error:
-        raise AssertionError(f"{error}:\n{shown[0]}") from None
-    return shown[0]
 
 
 def shards(node):
@@ -129,14 +114,14 @@ def check_losses(nodes, first, second):
     asked = by_address[first["members"][0]]
     lost = [by_address[address] for address in second["members"]]
     lost[0].kill()
-    wait_shown(asked, "status", f"{lost[0].address}", "down", "Cannot lose another node.")
+    wait_output([asked], ["status"], 0, f"{lost[0].address}", "down", "Cannot lose another node.")
     repeated(check_one_lost, asked)
     lost[1].kill()
     repeated(check_both_lost, asked, lost)
-    wait_shown(asked, "status", "Shard 2 has no quorum", "Cannot lose another node.")
+    wait_output([asked], ["status"], 5, "Shard 2 has no quorum", "Cannot lose another node.")
     for node in lost:
         node.start()
-    wait_shown(asked, "status", "Can lose 1 more node.")
+    wait_output([asked], ["status"], 0, "Can lose 1 more node.")
     wait_for(lambda: sum(s["keys"] or 0 for s in shards(asked)) == KEYS, 30, "all keys to be back")
 
 
@@ -151,7 +136,7 @@ def check_end(node, output, sentence):
     may be silent for a moment, and the last line does not count it then."""
     lines = output.splitlines()
     assert lines[0] == sentence and lines[-1] in ("Can lose 1 more node.", "Cannot lose another node."), lines
-    wait_shown(node, "status", "Can lose 1 more node.")
+    wait_output([node], ["status"], 0, "Can lose 1 more node.")
 
 
 def check_reshard(nodes):

@@ -48,6 +48,24 @@ def run_trilith(nodes, *words, timeout=120, **options):
                           timeout=timeout, **options)
 
 
+def wait_output(nodes, words, code, *texts, absent=()):
+    """Repeats a command until it exits with `code` and prints all `texts` and none of `absent`, and returns the output.
+    A command asks the nodes in turn, so a single run can miss a leader that is being transferred."""
+    got = output = None
+
+    def is_expected():
+        nonlocal got, output
+        done = run_trilith(nodes, "-o", "table", *words, text=True)
+        got, output = done.returncode, done.stdout + done.stderr
+        return got == code and all(t in output for t in texts) and not any(t in output for t in absent)
+
+    try:
+        wait_for(is_expected, 30, f"{words} to exit with {code} and to print {texts}")
+    except AssertionError as error:
+        raise AssertionError(f"{error}; the last run exited with {got}:\n{output}") from None
+    return output
+
+
 def base_directory():
     """Where tests have their directories."""
     return os.environ.get("TRILITH_TEST_DIR", os.path.abspath(BUILD))
