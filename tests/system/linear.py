@@ -215,8 +215,9 @@ def outcome_of(answer):
 class Sharer(Caller):
     """Puts, deletes and reads a few keys that all clients share."""
 
-    def __init__(self, cluster, number, seed, history):
+    def __init__(self, cluster, number, seed, history, pause=0):
         super().__init__(cluster, 100 + number, seed)
+        self.pause = pause                # seconds between two operations
         self.history, self.values = history, 0
 
     def do(self, kind, key, match=None):
@@ -232,7 +233,7 @@ class Sharer(Caller):
         return operation
 
     def run(self):
-        while not self.stop_now.is_set():
+        while not self.stop_now.wait(self.pause):
             self.operations += 1
             if self.random.random() < 0.3:
                 self.hang_up()      # continues at another node, which must know all that this one has answered
@@ -249,10 +250,10 @@ class Sharer(Caller):
 class Load(load.Load):
     """The clients of lib/load.py, and some that share keys, whose history is judged."""
 
-    def __init__(self, cluster, clients=8, sharers=4, seed=1):
-        super().__init__(cluster, clients, seed)
+    def __init__(self, cluster, clients=8, sharers=4, seed=1, pause=0):
+        super().__init__(cluster, clients, seed, pause)
         self.history = History()
-        self.sharers = [Sharer(cluster, i, seed, self.history) for i in range(sharers)]
+        self.sharers = [Sharer(cluster, i, seed, self.history, pause) for i in range(sharers)]
 
     def __enter__(self):
         for sharer in self.sharers:

@@ -20,6 +20,9 @@ import time
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from linear import Load
 
+# The seconds between a client's operations in the parts that mostly wait for the replacement of a store.
+PAUSE = 0.02
+
 
 class Killer(threading.Thread):
     """kill -9 of one of the nodes every two seconds, and its start at once."""
@@ -173,7 +176,7 @@ def come_and_go(kills, rounds, seed):
 def emptied(seed):
     """rm -rf of a node's directory under load, leader or not, stopped or running: a new store replaces the
     old one. A running node ends at its next commit, and is started again as by a supervisor."""
-    with Cluster(3) as cluster, Load(cluster, seed=seed) as load:
+    with Cluster(3) as cluster, Load(cluster, seed=seed, pause=PAUSE) as load:
         for runs in (False, True):
             for leads in (True, False):
                 more_writes(load)
@@ -205,7 +208,7 @@ def emptied(seed):
 def orders(seed):
     """All nodes are stopped and one is emptied, which is then started before, between and after the other
     two. The first time it is the node that forms the cluster of this view."""
-    with Cluster(3) as cluster, Load(cluster, clients=4, seed=seed) as load:
+    with Cluster(3) as cluster, Load(cluster, clients=4, seed=seed, pause=PAUSE) as load:
         identity = cluster.nodes[0].request("GET", "/v1/cluster").json()["cluster_id"]
         for place in range(3):
             more_writes(load)

@@ -42,7 +42,7 @@ def expect_keys(node):
 def replace_all_disks(count, options):
     with Cluster(count, options) as cluster:
         write_keys(cluster.nodes[0])
-        with Load(cluster, clients=2) as load:
+        with Load(cluster, clients=2, pause=0.01) as load:
             for node in cluster.nodes:
                 before = load.acked
                 node.kill()
