@@ -3,7 +3,7 @@
 #
 # Checks: layering of includes, calls into higher folders, sizes of folders, files, functions and lines, banned
 # calls, nonstandard terms, head comment and thread line of headers, unfinished marks, skipped tests,
-# commented-out assertions, and crash points that are not counted or documented.
+# commented-out assertions, imports of system tests, and crash points that are not counted or documented.
 # A line that translates a name of an older version may use a nonstandard term if it says "old name".
 set -eu
 cd "${srcdir:-.}"
@@ -119,6 +119,10 @@ errors=$(
         /^\}/ { if (start && FNR - start > 70) report("function exceeds 70 lines"); start = 0 }
         END { file_end() }
     ' $sources
+    # Code that system tests share is in tests/system/lib.
+    tests=$(basename -s .py tests/system/*.py | paste -sd '|' -)
+    grep -nE "^ *(from +|import +([a-z0-9_. ]+, *)*)($tests)([ ,;]|\$)" tests/system/*.py tests/system/lib/*.py bench/*.py |
+        sed 's/: */: /2; s/: /: an import of a test: /'
 )
 # A crash point is documented, and the simulator fails unless it dies there.
 points=$(grep -rhoE 'CRASH_POINT\("[a-z-]+"\)' src | sed 's/.*("\(.*\)").*/\1/' | sort -u)

@@ -18,22 +18,18 @@ import os
 import re
 import shutil
 import string
-import subprocess
-import sys
 import tempfile
 
 import yaml
 
+from lib.alerts import RULES, STEPS, case, run, test_rules
 from lib.cluster import BUILD, ROOT, Cluster, trusting, wait_for
 from lib.needs import need_programs
 from lib.secured import Certificate
 
-RULES = os.path.join(ROOT, "docs", "alerts.yml")
 PAGE = os.path.join(ROOT, "docs", "operations", "monitor.md")
 METRIC = re.compile(r"(?<!`struct )\btrilith_[a-z0-9_]+\b(?!\(\))")  # not the types and functions of libtrilith
 DASHBOARD = os.path.join(ROOT, "docs", "grafana.json")
-STEP = "2m"                         # between two values of a series
-STEPS = 50                          # longer than any rule looks back and waits
 RISES = f"0+100x{STEPS}"
 ZERO, ONE = f"0x{STEPS}", f"1x{STEPS}"
 LOST_MAJORITY = {"TrilithNodeDown", "TrilithNotReady", "TrilithWithoutLeader", "TrilithCannotLoseNode"}
@@ -137,33 +133,6 @@ def measure(directory):
         cluster.wait_ready()
         wait_for(lambda: left.put("stone", "slate").status == 200, 20, "writes to be accepted")
         return scrape_at_rest(cluster), lost
-
-
-def run(promtool, *arguments, text_in=None):
-    done = subprocess.run([promtool, *arguments], input=text_in, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, timeout=300)
-    if done.returncode != 0:
-        sys.exit(f"promtool {' '.join(arguments)}:\n{done.stdout}")
-
-
-def case(name, series, causes, alerts, metrics):
-    """Of `promtool test rules`: which alerts fire at the end."""
-    values = {s: f"{value!r}x{STEPS}" for s, value in series.items() if s.split("{")[0] in metrics}
-    for pattern, changed in causes.items():
-        found = [s for s in values if re.search(pattern, s)]
-        assert found, f"{name}: no node has a series {pattern}"
-        values.update({s: changed for s in found})
-    samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in sorted(alerts)]
-    return {"name": name, "interval": STEP, "input_series": [{"series": s, "values": v} for s, v in values.items()],
-            "promql_expr_test": [{"expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
-                                  "eval_time": "100m", "exp_samples": samples}]}
-
-
-def test_rules(promtool, directory, rules, cases):
-    path = os.path.join(directory, "tests.json")      # which is YAML
-    with open(path, "w") as file:
-        json.dump({"rule_files": [rules], "evaluation_interval": STEP, "tests": cases}, file)
-    run(promtool, "test", "rules", path)
 
 
 def test_alerts(promtool, directory, healthy, lost):

@@ -6,25 +6,22 @@ command line, and the rate of transactions before and during the backup.
 """
 
 import argparse
-import base64
 import contextlib
 import glob
-import hashlib
-import http.client
-import http.server
 import json
 import os
 import re
 import resource
 import shutil
 import signal
-import struct
 import subprocess
 import threading
 import time
 
 from urllib.parse import quote
 
+from lib.backups import (CHUNK, Proxy, back_up_directory, command, expect, filled_cluster, flip, flush, is_closed, kill_all, new_cluster,
+                         read, rows_of_file, rows_of_node, verify)
 from lib.cluster import Cluster, Fake, program, run_on_terminal, wait_for
 from lib.load import Caller, Load
 
@@ -32,22 +29,9 @@ ACCOUNTS = 48
 RSS_BYTES_MAX = 100 << 20
 VALUE_BYTES_MAX = 2 << 20
 LARGE_VALUES = ["--max-value-size", "2MiB"]
-CHUNK = r"/v1/snapshots/\w+/"
-UNTYPED = "application/octet-stream"
 
 
 # ---- running the command line ----
-
-def command(nodes, *words):
-    return [program("trilith"), "-e", ",".join(n.address for n in nodes) or "127.0.0.1:1", *words]
-
-
-def expect(code, text, nodes, *words, **options):
-    """Runs the command line, and checks its exit code and that one of its outputs contains the text."""
-    done = subprocess.run(command(nodes, *words), capture_output=True, timeout=300, **options)
-    assert done.returncode == code and text.encode() in done.stdout + done.stderr, (
-        words, done.returncode, done.stdout[:300], done.stderr)
-    return done
 
 
 def measure(what, path, nodes, *words):
@@ -65,153 +49,7 @@ def measure(what, path, nodes, *words):
         assert peak < RSS_BYTES_MAX or b"san_init" in file.read(), peak      # Sanitizers need more memory.
 
 
-def verify(path):
-    return json.loads(expect(0, "keys", [], "-o", "json", "verify", path).stdout)
-
-
-def read(path):
-    with open(path, "rb") as file:
-        return file.read()
-
-
-# ---- clusters ----
-
-@contextlib.contextmanager
-def new_cluster(count, *options):
-    """Yields a cluster that waits for a restore."""
-    with Cluster(count, ["--await-restore", *options], start=False) as cluster:
-        for node in cluster.nodes:
-            node.patience = 30
-            node.start()
-        for node in cluster.nodes:
-            wait_for(lambda node=node: is_closed(node), 30, "a node that waits for a restore", node)
-        yield cluster
-
-
-def is_closed(node):
-    try:
-        response = node.request_once("GET", "/v1/kv/any", None, None, 10)
-    except OSError:
-        return False
-    return response.status == 503 and response.json()["error"]["code"] == "restoring" and not node.ready()
-
-
-@contextlib.contextmanager
-def filled_cluster(count, rows, *options):
-    with Cluster(count, options) as cluster:
-        for node in cluster.nodes:
-            node.patience = 30
-        subprocess.run([program("trilith-bench"), "-t", cluster.view, "--fill", "--keys", str(rows)], check=True,
-                       stdout=subprocess.DEVNULL)
-        yield cluster
-
-
-def kill_all(cluster):
-    for node in cluster.nodes:
-        node.process.kill()
-    for node in cluster.nodes:
-        node.wait()
-
-
-class Proxy:
-    """This is an endpoint before a node. Before it forwards the first request whose path matches, it calls `action`. If that
-    returns "drop", the response is lost; if it returns "flip", a bit of the response is changed; if it returns "plain", the
-    request loses its checkpoint; and if it returns "later", it is called again for the next such request."""
-
-    def __init__(self, node, pattern, action):
-        proxy, lock = self, threading.Lock()
-        self.has_acted = False
-
-        class Handler(http.server.BaseHTTPRequestHandler):
-            def serve(self):
-                body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
-                effect = None
-                with lock:
-                    if not proxy.has_acted and re.fullmatch(pattern, self.path):
-                        effect = action()
-                        proxy.has_acted = effect != "later"
-                if effect == "plain":
-                    body = json.dumps({"group": json.loads(body)["group"]})
-                with contextlib.suppress(OSError, http.client.HTTPException):
-                    response = node.request_once(self.command, self.path, body or None,
-                                                 {"Content-Type": self.headers["Content-Type"]}, 30)
-                    if effect != "drop":
-                        self.send_response(response.status)
-                        self.send_header("Trilith-Node", response.headers["Trilith-Node"])
-                        self.send_header("Content-Length", str(len(response.body)))
-                        self.end_headers()
-                        self.wfile.write(flip(response.body, len(response.body) // 2) if effect == "flip" else response.body)
-
-            do_GET = do_POST = do_DELETE = serve
-
-            def log_message(self, *_):
-                pass
-
-        class Server(http.server.ThreadingHTTPServer):
-            request_queue_size = 64
-
-        self.server = Server(("127.0.0.1", 0), Handler)
-        self.address = f"127.0.0.1:{self.server.server_port}"
-
-    def __enter__(self):
-        threading.Thread(target=self.server.serve_forever, args=(0.02,), daemon=True).start()
-        return self
-
-    def __exit__(self, kind, *_):
-        self.server.shutdown()
-        self.server.server_close()
-        assert kind is not None or self.has_acted, "no request has matched"
-
-
 # ---- rows ----
-
-def flip(data, at):
-    return data[:at] + bytes([data[at] ^ 4]) + data[at + 1:]
-
-
-def rows_of_file(path, groups=range(1, 25)):
-    """Yields (key, value, content type, revision, version). It follows src/trilith/backup/FORMAT.md, and not the C code."""
-    with open(path, "rb") as file:
-        digest, end = hashlib.sha256(head := file.read(64)), os.path.getsize(path) - 32
-
-        def number():
-            digest.update(data := file.read(4))
-            return int.from_bytes(data, "little")
-
-        if head[8] == 2:                    # The losses of a partial backup follow.
-            number()
-            for _ in range(25):
-                for _ in range(2 * number()):
-                    digest.update(file.read(number()))
-        while file.tell() < end:
-            length = file.read(4)
-            chunk = file.read(*struct.unpack("<I", length))
-            digest.update(length + chunk)
-            group, items_count = struct.unpack_from("<4xI20xI", chunk)
-            at = 64
-            for _ in range(items_count if group in groups else 0):
-                key_bytes, row_bytes = struct.unpack_from("<HI", chunk, at)
-                key, row = chunk[at + 6:at + 6 + key_bytes], chunk[at + 6 + key_bytes:at + 6 + key_bytes + row_bytes]
-                at += 6 + key_bytes + row_bytes
-                if key[:1] == b"r":
-                    type_bytes, revision, version = struct.unpack_from("<2xH28xQQ", row)
-                    content_type = row[96:96 + type_bytes].decode() or UNTYPED
-                    yield key[1:], row[96 + type_bytes:], content_type, revision, version
-        assert file.read() == digest.digest()
-
-
-def decode(item, name, encoding):
-    return base64.b64decode(item[name]) if item.get(encoding) == "base64" else item[name].encode()
-
-
-def rows_of_node(node, query=""):
-    after = ""
-    while after is not None:
-        page = node.request("GET", f"/v1/kv?limit=1000&content_types=1{query}{after}").json()
-        for item in page["items"]:
-            yield (decode(item, "key", "key_encoding"), decode(item, "value", "encoding"), item.get("content_type") or UNTYPED,
-                   item["revision"], item["version"])
-        after = page["next"] and "&after=" + quote(decode(page, "next", "next_encoding"), safe="")
 
 
 def summary(rows):
@@ -439,21 +277,6 @@ def test_failed_target(_):
         check_restored(new, summary(rows_of_file(path)), 8000)
 
 
-def files_of(directory):
-    """Returns the hashes of all files except the lock, into which every user writes its process id."""
-    return {path: os.path.isfile(path) and hashlib.sha256(read(path)).digest()
-            for path in glob.glob(directory + "/**", recursive=True) if path != directory + "/lock"}
-
-
-def back_up_directory(node, code=0, text="Saved", suffix=".backup"):
-    """Returns the path of the backup."""
-    temporary, files = node.dir + ".tmp", files_of(node.dir)
-    os.makedirs(temporary, exist_ok=True)
-    expect(code, text, [], "backup", "--dir", node.dir, node.dir + suffix, env={**os.environ, "TMPDIR": temporary})
-    assert files_of(node.dir) == files and not os.listdir(temporary)
-    return node.dir + suffix
-
-
 def log_ends(node):
     groups = json.loads(expect(0, "groups", [], "-o", "json", "inspect", node.dir).stdout)["groups"]
     return {g["group"]: (g["last_term"], g["last"]) for g in groups}
@@ -543,13 +366,6 @@ def check_stuck_reader(node, group):
         assert backup.returncode == (1 if is_crash else -signal.SIGTERM) and (b"has crashed" in error) == is_crash, error
         assert glob.glob(path + "*") == [path] * is_crash and not os.listdir(node.dir + ".tmp")
     assert group in verify(path)["missing_groups"]
-
-
-def flush(node, group):
-    """Flushes a table by means of a snapshot."""
-    response = node.request("POST", "/v1/snapshots", json.dumps({"group": group}), {"Content-Type": "application/json"})
-    path = "/v1/snapshots/" + response.json()["id"]
-    assert node.request("GET", path + "/0").status == node.request("DELETE", path).status == 200
 
 
 def test_lost_shard(_):

@@ -11,8 +11,8 @@ import os
 import secrets
 import tempfile
 
-import package
-from backup_schedule import expect_alert, is_overdue
+from lib import package
+from lib.alerts import expect_alert, is_overdue
 from lib.cluster import wait_for
 from lib.engine import Network, docker
 from lib.needs import need_programs

@@ -13,7 +13,7 @@ import tempfile
 
 from pathlib import Path
 
-import alerts
+from lib.alerts import expect_alert, is_overdue
 from lib.cluster import BUILD, ROOT, Cluster, run_trilith, wait_for
 from lib.needs import need_programs
 
@@ -34,19 +34,6 @@ FAILURES = (
     ("differs from the data that was sent", ("dd", "of=*", "tr a b | real")),
     ("renaming or recording", ("mv", "*", "false")),
 )
-
-
-def expect_alert(metrics, is_firing):
-    """Evaluates the alert rules on a node's metrics about backups."""
-    names = {name for name in metrics if name.startswith("trilith_backup_")}
-    series = {f'{name}{{job="trilith"}}': metrics[name] for name in names}
-    case = alerts.case("backups", series, {}, ["TrilithBackupOverdue"] if is_firing else [], names)
-    with tempfile.TemporaryDirectory() as directory:
-        alerts.test_rules("promtool", directory, alerts.RULES, [case])
-
-
-def is_overdue(metrics):
-    return metrics["trilith_backup_age_seconds"] > 2 * metrics["trilith_backup_interval_seconds"]
 
 
 def finish(process, code=0, message=""):

@@ -12,11 +12,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
-from backup import (CHUNK, Proxy, back_up_directory, expect, flip, flush, kill_all, new_cluster, read,
-                    rows_of_file, rows_of_node, verify)
+from lib.backups import (CHUNK, LOG, TABLE, Proxy, back_up_directory, change, expect, flip, flip_items, flip_value, flush, items_of,
+                         kill_all, new_cluster, read, rows_of_file, rows_of_node, trim_log, verify)
 from lib.cluster import Cluster, program, wait_for
 from lib.load import Caller
-from salvage import LOG, TABLE, change, flip_items, flip_value, items_of, trim_log
 
 ACCOUNTS, ITEMS, BACKUPS = 100, 8, 2
 JSON = {"Content-Type": "application/json"}

@@ -5,7 +5,7 @@ must come from the member that it names, whether or not the members' own address
 import json
 import os
 
-import command_line
+from lib import command_line
 from lib.balancer import Balancer
 from lib.cluster import Cluster, Node, free_ports, run_trilith, wait_for
 

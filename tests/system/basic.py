@@ -17,8 +17,8 @@ import time
 from urllib.parse import quote
 
 from lib.cluster import Cluster, Fake, free_ports, program, run_trilith, wait_for
+from lib.limits import at_most
 from lib.needs import skip
-from limits import at_most
 
 omitted = []                              # This has the reason for each part that could not be run.
 

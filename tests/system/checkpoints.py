@@ -9,7 +9,7 @@ import time
 from urllib.parse import quote
 
 from lib.cluster import Cluster, run_trilith
-from watches import MIB, Watch, write
+from lib.watches import MIB, Watch, write
 
 
 def get(node, path):

@@ -20,7 +20,7 @@ import subprocess
 import time
 
 from lib.cluster import Cluster, cpu_us, program
-from limits import at_least, at_most
+from lib.limits import at_least, at_most
 
 WRITES = 600
 KEYS = 2000                      # of the load

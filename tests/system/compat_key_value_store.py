@@ -10,77 +10,15 @@ The nodes are started with only the environment variables of that API.
 - A node is added while it starts: when the response arrives, every node has it in its view. It is deleted again.
 """
 
-import http.client
-import json
-import os
 import shutil
-import subprocess
 import time
 
-import compat_kvs
-from lib.cluster import Cluster, Node, wait_for
+from lib.cluster import wait_for
+from lib.limits import at_most
 from lib.namespaces import Network, enter
-from limits import at_most
+from lib.older_apis import DIALECTS, Member, Store, await_view, have_leader
 
-PORT = 8085
 KEYS = 30
-STRICT = {"TRILITH_TENTATIVE_WRITES": "no"}
-# The responses are the same with tentative writes, which are the default, and without them.
-DIALECTS = {
-    "array": {},
-    "string": {"TRILITH_LIST_FORMAT": "string", **STRICT},
-}
-
-
-class Store(Cluster):
-    """Nodes that are started as their users do: in a directory of their own, by variables alone."""
-
-    def __init__(self, network, address_variable="SOCKET_ADDRESS", variables=None, count=3, start=True):
-        self.network, self.address_variable = network, address_variable
-        super().__init__(count, env=variables, start=start)
-
-    def make_nodes(self, count):
-        return [self.make_node(i) for i in range(count)]
-
-    def make_node(self, i):
-        return Member(self, i)
-
-
-class Member(Node):
-    has_view = True
-
-    def __init__(self, cluster, i):
-        super().__init__(cluster, PORT, cluster.network.hosts[i])
-        self.i = i
-
-    def start(self):
-        assert not self.running
-        os.makedirs(self.dir, exist_ok=True)
-        variables = {self.cluster.address_variable: self.address, **self.cluster.env}
-        if self.has_view:
-            variables["VIEW"] = self.cluster.view
-        command = ["setpriv", "--pdeathsig", "KILL", *self.cluster.network.inside(self.i),
-                   os.path.abspath(self.program)]
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command, cwd=self.dir, stderr=log, stdin=subprocess.DEVNULL,
-                                            env={**os.environ, **variables})
-        return self
-
-    def ask(self, method, path, body=None, timeout=10):
-        """The status and the document of the answer; nothing from a node that does not answer."""
-        try:
-            answer = self.request(method, path, body=None if body is None else json.dumps(body), timeout=timeout)
-        except (OSError, http.client.HTTPException):
-            return None, {}
-        return answer.status, answer.json()
-
-    def view(self):
-        return self.ask("GET", "/key-value-store-view")[1].get("view")
-
-
-class FormMember(Member, compat_kvs.Member):
-    """Is asked with forms; a request is repeated while a tablet has no leader."""
-    ask = compat_kvs.Member.ask
 
 
 class Client:
@@ -107,21 +45,6 @@ class Client:
         return True
 
 
-def await_view(store, asked, members, timeout=30):
-    """Until each of the nodes that are asked has exactly these in its view, in the order of VIEW."""
-    wanted = ",".join(n.address for n in store.nodes if n in members)
-    seen = []
-
-    def is_seen():
-        seen[:] = [node.view() for node in asked]
-        return set(seen) == {wanted}
-
-    try:
-        wait_for(is_seen, timeout, "the view")
-    except AssertionError as error:
-        raise AssertionError(f"{error}: wanted {wanted}, seen {seen}") from None
-
-
 def replace_disk(store, client):
     gone = store.nodes[1]           # its place in the view is not the last one
     rest = [n for n in store.nodes if n is not gone]
@@ -139,12 +62,6 @@ def replace_disk(store, client):
     wait_for(lambda: client.sees_all(gone), 30, "all keys", gone)
     store.wait_members(store.nodes)
     at_most("a node with an empty disk: until it votes again", time.monotonic() - began, 15, " s")
-
-
-def have_leader(nodes):
-    """Whether they name one leader, which is among them."""
-    names = {n.status()["leader"] for n in nodes}
-    return len(names) == 1 and names <= {n.address for n in nodes}
 
 
 def cut_off(store, client, away):

@@ -7,54 +7,14 @@
   all keys, and is removed again. Without a quorum and without tentative writes, requests get 503.
 """
 
-import os
-import subprocess
 import time
-import uuid
-from urllib.parse import urlencode
 
-from lib.cluster import Cluster, Node, free_ports, wait_for
-from limits import at_most
+from lib.cluster import Cluster, free_ports, wait_for
+from lib.limits import at_most
+from lib.older_apis import K, SUCCESS, UNAVAILABLE, KvsMember, waits
 
-K = 3
 KEYS = 30
-ELECTIONS_MAX = 10               # on a busy machine, in a row
 VALUE_BYTES_MAX = 1536 * 1024
-SUCCESS = {"msg": "success"}
-UNAVAILABLE = (503, {"msg": "error", "error": "key value store is not available"})
-
-
-class Member(Node):
-    """Started by variables alone, in the directory where its data are to be."""
-
-    has_view = True
-
-    def start(self, env=None):
-        assert not self.running
-        os.makedirs(self.dir, exist_ok=True)
-        variables = {"ip_port": self.address, "K": str(K), **self.cluster.env, **(env or {})}
-        if self.has_view:
-            variables["VIEW"] = self.cluster.view
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen([os.path.abspath(self.program)], cwd=self.dir, stderr=log,
-                                            stdin=subprocess.DEVNULL, env={**os.environ, **variables})
-        return self
-
-    def ask_once(self, method, path, headers=None, **fields):
-        """The status and the document of the answer. GET and DELETE have their fields in the URL, PUT in the body."""
-        form = urlencode(fields)
-        answer = (self.request(method, path, body=form, headers=headers, timeout=90) if method == "PUT"
-                  else self.request(method, f"{path}?{form}", headers=headers, timeout=90))
-        return answer.status, answer.json()
-
-    def ask(self, method, path, **fields):
-        """Asks again while there is no leader, as may happen on a busy machine; a write has its effect once."""
-        headers = {"Idempotency-Key": uuid.uuid4().hex}
-        for _ in range(ELECTIONS_MAX):
-            answer = self.ask_once(method, path, headers, **fields)
-            if answer != UNAVAILABLE:
-                break
-        return answer
 
 
 class Store(Cluster):
@@ -64,11 +24,11 @@ class Store(Cluster):
         super().__init__(count, env={"TRILITH_REQUEST_TIMEOUT": "30s", "TRILITH_TENTATIVE_WRITES": "no"})
 
     def make_nodes(self, count):
-        return [Member(self, port) for port in free_ports(count)]
+        return [KvsMember(self, port) for port in free_ports(count)]
 
     def add_waiting(self):
         """A further node, without a view; not started."""
-        node = Member(self, free_ports(1)[0])
+        node = KvsMember(self, free_ports(1)[0])
         node.has_view = False
         self.nodes.append(node)
         return node
@@ -137,14 +97,6 @@ def use_large_values(store):
               f"get {(time.monotonic() - middle) * 1000:.0f} ms")
         assert a.ask("PUT", "/kvs", key="large", value=value + "v") == (400, error("value too long"))
     assert b.ask("DELETE", "/kvs", key="large") == (200, SUCCESS)
-
-
-def waits(node):
-    try:
-        answer = node.request("GET", "/readyz")
-    except OSError:
-        return False
-    return answer.status == 503 and b"waiting to be added" in answer.body
 
 
 def add_and_remove(store):

@@ -9,7 +9,7 @@ import random
 import time
 
 from lib.cluster import Cluster, wait_for
-from linear import Load
+from lib.linear import Load
 
 
 def victims(cluster, chooser):

@@ -27,7 +27,7 @@ from concurrent.futures import ThreadPoolExecutor
 from lib import disk
 from lib.cluster import Cluster, program, wait_for
 from lib.load import Load
-from shards import TABLET_REPLICAS, TABLETS, replicas
+from lib.shards import TABLETS, TABLET_REPLICAS, replicas
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "src")
 TRANSFER = {"Content-Type": "application/json"}

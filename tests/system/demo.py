@@ -15,7 +15,7 @@ import tempfile
 
 from lib.cluster import base_directory, program, wait_for
 from lib.namespaces import enter, run
-from shell import Terminal
+from lib.terminal import Terminal
 
 NODES = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083"
 

@@ -14,10 +14,10 @@ import subprocess
 import yaml
 
 from lib.cluster import ROOT, Cluster, program, wait_for
+from lib.kubernetes import ZONE, environment_of
 from lib.needs import need_programs
 
 TIMEOUT = 60
-ZONE = "topology.kubernetes.io/zone"
 # The package's file leaves out the options that cannot be in a file, and those for tests.
 NOT_IN_FILE = {"config", "check-config", "help", "usage", "version", "allow-any-fs", "enable-fault-injection"}
 
@@ -37,16 +37,6 @@ def run(*command, **options):
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=TIMEOUT, **options)
     assert done.returncode == 0, (command, done.stdout)
     return done.stdout
-
-
-def environment_of(container, pod, namespace, labels):
-    """Returns the variables as the kubelet sets them: $(NAME) stands for an earlier variable, and a missing label is empty."""
-    fields = {"metadata.name": pod, "metadata.namespace": namespace, f"metadata.labels['{ZONE}']": labels.get(ZONE, "")}
-    variables = {}
-    for entry in container["env"]:
-        variables[entry["name"]] = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in entry \
-            else re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], entry.get("value", ""))
-    return variables
 
 
 def has_message(manager):

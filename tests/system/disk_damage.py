@@ -28,9 +28,9 @@ import time
 
 from lib import disk
 from lib.cluster import Cluster, run_trilith, wait_for
+from lib.damage import NO_RESPONSE, await_equal, check_rows, put_all, read_tree, span_of, status_of, table_dirs, trilith
 from lib.lmdb_pages import PAGE_BYTES
 from lib.load import Client, Load
-from repair import NO_RESPONSE, await_equal, check_rows, put_all, read_tree, span_of, status_of, table_dirs, trilith
 
 META_MAGIC_AT = 16
 

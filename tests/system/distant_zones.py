@@ -21,13 +21,14 @@ import time
 
 from collections import deque
 
+from lib.bench import bench_puts
 from lib.cluster import Cluster, Node
+from lib.limits import at_most
 from lib.namespaces import Network, enter, run
 from lib.needs import skip
-from limits import at_most
-from scale import ZONES, bench_puts, check_spread, count_elections, light_load, wait_leaders, zone_of
-from transactions import increments, keys_on_two_nodes
-from upgrade import terms_of
+from lib.old_version import terms_of
+from lib.scale import ZONES, check_spread, count_elections, light_load, wait_leaders, zone_of
+from lib.transactions import increments, keys_on_two_nodes
 
 TUN = "/dev/net/tun"
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454ca, 0x0001, 0x1000      # from linux/if_tun.h

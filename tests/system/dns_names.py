@@ -26,8 +26,8 @@ import time
 import types
 
 from lib.cluster import Cluster, run_trilith, wait_for
+from lib.limits import at_most
 from lib.namespaces import enter, run
-from limits import at_most
 
 DOMAIN = "trilith.test"
 SERVERS = ("127.0.0.10", "127.0.0.11")

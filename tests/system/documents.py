@@ -27,7 +27,7 @@ import subprocess
 import sys
 import tempfile
 
-import experiments
+from lib import transcripts
 from lib.cluster import ROOT, base_directory, wait_for
 from lib.namespaces import enter, run
 
@@ -228,14 +228,14 @@ def without_last_entries(lines):
 
 
 def comparison_for(command):
-    return without_last_entries if EXACT.search(command) else experiments.shape
+    return without_last_entries if EXACT.search(command) else transcripts.shape
 
 
 def check_block(setting, body, wanted):
     command = f"set -e; {SUDO}; export TRILITH_ENDPOINTS=127.0.0.1:{setting.block_port}\n{body}"
     setting.block_port = None
     if wanted:
-        return experiments.check(command, wanted.splitlines(), normal=comparison_for(body))
+        return transcripts.check(command, wanted.splitlines(), normal=comparison_for(body))
     return check_fence(command, None)
 
 
@@ -247,11 +247,11 @@ def check_page(page):
     pieces = FENCE.split(text)          # text, then the three groups of a fence, and so on
     with Setting() as setting:
         for between, kind, body, answer in itertools.zip_longest(*(pieces[i::4] for i in range(4))):
-            for part in experiments.parse(between):
+            for part in transcripts.parse(between):
                 if isinstance(part, str):
                     read_line(setting, page, part)
                 elif can_run(setting, page, part[0]):
-                    results.append(experiments.check(*part, normal=comparison_for(part[0])))
+                    results.append(transcripts.check(*part, normal=comparison_for(part[0])))
             if kind == "sh" and setting.block_port:
                 results.append(check_block(setting, body, answer))
             if kind == "" and can_run(setting, page, body):
@@ -268,9 +268,9 @@ def main():
     run("ip", "link", "set", "lo", "up")
     for i in range(1, 10):
         run("ip", "address", "add", f"10.0.0.{i}/32", "dev", "lo")
-    os.environ["PATH"] = f"{experiments.BUILD}:{os.environ['PATH']}"
+    os.environ["PATH"] = f"{transcripts.BUILD}:{os.environ['PATH']}"
     pages = ["README.md", *sorted(glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))]
-    pages.remove(os.path.relpath(experiments.PAGE, ROOT))
+    pages.remove(os.path.relpath(transcripts.PAGE, ROOT))
     results = []
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         run("mount", "--bind", directory, DATA)

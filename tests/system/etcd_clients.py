@@ -7,92 +7,18 @@ etcd_clients.py [CASE...]
 
 import base64
 import importlib.util
-import json
-import os
-import queue
 import re
 import signal
 import subprocess
 import sys
-import tempfile
-import threading
 
-from http2 import DATA, END_STREAM, frame
 from lib.cluster import Cluster, wait_for
 from lib.etcd_api import (CALLS, DENIED, INVALID, NOT_EXECUTED, PRECONDITION, UNAUTHENTICATED, UNAVAILABLE, UNIMPLEMENTED, Gateway,
                           Grpc, expect_error, message_of, prefix)
+from lib.etcdctl import ENVIRONMENT, Etcdctl
+from lib.http2 import DATA, END_STREAM, frame
 from lib.needs import need_programs, skip
 from lib.secured import PATIENCE, TIMEOUT, Certificate, add_token, ask, run, stop
-
-ENVIRONMENT = {name: value for name, value in os.environ.items()
-               if not name.upper().endswith("_PROXY") and not name.startswith("ETCDCTL_")}
-
-
-def without_retries(text):
-    return "\n".join(line for line in text.splitlines() if "retrying of unary invoker" not in line)[-1000:]
-
-
-class Etcdctl:
-    def __init__(self, nodes, *options):
-        cluster = nodes[0].cluster
-        endpoints = ",".join(f"{'https' if cluster.tls else 'http'}://{node.address}" for node in nodes)
-        self.command = ["etcdctl", "--endpoints", endpoints, f"--dial-timeout={TIMEOUT}s", f"--command-timeout={TIMEOUT}s",
-                        *(["--cacert", cluster.keys.ca_file] if cluster.tls else []), *options]
-
-    def run(self, *words, text=""):
-        return subprocess.run([*self.command, *words], input=text, capture_output=True, text=True, env=ENVIRONMENT,
-                              timeout=3 * TIMEOUT)
-
-    def __call__(self, *words, text=""):
-        """Returns the words of the output."""
-        done = self.run(*words, text=text)
-        assert done.returncode == 0, (words, without_retries(done.stderr))
-        return done.stdout.split()
-
-    def json(self, *words):
-        return json.loads(" ".join(self("-w", "json", *words)))
-
-    def fails(self, error, *words, text=""):
-        done = self.run(*words, text=text)
-        assert done.returncode != 0 and error in done.stderr, (words, done.stdout, without_retries(done.stderr))
-
-    def revision(self):
-        return self.json("get", "any")["header"]["revision"]
-
-    def start(self, *words):
-        return Running([*self.command, *words])
-
-
-class Running:
-    """A command that goes on, and the lines of its output."""
-
-    def __init__(self, command):
-        self.errors, self.lines = tempfile.TemporaryFile("w+"), queue.Queue()
-        self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=self.errors, text=True,
-                                        env=ENVIRONMENT)
-        threading.Thread(target=self.read, daemon=True).start()
-
-    def read(self):
-        for line in self.process.stdout:
-            self.lines.put(line.strip())
-        self.lines.put(None)
-
-    def take(self, count=1):
-        lines = []
-        while len(lines) < count:
-            lines.append(self.lines.get(timeout=TIMEOUT))
-            if lines[-1] is None:
-                self.errors.seek(0)
-                raise AssertionError(f"{self.process.args} has ended after {lines}: {without_retries(self.errors.read())}")
-        return lines
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-        self.errors.close()
 
 
 # ---- the commands of etcdctl ----

@@ -15,7 +15,7 @@ import random
 import re
 
 from lib.cluster import Cluster
-from lib.etcd_api import ENUMS, PRECONDITION, Gateway, Grpc, error_of
+from lib.etcd_api import ENUMS, EtcdGateway, Gateway, Grpc
 from lib.etcd_server import running_etcd
 from lib.needs import need_programs
 from lib.secured import stop
@@ -123,17 +123,6 @@ class Generator(random.Random):
 
 
 # ---- differences ----
-
-class EtcdGateway(Gateway):
-    """Trilith's gateway follows Debian 12's etcd. In Debian 13's, an error has no field `error`, and a failed precondition has
-    the status 400."""
-
-    def error_in(self, document):
-        if "error" in document:
-            return super().error_in(document)
-        if (document["code"], self.status) == (PRECONDITION, 400):
-            self.status = 412
-        return error_of(document["code"], document["message"])
 
 
 def branches_of(txn):

@@ -16,11 +16,12 @@ import socket
 import threading
 import time
 
-from http2 import (CANCEL, CLIENT_MEMORY, DATA, END_STREAM, HELD, LARGEST, RST_STREAM, VALUE, check_growth, fields_of, finish,
-                   frame, single, u32)
 from lib.cluster import Cluster, wait_for
 from lib.etcd_api import (CALLS, EXHAUSTED, INVALID, NOT_EXECUTED, OUT_OF_RANGE, STREAMS, UNAVAILABLE, UNIMPLEMENTED, Gateway, Grpc,
-                          GrpcStream, delimited, error_of, expect_error, framed, message_of, prefix, to_json, varint)
+                          GrpcStream, delimited, error_of, expect_error, framed, message_of, nested_protobuf, prefix, put_all, to_json,
+                          varint)
+from lib.http2 import (CANCEL, CLIENT_MEMORY, DATA, END_STREAM, HELD, LARGEST, RST_STREAM, VALUE, check_growth, fields_of, finish, frame,
+                       single, u32)
 from lib.secured import MIB, connect, expect, head, read_answer, run, stop
 
 REQUEST_BYTES = 1536 * 1024
@@ -45,21 +46,7 @@ def end(node):
     finish(node)
 
 
-def put_all(client, keys, value=b""):
-    keys, step = list(keys), min(128, MIB // (len(value) + 1))
-    for at in range(0, len(keys), step):
-        client.must("txn", success=[{"request_put": {"key": key, "value": value}} for key in keys[at:at + step]])
-
-
 # ---- bad input ----
-
-def nested_protobuf(depth):
-    """Returns transactions within each other. They are built from the inside, as a list of their heads."""
-    heads, size = [], 0
-    for number in (4, 2) * depth:
-        heads.append(varint(number << 3 | 2) + varint(size))
-        size += len(heads[-1])
-    return b"".join(reversed(heads))
 
 
 def check_limits(client):

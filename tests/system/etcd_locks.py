@@ -10,17 +10,17 @@ etcd_locks.py [CASE...]
 import importlib.util
 import signal
 
-from etcd_clients import Etcdctl
 from lib.cluster import Cluster, wait_for
 from lib.etcd_api import (DENIED, INVALID, NOT_FOUND, UNAUTHENTICATED, UNAVAILABLE, Gateway, Grpc, error_of, expect_error,
                           message_of, prefix, to_json)
+from lib.etcd_grpcio import Grpcio
 from lib.etcd_server import running_etcd
+from lib.etcdctl import Etcdctl
 from lib.needs import need_programs, skip
 from lib.secured import PATIENCE, add_token, run, stop
 
 if importlib.util.find_spec("grpc") is None:
     skip("python3-grpcio is not installed")
-from lib.etcd_grpcio import Grpcio
 
 UNKNOWN = 2
 

@@ -13,18 +13,18 @@ import shutil
 import subprocess
 import time
 
-from http2 import Client, fields_of
 from lib import npm
 from lib.cluster import ROOT, Cluster, wait_for
 from lib.etcd_api import (DENIED, INVALID, NOT_FOUND, UNAUTHENTICATED, UNAVAILABLE, UNIMPLEMENTED, Gateway, Grpc, error_of,
                           expect_error, message_of, prefix, to_json)
+from lib.etcd_grpcio import Grpcio
 from lib.etcd_server import is_healthy, running_etcd
+from lib.http2 import Client, fields_of
 from lib.needs import need_programs, skip
 from lib.secured import MIB, PATIENCE, TIMEOUT, add_token, ask, run, stop, wait_live, wait_logged
 
 if importlib.util.find_spec("grpc") is None:
     skip("python3-grpcio is not installed")
-from lib.etcd_grpcio import Grpcio
 
 ETCD3_VERSION = "1.1.2"
 END = error_of(0, "")

@@ -9,10 +9,8 @@ comparisons and nested transactions with etcd's.
 import concurrent.futures
 import threading
 
-from etcd_differential import EtcdGateway
-from etcd_hostile import nested_protobuf, put_all
 from lib.cluster import Cluster, wait_for
-from lib.etcd_api import INVALID, UNAVAILABLE, Gateway, Grpc, expect_error, framed, prefix
+from lib.etcd_api import INVALID, UNAVAILABLE, EtcdGateway, Gateway, Grpc, expect_error, framed, nested_protobuf, prefix, put_all
 from lib.etcd_server import running_etcd
 from lib.needs import need_programs
 from lib.secured import MIB, run, stop

@@ -11,7 +11,6 @@ import argparse
 import ctypes
 import json
 import os
-import pty
 import re
 import subprocess
 import sys
@@ -19,32 +18,11 @@ import tempfile
 import time
 
 from lib.cluster import ROOT, names_dashboard
+from lib.transcripts import BUILD, INDENT, PAGE, PATIENCE_S, difference, parse, run, shape
 
-BUILD = os.path.abspath(os.environ.get("builddir", os.path.join(ROOT, "build")))
-PAGE = os.path.join(ROOT, "docs", "experiments.md")
-INDENT = "    "
-PATIENCE_S = 30
 PR_SET_CHILD_SUBREAPER = 36
-CODES = re.compile(r"\x1b\[[0-9;]*[mK]")       # colours, and the end of a line deleted
-CHANGES = re.compile(r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
-                     "|leader transfer|members (add|remove)|import|backup |restore|sleep")
 SHOWS_STATE = re.compile(r"trilith status|/admin/status|/v1/log|/v1/cluster")
 NODES = [f"node{i}:8080" for i in range(1, 6)]
-
-
-def parse(text):
-    """The page as a list: lines of text, and [command, answer lines]."""
-    parts, command = [], None
-    for line in text.splitlines():
-        if line.startswith(INDENT + "$ "):
-            command = [line[len(INDENT) + 2:], []]
-            parts.append(command)
-        elif command is not None and line.startswith(INDENT):
-            command[1].append(line[len(INDENT):])
-        else:
-            command = None
-            parts.append(line)
-    return parts
 
 
 def unparse(parts):
@@ -52,62 +30,6 @@ def unparse(parts):
     for part in parts:
         lines += [part] if isinstance(part, str) else [INDENT + "$ " + part[0], *(INDENT + a for a in part[1])]
     return "\n".join(lines) + "\n"
-
-
-def run(command):
-    """The lines that are on a terminal in the end."""
-    terminal, inside = pty.openpty()            # programs print what a person would see
-    process = subprocess.Popen(["bash", "-c", command], env={**os.environ, "TRILITH_BUILD": BUILD},
-                               stdin=subprocess.DEVNULL, stdout=inside, stderr=inside)
-    os.close(inside)
-    answer = b""
-    try:
-        while part := os.read(terminal, 4096):
-            answer += part
-    except OSError:                             # the last process has closed it
-        pass
-    os.close(terminal)
-    process.wait()
-    # Each terminal on the way puts a \r before a line's end. Any other one begins the line anew, as a progress bar does.
-    lines = CODES.sub("", answer.decode()).removesuffix("\n").split("\n") if answer else []
-    return [line.rstrip("\r").rsplit("\r", 1)[-1].rstrip() for line in lines]
-
-
-VARYING = (
-    (r"node\d", "NODE"),
-    (r"@[0-9a-f]{16}", "@CLUSTER"),
-    (r"\d+\.\d+\.\d+~dev\S*", "0.1.0"),
-    (r"leads(, previously NODE:8080| already)", "leads"),
-    # The code depends on whether the node has noticed yet that its peers are gone. The outcome does not.
-    (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
-    (r"\d+(\.\d+)?", "N"),
-    (r"[ \t]+", " "),
-)
-
-
-def shape(lines):
-    """Returns the part of an output that must be the same in every run."""
-    text = "\n".join(lines)
-    for pattern, word in VARYING:
-        text = re.sub(pattern, word, text)
-    return sorted(text.split("\n"))
-
-
-def difference(command, wanted, found):
-    return "\n".join([f"$ {command}", "--- the page has", *wanted, "--- found", *found])
-
-
-def check(command, wanted, normal=shape):
-    """Checks a command of another page, for documents.py. A command that changes nothing is repeated until it matches."""
-    deadline = time.monotonic() + PATIENCE_S
-    while True:
-        found = run(command)
-        if normal(found) == normal(wanted):
-            return True
-        if CHANGES.search(command) or time.monotonic() > deadline:
-            print(difference(command, wanted, found))
-            return False
-        time.sleep(0.2)
 
 
 # ---- readers ----

@@ -22,7 +22,7 @@ import threading
 import time
 from urllib.parse import parse_qs, quote, urlsplit
 
-import shards
+from lib import shards
 from lib.cluster import Cluster, Fake, free_ports, program, run_on_terminal, run_trilith, wait_for
 
 ROWS = 6000

@@ -11,7 +11,7 @@ import subprocess
 import time
 
 from lib.cluster import Cluster, program, wait_for
-from limits import at_most
+from lib.limits import at_most
 
 
 def write_until_accepted(nodes, key, value, limit=10):

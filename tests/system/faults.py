@@ -8,17 +8,13 @@ faults.py [PART...]
 import argparse
 import json
 import os
-import pty
 import re
-import select
 import signal
-import subprocess
 import time
 
 from lib.cluster import Cluster, run_trilith, wait_for
-from limits import at_most
-
-ENABLED = ["--enable-fault-injection"]
+from lib.limits import at_most
+from lib.terminal import ENABLED, NodeTerminal
 
 
 def fault(node, *words, code=0):
@@ -148,40 +144,11 @@ def process(cluster):
     print("faults: a leader that paused and one that died were replaced")
 
 
-class Terminal:
-    """A node whose standard input and output are a terminal."""
-
-    def __init__(self, node):
-        self.node, self.text = node, ""
-        self.fd, child = pty.openpty()
-        command = [node.program, "--address", node.address, "--view", node.cluster.view, "--data-dir", node.dir, *ENABLED]
-        with open(node.log, "ab") as log:
-            node.process = subprocess.Popen(command, stdin=child, stdout=child, stderr=log, start_new_session=True,
-                                            env={**os.environ, **node.cluster.env})
-        os.close(child)
-
-    def type(self, line, expected):
-        """Types the line, waits until the output after it matches, and returns the output."""
-        self.text = ""
-        os.write(self.fd, f"{line}\n".encode())
-
-        def found():
-            if select.select([self.fd], [], [], 0)[0]:
-                self.text += os.read(self.fd, 65536).decode()
-            return re.search(expected, self.text)
-
-        try:
-            wait_for(found, 20, expected, self.node)
-        except AssertionError as error:
-            raise AssertionError(f"{error}: {self.text!r}") from None
-        return self.text
-
-
 def terminal(cluster):
     """The same commands on the server's own terminal; its end leaves the server running."""
     node, other = cluster.nodes[:2]
     node.kill(signal.SIGTERM)
-    typed = Terminal(node)
+    typed = NodeTerminal(node)
     cluster.wait_ready()
     typed.type(f"failLink {other.port}", f"Broke the link to {other.port}\r\n")
     typed.type(f"failLink {other.port}", f"The link to {other.port} is already broken\r\n")
@@ -197,7 +164,7 @@ def terminal(cluster):
     os.close(typed.fd)
     assert node.request("GET", "/livez").status == 200
     assert node.kill(signal.SIGTERM) == 0
-    typed = Terminal(node)
+    typed = NodeTerminal(node)
     cluster.wait_ready()
     os.write(typed.fd, b"failProcess\n")
     assert node.wait() == -signal.SIGKILL

@@ -14,8 +14,8 @@ import threading
 import time
 
 from lib.cluster import Cluster, program, run_trilith, wait_for
+from lib.limits import at_least, at_most
 from lib.shim import Shim
-from limits import at_least, at_most
 
 INTERVAL = 0.005      # of the open-loop writer
 WORKERS = 24

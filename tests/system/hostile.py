@@ -43,15 +43,14 @@ import sys
 import threading
 import time
 
-from http2 import (CANCEL, CONTINUATION, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS, INITIAL_WINDOW_SIZE, PING, PREFACE, RST_STREAM,
-                   SETTINGS, frame, u32)
 from lib.cluster import Cluster, program, wait_for
 from lib.etcd_api import Grpc
+from lib.http2 import (CANCEL, CONTINUATION, END_HEADERS, END_STREAM, FRAME_BYTES, HEADERS, INITIAL_WINDOW_SIZE, PING, PREFACE, RST_STREAM,
+                       SETTINGS, frame, u32)
+from lib.limits import at_least, at_most, quantile, turns
+from lib.linear import Load
 from lib.load import Caller
 from lib.secured import TIMEOUT, ask, elections_of, expect, head, stop as stop_nodes
-from limits import at_least, at_most
-from linear import Load
-from loop_latency import quantile, turns
 
 MIB = 1 << 20
 CLIENT_MEMORY = 32 * MIB         # of each node: the attacks are several times as large

@@ -10,7 +10,6 @@ assigned to a node. --compare tests nothing, and prints figures of an API server
 
 import argparse
 import concurrent.futures
-import http.client
 import itertools
 import json
 import os
@@ -18,101 +17,24 @@ import re
 import statistics
 import subprocess
 import sys
-import threading
 import time
 
 from urllib.parse import quote
 
-from lib.cluster import ROOT, Answer, Cluster, cpu_us, free_ports, run_trilith, trusting, wait_for
+from lib.cluster import ROOT, Cluster, cpu_us, run_trilith, wait_for
+from lib.kubernetes import CONTROLLERS, CORE, TOKEN, ControlPlane, paced
 from lib.needs import need_programs
-from lib.programs import Programs, restart_in_turn
-from lib.secured import TIMEOUT, Certificate, add_token, bearer, expect, openssl, replace, wait_live
+from lib.programs import restart_in_turn
+from lib.secured import TIMEOUT, Certificate, add_token, bearer, expect, wait_live
 
 sys.path.insert(0, os.path.join(ROOT, "bench"))
 import compare  # noqa: E402
 
-TOKEN = "administrator"
-CORE = "/api/v1/namespaces/default"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
-CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 EVENT_TTL_S = 10
 # With these options the API server uses more of the store. Lists and watches of secrets bypass its cache.
 DEMANDING = ("--watch-cache-sizes=secrets#0", "--etcd-compaction-interval=30s", f"--event-ttl={EVENT_TTL_S}s")
 KINDS = ("configmaps", "secrets")
-BROKEN = (OSError, http.client.HTTPException)
-
-
-class ControlPlane(Programs):
-    def __init__(self, directory):
-        super().__init__(directory)
-        self.port, self.local = free_ports(1)[0], threading.local()
-        self.ca = Certificate(directory, "kubernetes-ca")
-        self.tls = trusting(self.ca.file)
-
-    def start_api_server(self, urls, *options):
-        serving = Certificate(self.dir, "serving", self.ca)
-        openssl("genrsa", "-out", os.path.join(self.dir, "accounts.key"), "2048")
-        replace(os.path.join(self.dir, "tokens.csv"), f"{TOKEN},admin,1,system:masters")
-        # The advertised address must not be one of loopback. It is only stored, and nothing connects to it.
-        self.start("kube-apiserver", [
-            "kube-apiserver", f"--etcd-servers={','.join(urls)}", "--bind-address=127.0.0.1", f"--secure-port={self.port}",
-            "--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24", f"--tls-cert-file={serving.file}",
-            f"--tls-private-key-file={serving.key_file}", "--token-auth-file=tokens.csv", "--authorization-mode=RBAC",
-            "--service-account-issuer=https://kubernetes.invalid", "--service-account-key-file=accounts.key",
-            "--service-account-signing-key-file=accounts.key", *options])
-        self.wait_status("/readyz", 200)
-        self.wait_status(CORE, 200)
-
-    def start_controllers(self):
-        server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": self.ca.file}
-        replace(os.path.join(self.dir, "config"), json.dumps({
-            "apiVersion": "v1", "kind": "Config", "current-context": "test", "clusters": [{"name": "test", "cluster": server}],
-            "users": [{"name": "test", "user": {"token": TOKEN}}],
-            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}))
-        options = {"kube-controller-manager": [f"--flex-volume-plugin-dir={self.dir}/plugins"], "kube-scheduler": []}
-        for name in CONTROLLERS:
-            self.start(name, [name, "--kubeconfig=config", "--secure-port=0", *options[name]])
-
-    def connect(self):
-        return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=2 * TIMEOUT, context=self.tls)
-
-    def request(self, method, path, document=None):
-        """Each thread keeps a connection of its own."""
-        if not hasattr(self.local, "connection"):
-            self.local.connection = self.connect()
-        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        try:
-            self.local.connection.request(method, path, document and json.dumps(document), {**bearer(TOKEN), "Content-Type": kind})
-            response = self.local.connection.getresponse()
-            return Answer(response.status, response.headers, response.read())
-        except BROKEN:
-            self.local.connection.close()
-            raise
-
-    def get(self, path):
-        return expect(self.request("GET", path), 200).json()
-
-    def create(self, path, name, **fields):
-        return expect(self.request("POST", path, {"metadata": {"name": name}, **fields}), 201).json()
-
-    def wait_status(self, path, status):
-        def has_status():
-            try:
-                return self.request("GET", path).status == status
-            except BROKEN:
-                return False
-
-        self.wait_for(paced(has_status), TIMEOUT, f"{status} from {path}")
-
-    def metric(self, name, *labels):
-        """Returns the sum of the series that have all of these labels."""
-        series = re.findall(rf"^{name}{{(.*)}} (\S+)$", expect(self.request("GET", "/metrics"), 200).body.decode(), re.MULTILINE)
-        return sum(float(value) for found, value in series if all(label in found for label in labels))
-
-
-def paced(condition):
-    """The API server needs much processor time for a request, so it is asked at most five times a second."""
-    return lambda: condition() or time.sleep(0.2)
 
 
 def versions(items):

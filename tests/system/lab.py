@@ -16,8 +16,8 @@ import types
 
 from lib import cluster
 from lib.cluster import ROOT, Cluster, Node, wait_for
+from lib.limits import at_most
 from lib.needs import need_root, skip, succeeds
-from limits import at_most
 
 NAMES = [f"node{i}" for i in range(1, 6)]
 

@@ -12,7 +12,7 @@ import subprocess
 import time
 
 from lib.cluster import Cluster, program
-from limits import at_most
+from lib.limits import at_most
 
 
 def main():

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Checks the limits that depend on the machine: times, rates and elections under load.
 
-A system test asserts what must hold on any machine. It passes its measurements to at_most() and at_least(), which
-print a figure that is beyond its limit but do not fail the test. `make check-timing` runs this file on a quiet machine:
-it runs the tests of MEASURING one after the other, collects their figures, and prints a table with a verdict for each.
+A system test asserts what must hold on any machine. It passes its measurements to at_most() and at_least() of
+lib/limits.py, which print a figure that is beyond its limit but do not fail the test. `make check-timing` runs this file on a quiet
+machine: it runs the tests of MEASURING one after the other, collects their figures, and prints a table with a verdict for each.
 
 limits.py [--only TEST[,TEST...]]
 """
@@ -15,9 +15,8 @@ import subprocess
 import sys
 import time
 
+from lib.limits import FIGURES
 from lib.needs import SKIPPED
-
-FIGURES = "TRILITH_TEST_FIGURES"     # the file that collects the figures of a run, a JSON object a line
 
 # Each test and its arguments: long enough for a percentile to mean something.
 MEASURING = (
@@ -45,24 +44,6 @@ MEASURING = (
     ("distant_zones",),
     ("links", "--rates", "20,100", "--delays", "0,1"),
 )
-
-
-def report(name, value, limit, unit, is_within, relation):
-    if not is_within:
-        print(f"beyond the limit of a quiet machine: {name}: {value:.4g}{unit}, {relation} {limit:g}{unit}",
-              flush=True)
-    if FIGURES in os.environ:
-        with open(os.environ[FIGURES], "a") as file:
-            print(json.dumps([name, value, f"{relation} {limit:g}{unit}", unit, is_within]), file=file)
-
-
-def at_most(name, value, limit, unit=""):
-    """Reports a figure; units begin with a space, " ms"."""
-    report(name, value, limit, unit, value <= limit, "at most")
-
-
-def at_least(name, value, limit, unit=""):
-    report(name, value, limit, unit, value >= limit, "at least")
 
 
 def measure(test, arguments, path):

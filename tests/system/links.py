@@ -32,8 +32,8 @@ import time
 
 from lib import cluster
 from lib.cluster import Cluster, Node, wait_for
+from lib.limits import at_most
 from lib.needs import need_root
-from limits import at_most
 
 MIB = 1024 * 1024
 MISSED_VALUES = 15

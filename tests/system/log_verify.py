@@ -15,7 +15,7 @@ import time
 import urllib.parse
 
 from lib.cluster import Cluster, Fake, program, wait_for
-from limits import at_most
+from lib.limits import at_most
 
 
 def trilith(*args):

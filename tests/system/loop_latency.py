@@ -22,12 +22,11 @@ import subprocess
 import time
 
 from lib.cluster import Cluster, program
-from limits import at_most
+from lib.limits import at_most, quantile, turns
 
 MB = 1000 * 1000
 CPU_MS_MAX = 5.12                # a bound of the histogram's buckets
 TXN_CPU_MS_MAX = 7.168           # higher, because one log entry is not divided among turns
-BUCKET = 'trilith_loop_turn_cpu_seconds_bucket{le="'
 
 
 class Connection:
@@ -130,19 +129,6 @@ def mixed(cluster, args):
     done = subprocess.run([program("trilith-bench"), "-t", targets, "-m", "mixed", "-s", str(args.seconds)],
                           capture_output=True, text=True, check=True)
     return {200: json.loads(done.stdout)["ok"]}
-
-
-def turns(node):
-    """The histogram: (upper bound in seconds, turns up to it)."""
-    metrics = node.metrics(timeout=60)      # After a flood, thousands of connections wait to be accepted before this one.
-    return sorted((float(name[len(BUCKET):-2]), count) for name, count in metrics.items()
-                  if name.startswith(BUCKET))
-
-
-def quantile(before, after, share):
-    """The upper bound of the bucket in which it lies."""
-    counts = [(bound, count - dict(before)[bound]) for bound, count in after]
-    return next(bound for bound, count in counts if count >= share * counts[-1][1])
 
 
 def terms(cluster):

@@ -18,7 +18,7 @@ import threading
 import time
 
 from lib.cluster import Cluster, program, run_trilith, wait_for
-from linear import Load
+from lib.linear import Load
 
 # The seconds between a client's operations in the parts that mostly wait for the replacement of a store.
 PAUSE = 0.02

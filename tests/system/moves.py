@@ -18,8 +18,8 @@ import re
 
 from lib import disk
 from lib.cluster import Cluster, run_trilith, wait_for
-from shards import replicas
-from space import MIB, Image
+from lib.disk import MIB, Image
+from lib.shards import replicas
 
 KEYS = 240
 VALUE = os.urandom(100_000)     # about 1 MB for each tablet

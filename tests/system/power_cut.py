@@ -4,7 +4,7 @@ acknowledged write may be lost, and a node must be able to start from whatever a
 
 The test runs a series of clusters, several at a time. Each loses power during its bootstrap and then under load,
 while followers catch up by snapshots and members are added and removed. Clients outside know what was
-acknowledged (lib/load.py, linear.py): puts, appends with Idempotency-Key, conditional puts, deletes, and
+acknowledged (lib/load.py, lib/linear.py): puts, appends with Idempotency-Key, conditional puts, deletes, and
 values of 1 MiB, which also make the tables be flushed and the log be deleted all the time.
 
 The clusters of every third worker have tablets, so that the cuts meet the shared tail of the log and its draining.
@@ -24,30 +24,22 @@ import json
 import os
 import random
 import signal
-import subprocess
 import sys
 import threading
 import time
-import traceback
 
-import linear
-from lib import disk
-from lib.cluster import BUILD, Cluster, program, wait_for
+from lib import disk, linear
+from lib.cluster import BUILD, program, wait_for
 from lib.load import Client
+from lib.power_cut import OPTIONS, Loss, PowerCluster, alone, end_all, fork, image_directory
+from lib.shards import replicas
 from lib.shim import Shim
-from shards import replicas
 
 LIFE_CUTS = 30                            # of one cluster, about
 LARGE_KEYS = 16
 LARGE_BYTES = 1 << 20
-ROOM_BYTES = 6 << 30                      # that the images of all workers may take
 # How often, and how many cuts one of it is.
 KINDS = {"one": (10, 1), "all": (4, 1), "two": (2, 1), "snapshot": (3, 2), "member": (2, 2)}
-OPTIONS = ("--log-retain", "4MiB")
-
-
-class Loss(AssertionError):
-    """What a power cut must never do."""
 
 
 # ---- clients ----
@@ -169,73 +161,6 @@ class Load(linear.Load):
 
 
 # ---- clusters on disks ----
-
-class PowerCluster(Cluster):
-    """Its nodes' directories are on disks of their own."""
-
-    def __init__(self, count, directory, options=OPTIONS, env=None):
-        os.environ["TRILITH_TEST_DIR"] = directory
-        self.disks, self.cuts = {}, 0
-        super().__init__(count, options, env, start=False)
-        for node in self.nodes:
-            self.give_disk(node)
-
-    def give_disk(self, node):
-        name = os.path.join(self.dir, f"{node.port}.disk")
-        self.disks[node] = disk.Disk(name + ".img", name)
-        node.dir = os.path.join(name, "data")
-        node.wrapper = ["setpriv", "--pdeathsig", "KILL"]
-
-    def add_on_disk(self, join):
-        node = self.add(join)
-        self.give_disk(node)
-        return node
-
-    def cut(self, nodes):
-        """Cuts them all at once, as close as that can be had; they are down afterwards."""
-        self.cuts += 1
-        for node in nodes:
-            self.disks[node].cut()
-        for node in nodes:
-            node.process.kill()
-        for node in nodes:
-            node.wait()
-            self.disks[node].restore()
-
-    def start_all(self, nodes):
-        for node in nodes:
-            node.start()
-
-    def wait_started(self, timeout=60):
-        """Ready, all of them: one that ends instead has not borne the cut."""
-        deadline = time.monotonic() + timeout
-        while True:
-            for node in self.nodes:
-                if not node.running and node.process is not None:
-                    raise Loss(f"{node.address} ended with {node.process.returncode}: "
-                               + node.log_text().splitlines()[-1])
-            if all(node.ready() for node in self.nodes):
-                return
-            if time.monotonic() > deadline:
-                raise AssertionError(f"not ready within {timeout} s")
-            time.sleep(0.02)
-
-    def inspect(self):
-        """Every directory as a whole, once the nodes are down."""
-        for node in self.nodes:
-            r = subprocess.run([program("trilith"), "inspect", node.dir], capture_output=True, text=True)
-            if r.returncode != 0:
-                raise Loss(f"{node.address}: {r.stdout}{r.stderr}")
-
-    def __exit__(self, kind, value, trace):
-        for node in self.nodes + self.removed:
-            node.kill()
-        for d in self.disks.values():
-            if "TRILITH_TEST_KEEP" in os.environ:
-                d.unmount()
-            else:
-                d.destroy()
-        super().__exit__(kind, value, trace)
 
 
 def transfer_under_way(node):
@@ -480,39 +405,6 @@ def work(seed, worker, cuts, directory, out):
         number += 1
 
 
-def end(*_):
-    """Leaves by all the ways that clean up, once."""
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    sys.exit(143)
-
-
-def fork(function, *args):
-    """Runs it in a process of its own, whose mounts go with it, and which ends with this one; its id."""
-    sys.stdout.flush()
-    pid = os.fork()
-    if pid > 0:
-        return pid
-    code = 1
-    try:
-        signal.signal(signal.SIGTERM, end)
-        signal.signal(signal.SIGINT, signal.SIG_IGN)
-        disk.enter()
-        function(*args)
-        code = 0
-    except SystemExit as error:
-        code = error.code
-    except BaseException:
-        traceback.print_exc()
-    sys.stdout.flush()
-    sys.stderr.flush()
-    os._exit(code)
-
-
-def end_all(pids):
-    for pid in pids:
-        os.kill(pid, signal.SIGTERM)
-
-
 def run_workers(args, directory):
     shares = [args.cuts * (i + 1) // args.workers - args.cuts * i // args.workers
               for i in range(args.workers)]
@@ -612,22 +504,6 @@ def in_cache_only(directory):
                 raise Loss(f"{key} was acknowledged, and is gone")
         print(f"power_cut: a meta page whose flush had failed was on the disk before a write was "
               f"acknowledged by it ({commits} commits later); not lost")
-
-
-def alone(function, *args):
-    """Whether it has gone well, in a process of its own."""
-    pid = fork(function, *args)
-    signal.signal(signal.SIGTERM, lambda *_: end_all([pid]))
-    signal.signal(signal.SIGINT, lambda *_: end_all([pid]))
-    return os.waitpid(pid, 0)[1] == 0
-
-
-def image_directory():
-    """Where the images are: in memory when there is room, for the flushes of many disks there cost
-    nothing, and what a node's disk keeps is decided by its own file system."""
-    if "TRILITH_TEST_DIR" in os.environ:
-        return os.environ["TRILITH_TEST_DIR"]
-    return "/dev/shm" if disk.room_for("/dev/shm", ROOM_BYTES) else os.path.abspath(BUILD)
 
 
 def main():

@@ -29,14 +29,13 @@ import statistics
 import time
 from collections import Counter, defaultdict
 
-import shards
-from compat_key_value_store import DIALECTS, Store, await_view
-from compat_kvs import SUCCESS, waits
+from lib import shards
+from lib.bench import Load as Bench, fill
 from lib.cluster import Cluster, wait_for
+from lib.limits import at_least, at_most
 from lib.load import Caller
 from lib.namespaces import Network, enter
-from limits import at_least, at_most
-from snapshot import Load as Bench, fill
+from lib.older_apis import DIALECTS, SUCCESS, Store, await_view, waits
 
 WRITES = 600
 SHARES = {2: (226, 374), 3: (151, 249)}     # of the keys, in each of so many shards

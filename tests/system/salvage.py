@@ -14,80 +14,27 @@ import os
 import random
 import shutil
 import signal
-import struct
 import subprocess
 import time
 
-from backup import command, expect, files_of, filled_cluster, flip, new_cluster, read, rows_of_file, rows_of_node, verify
+from lib.backups import (LOG, PAGE, TABLE, change, command, expect, files_of, filled_cluster, flip, flip_items, flip_value, items_of,
+                         new_cluster, newest_meta, read, root_of, rows_of_file, rows_of_node, trim_log, verify)
 from lib.cluster import wait_for
 from lib.needs import skip, succeeds
 
-PAGE = os.sysconf("SC_PAGESIZE")
-ROW_HEADER_BYTES = 96
-TABLE, LOG = "kv.1.*/data.mdb", "log/data.mdb"
 RANDOM_KEYS = [f"random/{i:02}" for i in range(40)]
 SAMPLE_COUNT = 20
 UNSHARE = ["unshare", "--user", "--map-root-user", "--mount"]
-Item = collections.namedtuple("Item", "page key_at value_at")
 
 
 # ---- damage ----
-
-def change(directory, pattern, how):
-    for path in glob.glob(f"{directory}/{pattern}"):
-        data = how(read(path))
-        with open(path, "wb") as file:
-            file.write(data)
-
-
-def newest_meta(data):
-    """Returns the offset of the newer meta page. src/store/env/lmdb_page.h describes the layout."""
-    return max((0, PAGE), key=lambda at: struct.unpack_from("<Q", data, at + 144))
-
-
-def root_of(data):
-    return struct.unpack_from("<Q", data, newest_meta(data) + 128)[0]
-
-
-def items_of(data, number=None):
-    """Returns the places of the items in the current version of a table, by their keys."""
-    page = PAGE * (number or root_of(data))
-    flags, lower = struct.unpack_from("<HH", data, page + 10)
-    items = {}
-    for (offset,) in struct.iter_unpack("<H", data[page + 16:page + lower]):
-        child, key_bytes = struct.unpack_from("<I2xH", data, page + offset)
-        at = page + offset + 8
-        items |= items_of(data, child) if flags == 1 else {data[at:at + key_bytes]: Item(page, at, at + key_bytes)}
-    return items
 
 
 def with_page(data, at, page):
     return data[:at] + page + data[at + PAGE:]
 
 
-def flip_value(key):
-    def how(data):
-        at = items_of(data)[b"r" + key.encode()].value_at
-        return flip(data, at + ROW_HEADER_BYTES + struct.unpack_from("<H", data, at + 2)[0])
-    return how
-
-
-def flip_items(prefix, count=1):
-    """Damages the values of the first items whose keys in the table have the prefix."""
-    def how(data):
-        for item in [item for key, item in items_of(data).items() if key.startswith(prefix)][:count]:
-            data = flip(data, item.value_at + 20)
-        return data
-    return how
-
-
 # ---- the directory ----
-
-def trim_log(directory):
-    """Removes the zeros after the last page of the log, which would only slow the copies down."""
-    with open(f"{directory}/{LOG}", "r+b") as log:
-        metas = log.read(2 * PAGE)
-        log.truncate(PAGE * (struct.unpack_from("<Q", metas, newest_meta(metas) + 136)[0] + 1))
 
 
 def by_key(rows):

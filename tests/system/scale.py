@@ -17,88 +17,22 @@ import argparse
 import json
 import os
 import signal
-import subprocess
 import time
 
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 from lib.cluster import Cluster, program, run_trilith, wait_for
-from lib.load import Load
-from limits import at_most
-from transactions import Teller, Workers, check_receipts, read_rows
-from upgrade import REVISION, build_old, expect, groups_of, replace, steps_of, terms_of, wait_equal
+from lib.limits import at_most
+from lib.old_version import REVISION, build_old, expect, groups_of, replace, steps_of, terms_of
+from lib.scale import (ZONES, check_spread, count_elections, is_settled, light_load, say, view_of, voters_of, wait_leaders, wait_view,
+                       zone_of)
 
-ZONES = ("east", "north", "west")
-VOTERS_MAX = 7                  # in group 0
 # A key of each tablet, in the order of the tablets.
 PROBES = [f"probe/{n}" for n in (0, 25, 7, 35, 8, 21, 77, 24, 11, 19, 20, 2, 15, 31, 23, 26, 5, 10, 30, 29, 1, 4, 6, 12)]
 
 
-def say(text):
-    print(f"scale: {text}", flush=True)
-
-
-def view_of(node):
-    return node.request("GET", "/v1/cluster").json()
-
-
 def member_of(view, node):
     return next(member for member in view["members"] if member["address"] == node.address)
-
-
-def voters_of(view, group):
-    return next(each["voters"] for each in view["groups"] if each["group"] == group)
-
-
-def zone_of(node):
-    return node.env["TRILITH_ZONE"]
-
-
-def wait_view(node, condition, what, timeout=60):
-    """Waits until the node's /v1/cluster satisfies the condition, and returns that document."""
-    views = [None]
-
-    def holds():
-        time.sleep(0.1)         # The responses of a large cluster cost CPU time.
-        views[0] = view_of(node)
-        return condition(views[0])
-
-    try:
-        wait_for(holds, timeout, what, node)
-    except AssertionError as error:
-        raise AssertionError(f"{error}: {json.dumps(views[0])}") from None
-    return views[0]
-
-
-def is_settled(view):
-    return view["placement_applied"] and view["can_lose"] >= 1 and all(shard["settled"] for shard in view["shards"])
-
-
-def has_preferred_leaders(view):
-    """The leaders of the shards take turns among the zones. Without zones, the first member of each shard leads."""
-    zones = {member["address"]: member["zone"] for member in view["members"]}
-
-    def preferred(shard):
-        return max(shard["members"], key=lambda address: zones[address] == ZONES[(shard["id"] - 1) % len(ZONES)])
-
-    return all(s["leaders"] == [{"address": preferred(s), "tablets": len(s["tablets"])}] for s in view["shards"])
-
-
-def wait_leaders(cluster):
-    """Waits until no more transfers of leadership are due, and returns /v1/cluster."""
-    return wait_view(cluster.nodes[0], lambda view: is_settled(view) and has_preferred_leaders(view), "the preferred leaders")
-
-
-def check_spread(cluster, view):
-    """Checks that each shard has a node of each zone, and that no zone has a majority of the voters of group 0."""
-    zones = {node.address: zone_of(node) for node in cluster.nodes}
-    assert {member["address"]: member["zone"] for member in view["members"]} == zones, view["members"]
-    for shard in view["shards"]:
-        assert sorted(zones[address] for address in shard["members"]) == list(ZONES), (shard, zones)
-    voters = [zones[address] for address in voters_of(view, 0)]
-    assert len(voters) == min(len(zones), VOTERS_MAX) and all(2 * voters.count(zone) < len(voters) for zone in ZONES), voters
-    assert view["survives_zone_loss"] is True
 
 
 def sort_into_zones(nodes):
@@ -124,10 +58,6 @@ def reshard(cluster, count):
     return wait_view(cluster.nodes[0], lambda view: is_settled(view) and len(view["shards"]) == count, "settled shards")
 
 
-def count_elections(nodes, before):
-    return sum(term - before[group] for group, term in terms_of(nodes).items())
-
-
 def write_probes(nodes, value):
     """Writes a key of every tablet, and reads it through another node. Returns the seconds until the last write."""
     began = time.monotonic()
@@ -141,34 +71,6 @@ def write_probes(nodes, value):
         assert reader.get(key).body == value.encode(), key
         assert reader.request("GET", f"/v1/kv?group={tablet}&prefix={key}").json()["items"], f"{key} is not in tablet {tablet}"
     return seconds
-
-
-def bench_puts(cluster, connections, seconds, *options):
-    """Returns the result of trilith-bench, which sends each put to its leader."""
-    return json.loads(subprocess.check_output([program("trilith-bench"), "--targets", cluster.nodes[0].address, "--mode", "put",
-                                               "--connections", str(connections), "--seconds", str(seconds), *options]))
-
-
-@contextmanager
-def light_load(cluster, name, has_transactions=True):
-    """Runs clients during the block, and checks their writes afterwards. Yields a function that waits for progress of every client."""
-    tellers = [Teller(cluster, number, 1) for number in range(2 if has_transactions else 0)]
-    with Load(cluster, clients=3, pause=0.02) as load, Workers(tellers) as workers:
-        def wait_progress():
-            since = time.monotonic()
-            wait_for(lambda: all((client.acked_at or 0) > since for client in load.clients), 60, "a write of every client")
-            workers.wait_progress(5)
-
-        wait_progress()
-        yield wait_progress
-        wait_progress()
-    node = cluster.nodes[0]
-    node.patience = 30
-    load.check(node)
-    check_receipts(read_rows(node), tellers, True)
-    wait_equal(cluster)
-    say(f"{name}: {load.acked} writes and {sum(teller.operations for teller in tellers)} transactions, none lost or repeated; "
-        f"a client waited at most {max(client.longest_gap for client in load.clients):.1f} s")
 
 
 # ---- zones ----

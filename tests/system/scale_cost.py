@@ -13,9 +13,10 @@ import os
 import statistics
 import time
 
+from lib.bench import bench_puts
 from lib.cluster import Cluster, cpu_us
-from limits import at_most
-from scale import bench_puts, wait_leaders
+from lib.limits import at_most
+from lib.scale import wait_leaders
 
 IDLE_RATIO_MAX = 1.5
 PUT_RATIO_MAX = 1.25            # times 1/N

@@ -19,9 +19,7 @@ import warnings
 
 from urllib.parse import quote, unquote
 
-import faults
-import set_aside
-
+from lib import set_aside
 from lib.cluster import Cluster, Keys, trusting, wait_for
 from lib.etcd_api import Gateway, Grpc, expect_error
 from lib.load import Load
@@ -29,6 +27,7 @@ from lib.needs import need_programs
 from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
                          denied, elections_of, expect, expect_denial, handshakes, head, openssl, read, read_answer,
                          read_to_end, replace, run, security_of, stop, token_names, wait_live, wait_logged, wait_metric)
+from lib.terminal import NodeTerminal
 
 JSON = {"Content-Type": "application/json"}
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
@@ -921,7 +920,7 @@ def damaged_log():
 def terminal():
     with Cluster(1, secured=True, start=False) as cluster:
         node = cluster.nodes[0]
-        typed = faults.Terminal(node)
+        typed = NodeTerminal(node)
         cluster.wait_ready()
         typed.type("print bc", '"blocks":')
         keys = Keys(os.path.join(cluster.dir, "next"))

@@ -17,12 +17,12 @@ import struct
 import subprocess
 
 from lib.cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_for
+from lib.limits import at_most
 from lib.load import Load
 from lib.needs import need_programs
 from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, ask, connect, curve, denied,
                          elections_of, expect, expect_denial, handshakes, head, read, read_answer, read_to_end, replace, run,
                          stop, wait_live, wait_logged, wait_metric)
-from limits import at_most
 
 PEER_PORT_OFFSET = 10000
 FRAME_MAGIC = b"TRL1"

@@ -22,69 +22,19 @@ tables. Ratios are to the first row; 0 shards are three nodes with one Raft grou
 """
 
 import argparse
-import json
 import random
-import subprocess
 import time
-from collections import defaultdict
-from urllib.parse import quote
 
-import linear
-from compat_key_value_store import STRICT, FormMember, Store
-from lib.cluster import Cluster, cpu_us, program, wait_for
-from lib.load import Caller
+from lib.bench import run_bench
+from lib.cluster import Cluster, cpu_us, wait_for
+from lib.limits import at_most
 from lib.namespaces import Network, enter
-from limits import at_most
+from lib.shards import CLIENTS, KVS_KEYS, PROBES, SHARERS, TABLETS, Load, Partitions, Scanner, kill_each_second, wait_equal, write_all
 
-KVS_KEYS = 60
-TABLETS = 24
-TABLET_REPLICAS = 3                         # of a shard with two nodes: one of them is on another shard's node
-PROBES = [f"probe/{i}" for i in range(120)] # at least one in each tablet
-CLIENTS, SHARERS = 24, 8
 IDLE_SECONDS = 2
 
 
 # ---- /kvs ----
-
-class Partitions(Store):
-    """Nodes that are started with K, and keys whose partitions are remembered."""
-
-    def __init__(self, network, count, replicas):
-        super().__init__(network, "ip_port", {"K": str(replicas), **STRICT}, count)
-        self.replicas = replicas
-
-    def make_node(self, i):
-        return FormMember(self, i)
-
-    def __enter__(self):
-        super().__enter__()
-        self.payload, self.values, self.keys = "", {}, defaultdict(list)
-        for i in range(KVS_KEYS):
-            self.keys[self.put(self.nodes[i % len(self.nodes)], f"key_{i}", f"first {i}")].append(f"key_{i}")
-        ids = self.nodes[0].ask("GET", "/kvs/get_all_partition_ids")[1]["partition_id_list"]
-        assert ids == sorted(self.keys) == list(range(len(self.nodes) // self.replicas)), (ids, self.keys)
-        self.partitions = [self.find_members(i) for i in ids]
-        return self
-
-    def find_members(self, partition):
-        status, answer = self.nodes[0].ask("GET", "/kvs/get_partition_members", partition_id=partition)
-        assert status == 200, answer
-        members = [n for n in self.nodes if n.address in answer["partition_members"]]
-        assert len(members) == len(answer["partition_members"]) == self.replicas, answer
-        for node in members:
-            assert node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"] == partition, (node.address, partition)
-        return members
-
-    def put(self, node, key, value):
-        """Returns the key's partition."""
-        status, answer = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=self.payload)
-        assert (status, answer.get("replaced")) == ((200, 1) if key in self.values else (201, 0)), (key, status, answer)
-        self.payload, self.values[key] = answer["causal_payload"], value
-        return answer["partition_id"]
-
-    def expect(self, node, key):
-        status, answer = node.ask("GET", "/kvs", key=key, causal_payload=self.payload)
-        assert (status, answer.get("value")) == (200, self.values[key]), (node.address, key, status, answer)
 
 
 def without_partition(store, partition):
@@ -152,82 +102,6 @@ def read_on_other_replicas(network):
 
 # ---- nodes that die under load ----
 
-class Load(linear.Load):
-    """Tablets have revisions of their own, so each key is judged by itself."""
-
-    def judge(self):
-        histories = defaultdict(list)
-        for operation in self.history.operations:
-            histories[operation.key].append(operation)
-        return [wrong for history in histories.values() for wrong in linear.judge(history)]
-
-
-class Scanner(Caller):
-    """Reads all keys again and again, the pages through different nodes, forwards and backwards in turn."""
-
-    def __init__(self, cluster, seed, keys):
-        super().__init__(cluster, 0, seed)
-        self.keys, self.scans, self.wrong = set(keys), 0, []    # keys: that are there all the time
-
-    def run(self):
-        while self.scans < 2 or not self.stop_now.is_set():
-            is_reverse = self.scans % 2 == 1
-            found = self.scan("&reverse" if is_reverse else "")
-            if found != sorted(set(found), reverse=is_reverse) or not self.keys <= set(found):
-                self.wrong.append(f"scan {self.scans}: {found}")
-            self.scans += 1
-
-    def scan(self, direction):
-        found, after = [], ""
-        while after is not None:
-            answer = self.request("GET", f"/v1/kv?keys_only&limit=50{direction}{after}", None, {})
-            if answer.status == 200:
-                page = answer.json()
-                found += [item["key"] for item in page["items"]]
-                after = page["next"] and f"&after={quote(page['next'])}"
-                self.hang_up()
-            elif answer.status not in (None, 503):
-                self.wrong.append(f"a page: {answer}")
-        return found
-
-
-def replicas(cluster):
-    """What each replica of each group has, as its node says: group -> one tuple for each replica."""
-    found = defaultdict(list)
-    for node in cluster.nodes:
-        for group in node.request("GET", "/v1/status").json()["groups"]:
-            found[group["group"]].append((group["applied"], group["commit"], group["rows"], group["rows_digest"],
-                                          group["records_digest"]))
-    return found
-
-
-def wait_equal(cluster, replicas_count=TABLET_REPLICAS):
-    """Until the replicas of each tablet have applied the same and have equal digests. Each node counts their rows."""
-    found = {}
-
-    def is_equal():
-        found.clear()
-        found.update(replicas(cluster))
-        return all(len(set(group)) == 1 and group[0][0] == group[0][1] for group in found.values())
-
-    try:
-        wait_for(is_equal, 30, "equal digests")
-    except AssertionError as error:
-        raise AssertionError(f"{error}: { {g: r for g, r in found.items() if len(set(r)) > 1} }") from None
-    assert {g: len(r) for g, r in found.items()} == {0: len(cluster.nodes),
-                                                     **dict.fromkeys(range(1, TABLETS + 1), replicas_count)}, found
-    rows = sum(group[0][2] for number, group in found.items() if number > 0)
-    counts = [node.request("GET", "/v1/kv?count_only").json()["count"] for node in cluster.nodes]
-    assert set(counts) == {rows}, (counts, rows)
-
-
-def write_all(cluster, keys, value):
-    """Through all nodes that run, in turn."""
-    running = [n for n in cluster.nodes if n.running]
-    for i, key in enumerate(keys):
-        node = running[i % len(running)]
-        wait_for(lambda: node.put(key, value).status in (200, 201), 30, f"{key} through {node.address}", node)
-
 
 def find_keys(cluster):
     """One key of each tablet, from their logs."""
@@ -254,21 +128,6 @@ def leave_each_dead(cluster, keys):
         cluster.wait_ready()
     at_most("three shards of two nodes, one node dead: until every tablet has taken a write", slowest, 2, " s")
     return slowest
-
-
-def kill_each_second(cluster, chooser, all_victims):
-    """all_victims: for each second the nodes to be killed."""
-    for victims in all_victims:
-        next_at = time.monotonic() + 1
-        for node in victims:
-            node.process.kill()
-        for node in victims:
-            node.wait()
-        time.sleep(chooser.uniform(0, 0.3))
-        for node in victims:
-            node.start()
-        cluster.wait_ready()
-        time.sleep(max(0, next_at - time.monotonic()))
 
 
 def storm(seed, kills):
@@ -317,13 +176,6 @@ def idle():
 
 
 # ---- throughput ----
-
-def run_bench(cluster, *arguments):
-    command = [program("trilith-bench"), "--targets", ",".join(n.address for n in cluster.nodes), *map(str, arguments)]
-    result = json.loads(subprocess.check_output(command))
-    assert result["failed"] == 0, result
-    cluster.wait_flushed()
-    return result
 
 
 def bench(cluster, *arguments):

@@ -8,18 +8,15 @@ import argparse
 import ast
 import json
 import os
-import pty
 import random
 import re
-import select
 import struct
 import subprocess
-import termios
 import threading
-import time
 import urllib.parse
 
 from lib.cluster import Cluster, program, run_trilith
+from lib.terminal import Terminal
 
 SEED = 20240607
 
@@ -312,56 +309,6 @@ def test_failures(cluster, count, kills):
 
 
 # ---- a terminal ----
-
-class Terminal:
-    """The command line on a terminal."""
-
-    def __init__(self, history, *words):
-        environment = {**os.environ, "TERM": "xterm", "LC_ALL": "C", "TRILITH_SHELL_HISTORY": history}
-        self.shown = ""
-        self.pid, self.fd = pty.fork()
-        if self.pid == 0:
-            os.execve(program("trilith"), ["trilith", *words], environment)
-        termios.tcsetwinsize(self.fd, (40, 200))
-
-    def expect(self, pattern, timeout=30):
-        """Waits until what has been shown since the last time has it."""
-        deadline = time.monotonic() + timeout
-        while not (found := re.search(pattern, self.shown)):
-            ready, _, _ = select.select([self.fd], [], [], max(0, deadline - time.monotonic()))
-            assert ready, f"waited {timeout} s for {pattern!r}: {self.shown!r}"
-            try:
-                self.shown += os.read(self.fd, 4096).decode(errors="replace")
-            except OSError:
-                raise AssertionError(f"ended before {pattern!r}: {self.shown!r}") from None
-        self.shown = self.shown[found.end():]
-        return found.group()
-
-    def complete(self, line, answer):
-        """Keys to complete a word with have to come in a moment, which a busy machine may not have: again, then."""
-        for _ in range(20):
-            self.type(line)
-            if re.fullmatch(answer, self.expect(answer + "|not closed|KEY_DOES_NOT_EXIST")):
-                return
-            self.expect("trilith> ")
-        raise AssertionError(f"{line!r} was not completed")
-
-    def type(self, text):
-        os.write(self.fd, text.encode())
-
-    def wait(self, timeout=30):
-        """The exit code; what it still shows is read, or it could not end."""
-        deadline = time.monotonic() + timeout
-        try:
-            while select.select([self.fd], [], [], max(0, deadline - time.monotonic()))[0]:
-                self.shown += os.read(self.fd, 4096).decode(errors="replace")
-            raise AssertionError(f"waited {timeout} s for the end: {self.shown!r}")
-        except OSError:  # it has closed the terminal
-            pass
-        finally:
-            os.close(self.fd)  # a shell that has not ended is hung up
-            status = os.waitpid(self.pid, 0)[1]
-        return os.waitstatus_to_exitcode(status)
 
 
 def test_terminal(cluster):

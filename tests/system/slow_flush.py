@@ -14,9 +14,9 @@ import threading
 import time
 
 from lib.cluster import Cluster
+from lib.limits import at_least, at_most
 from lib.load import Caller, Load
 from lib.shim import Shim
-from limits import at_least, at_most
 
 MB = 1000 * 1000
 RSS_ANON_MAX = 300 * MB

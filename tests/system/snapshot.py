@@ -8,37 +8,13 @@ snapshot.py [--rows N] [--kills N]
 """
 
 import argparse
-import json
 import random
 import re
-import subprocess
 import time
 
-from lib.cluster import Cluster, program, wait_for
-from limits import at_least
-
-
-class Load:
-    """trilith-bench writing to these nodes until it is stopped."""
-
-    def __init__(self, nodes, rows, seconds=600):
-        self.process = subprocess.Popen(
-            [program("trilith-bench"), "--targets", ",".join(n.address for n in nodes), "--keys",
-             str(rows), "--value-bytes", "256", "--connections", "32", "--seconds", str(seconds)],
-            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-
-
-def fill(leader, rows, connections=64):
-    out = subprocess.check_output([program("trilith-bench"), "--targets", leader.address, "--fill",
-                                   "--keys", str(rows), "--value-bytes", "256", "--connections", str(connections)])
-    assert json.loads(out)["ok"] == rows, out
+from lib.bench import Load, fill
+from lib.cluster import Cluster, wait_for
+from lib.limits import at_least
 
 
 def status_of(node):

@@ -25,10 +25,10 @@ import time
 
 from lib import disk
 from lib.cluster import Cluster, program, run_trilith, wait_for
-from limits import at_most
-from repair import await_equal, data_groups, flip, scrub_node
+from lib.damage import await_equal, data_groups, flip, scrub_node
+from lib.disk import MIB, Image
+from lib.limits import at_most
 
-MIB = 1024 * 1024
 VALUE = os.urandom(MIB // 2)
 
 
@@ -107,48 +107,6 @@ def map_limit():
         cluster.wait_equal()
         assert all(n.running for n in cluster.nodes)
     print(f"space: --map-size reached with {count} values: refused, read, deleted, started again, and room again")
-
-
-class Image:
-    """An ext4 of its own on a loop device."""
-
-    def __init__(self, base, number, size):
-        self.file, self.dir = os.path.join(base, f"image{number}"), os.path.join(base, f"disk{number}")
-        self.ballast = os.path.join(self.dir, "ballast")
-        with open(self.file, "wb") as f:
-            f.truncate(size)
-        subprocess.run(["mkfs.ext4", "-q", "-F", "-m", "0", self.file], check=True)
-        os.mkdir(self.dir)
-        subprocess.run(["mount", "-o", "loop", self.file, self.dir], check=True)
-
-    def free(self):
-        status = os.statvfs(self.dir)
-        return status.f_bavail * status.f_frsize
-
-    def leave(self, free):
-        """Takes so much that this is left."""
-        with open(self.ballast, "ab") as f:
-            size = f.tell() + self.free() - free
-            os.posix_fallocate(f.fileno(), 0, size)
-
-    def fill_up(self):
-        # With a buffer, close() would fail on the remainder of a partial write.
-        with open(self.ballast, "ab", buffering=0) as f:
-            try:
-                while True:
-                    f.write(bytes(MIB))
-            except OSError:
-                pass
-
-    def release(self):
-        os.unlink(self.ballast)
-
-    def close(self):
-        for _ in range(50):
-            if subprocess.run(["umount", self.dir], capture_output=True, check=False).returncode == 0:
-                return
-            time.sleep(0.1)
-        raise AssertionError(f"{self.dir} is busy")
 
 
 def leader_full(cluster, images):

@@ -14,10 +14,9 @@ import os
 import subprocess
 import threading
 
-from deployment import ZONE, environment_of
-from kubernetes import ControlPlane, paced
 from lib.cluster import BUILD, ROOT, Cluster
 from lib.engine import Network, commands_of, docker, need_engine
+from lib.kubernetes import ZONE, ControlPlane, environment_of, paced
 from lib.needs import need_programs, succeeds
 from lib.secured import expect
 

@@ -19,12 +19,11 @@ import random
 import shutil
 import time
 
-import compat_key_value_store
-from compat_key_value_store import FormMember, Store
-from compat_kvs import UNAVAILABLE
+from lib import older_apis
 from lib.cluster import run_trilith, wait_for
+from lib.limits import at_most
 from lib.namespaces import Network, enter, run
-from limits import at_most
+from lib.older_apis import UNAVAILABLE, FormMember, Store
 
 KNOWN_S = 0.7                   # a loss is known after half a second
 KEYS = 40
@@ -69,7 +68,7 @@ class Tentative(Store):
         return began
 
     def await_leader(self):
-        wait_for(lambda: compat_key_value_store.have_leader(self.rest), 30, "a leader among the others")
+        wait_for(lambda: older_apis.have_leader(self.rest), 30, "a leader among the others")
 
     def heal(self):
         self.change_routes("del")
@@ -208,7 +207,7 @@ def started_again(network):
         wait_for(lambda: store.alone.ask("GET", "/v1/status")[0] == 200, 20, "an answer", store.alone)
         assert write(store.alone, "kept", 2)[0] == 503, "it cannot know how much it has missed"
         store.alone.kill()
-        store.env = compat_key_value_store.STRICT             # what is left is sent without the option, too
+        store.env = older_apis.STRICT             # what is left is sent without the option, too
         store.alone.start()
         store.heal()
         store.wait_ready()
@@ -233,7 +232,7 @@ def removed(network):
         for i in range(KEYS):
             assert write(store.alone, f"key{i}", i) == (201, True)
         store.heal()
-        wait_for(lambda: left(store.alone) == 0 or compat_key_value_store.have_leader(store.nodes), 30, "a leader that all know")
+        wait_for(lambda: left(store.alone) == 0 or older_apis.have_leader(store.nodes), 30, "a leader that all know")
         gone = store.alone
         wait_for(lambda: store.rest[0].request("DELETE", f"/v1/cluster/members/{gone.address}").status in (200, 202, 404),
                  60, "the removal")

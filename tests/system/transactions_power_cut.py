@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from lib import disk
 from lib.cluster import wait_for
+from lib.power_cut import PowerCluster, alone, image_directory
 from lib.shim import Shim
-from power_cut import PowerCluster, alone, image_directory
-from transactions import Worker, increments, keys_on_two_nodes, total, wait_without_attempts
+from lib.transactions import Worker, increments, keys_on_two_nodes, total, wait_without_attempts
 
 PHASES = ("preparing", "deciding", "finishing", "forgetting")
 

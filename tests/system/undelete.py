@@ -10,8 +10,8 @@ import time
 
 from concurrent.futures import ThreadPoolExecutor
 
-import experiments
-from backup import expect, flip, read
+from lib import transcripts
+from lib.backups import expect, flip, read
 from lib.balancer import Balancer
 from lib.cluster import ROOT, Cluster, wait_for
 from lib.secured import add_token, replace
@@ -37,15 +37,15 @@ def store(nodes, rows, *words):
 def follow_page(cluster):
     """The resulting keys must match exactly. documents.py also compares the counts and the deletions, which differ with shards."""
     store(cluster.nodes, {"shop/apples": {"value": "10"}, "shop/pears": {"value": "20"}, "shop/plums": {"value": "30"}})
-    commands = [part for part in experiments.parse(read(PAGE).decode()) if not isinstance(part, str)]
+    commands = [part for part in transcripts.parse(read(PAGE).decode()) if not isinstance(part, str)]
     assert sum(command.endswith("| sort") for command, _ in commands) == 2
     for command, wanted in commands:
-        found = experiments.run(f"cd {cluster.dir}; export PATH={experiments.BUILD}:$PATH TRILITH_ENDPOINTS={cluster.view}; {command}")
+        found = transcripts.run(f"cd {cluster.dir}; export PATH={transcripts.BUILD}:$PATH TRILITH_ENDPOINTS={cluster.view}; {command}")
         if command.startswith("trilith history --prefix"):
             assert "(3 keys)" in found[-1], found
         else:
-            normal = list if command.endswith("| sort") else experiments.shape
-            assert normal(found) == normal(wanted), experiments.difference(command, wanted, found)
+            normal = list if command.endswith("| sort") else transcripts.shape
+            assert normal(found) == normal(wanted), transcripts.difference(command, wanted, found)
 
 
 def check_versions(nodes):

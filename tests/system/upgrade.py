@@ -22,7 +22,6 @@ import json
 import os
 import re
 import signal
-import subprocess
 import threading
 import time
 
@@ -30,11 +29,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from lib import cluster
 from lib.cluster import Cluster, run_trilith, wait_for
-from lib.needs import need_programs, skip, succeeds
+from lib.limits import at_most
+from lib.old_version import REVISION, build_old, expect, groups_of, replace, run, steps_of, terms_of, wait_equal
 from lib.secured import add_token, ask, bearer
-from limits import at_most
 
-REVISION = "6b2ca41f"           # The previous version; see "A release" in CONTRIBUTING.md.
 OLD_FORMAT, NEW_FORMAT = 4, 5
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 LARGE = 1024 * 1024 - 64
@@ -42,35 +40,6 @@ OUTAGE_S = 5                    # The longest write. A node that is being stoppe
 MIXED_S = 16                    # Tablets return to a restarted preferred leader after 10 s.
 # The changes of a group's leader in that time. One is expected. Two nodes that disagree make about two each second.
 LEADER_CHANGES_MAX = 3
-
-
-def run(*command, **more):
-    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **more)
-    if done.returncode != 0:
-        raise AssertionError(f"{' '.join(command)}: {done.stdout.decode(errors='replace')[-2000:]}")
-
-
-def build_old(revision):
-    """Returns the directory of the old programs, and builds them if necessary."""
-    source = cluster.ROOT
-    target = os.path.join(os.path.abspath(cluster.BUILD), f"old-{revision}")
-    build = os.path.join(target, "build")
-    if all(os.path.exists(os.path.join(build, name)) for name in ("trilithd", "trilith")):
-        return build
-    need_programs("git")
-    if not succeeds("git", "-C", source, "cat-file", "-e", f"{revision}^{{commit}}"):
-        skip(f"git does not find the old version {revision} in {source}")
-    os.makedirs(build, exist_ok=True)
-    archive = os.path.join(target, "source.tar")
-    run("git", "-C", source, "archive", "-o", archive, revision)
-    run("tar", "-xf", archive, "-C", target)
-    if not os.path.exists(os.path.join(target, "configure")):
-        run("autoreconf", "-i", cwd=target)
-    h2o = cluster.h2o_directory()       # The old version has no --with-h2o.
-    flags = [f"CPPFLAGS=-isystem {h2o}/include", f"LDFLAGS=-L{h2o}/lib", "LIBS=-lm"] if h2o else []
-    run("../configure", "--disable-dependency-tracking", "CFLAGS=-O0 -pipe", *flags, cwd=build)
-    run("make", "-s", "-j2", "trilithd", "trilith", cwd=build)
-    return build
 
 
 # ---- clients ----
@@ -123,12 +92,6 @@ class Writer(threading.Thread):
         assert found.body == self.value(self.count), (self.key, found, self.count)
 
 
-def expect(code, text, nodes, *words, **options):
-    done = run_trilith(nodes, *words, text=True, **options)
-    assert done.returncode == code and text in done.stdout + done.stderr, (words, done)
-    return done.stdout
-
-
 def status_text(nodes):
     return run_trilith(nodes, "status", text=True).stdout
 
@@ -146,50 +109,13 @@ def check_old_record(node):
 
 # ---- the cluster ----
 
-def groups_of(node):
-    return node.request("GET", "/v1/status").json()["groups"]
-
 
 def formats_of(nodes):
     return {group["format_version"] for node in nodes for group in groups_of(node)}
 
 
-def terms_of(nodes):
-    """Returns the highest term of each group. Every change of the leader raises it."""
-    return dict(sorted((group["group"], group["term"]) for node in nodes for group in groups_of(node)))
-
-
 def is_connected(node):
     return all(member["live"] for member in node.request("GET", "/v1/cluster").json()["members"])
-
-
-def steps_of(c):
-    """Returns lists of nodes that may be down together: one member of each shard, beginning with the preferred leaders."""
-    if "--shards" not in c.options:
-        return [[node] for node in c.nodes]
-    nodes = {node.address: node for node in c.nodes}
-    shards = c.nodes[0].request("GET", "/v1/cluster").json()["shards"]
-    return [[nodes[address] for address in step] for step in zip(*(shard["members"] for shard in shards))]
-
-
-def replace(c, nodes, program):
-    """Restarts the nodes with another program."""
-    for node in nodes:
-        assert node.kill(signal.SIGTERM) == 0, f"{node.address} ended with {node.process.returncode}"
-    for node in nodes:
-        node.program = program
-        node.start()
-    c.wait_ready()
-
-
-def wait_equal(c):
-    """Waits until the replicas of each group have applied the same entries with the same result."""
-    def is_equal():
-        time.sleep(0.1)
-        states = {(g["group"], g["applied"], g["rows_digest"], g["records_digest"]) for n in c.nodes for g in groups_of(n)}
-        return len(states) == len({state[0] for state in states})
-
-    wait_for(is_equal, 30, "equal replicas")
 
 
 # ---- the stages ----

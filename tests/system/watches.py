@@ -9,7 +9,6 @@ import base64
 import collections
 import concurrent.futures
 import contextlib
-import http.client
 import itertools
 import json
 import os
@@ -20,58 +19,10 @@ import socket
 import threading
 import time
 import urllib.parse
-import uuid
 
 from lib.cluster import Cluster, run_trilith, wait_for
-from limits import at_most
-
-MIB = 1 << 20
-NETWORK_ERRORS = (OSError, http.client.HTTPException)
-
-
-class Watch:
-    """An open watch. `error` is the code of a response that is not a stream."""
-
-    def __init__(self, node, query, headers=None):
-        self.connection = node.connection(60)
-        self.connection.request("GET", f"/v1/watch?{query}", headers={**node.cluster.headers, **(headers or {})})
-        self.response = self.connection.getresponse()
-        self.error = None if self.response.status == 200 else json.load(self.response)["error"]["code"]
-
-    def line(self):
-        line = self.response.readline()
-        if not line.endswith(b"\n"):
-            raise ConnectionError("the stream has ended")
-        return json.loads(line)
-
-    def events(self):
-        """Returns the events of the next revision, or the code of the error that ends the stream."""
-        while True:
-            line = self.line()
-            if "error" in line or line["events"]:
-                return line["error"]["code"] if "error" in line else line["events"]
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.response.close()
-        self.connection.close()
-
-
-def write(cluster, method, path, body=None):
-    """Repeats the request on any node until it has an outcome."""
-    headers, deadline = {"Idempotency-Key": uuid.uuid4().hex}, time.monotonic() + 120
-    while True:
-        try:
-            response = random.choice(cluster.nodes).request(method, path, body, headers)
-            if response.status < 500:
-                assert response.status < 300, response
-                return response.json()
-        except NETWORK_ERRORS:
-            pass
-        assert time.monotonic() < deadline, f"{method} {path} has no outcome"
-        time.sleep(0.02)
+from lib.limits import at_most
+from lib.watches import MIB, NETWORK_ERRORS, Watch, write
 
 
 def put_many(cluster, keys, **fields):

@@ -24,6 +24,7 @@ NO_LOG_FLUSH = 2
 FIBMAP = 1                                # returns the device block of a file's block
 CLONE_NEWNS = 0x00020000
 PR_SET_PDEATHSIG = 1
+MIB = 1024 * 1024
 IMAGE_BYTES = 512 << 20                   # sparse; a node refuses writes below 128 MiB free
 # The file system flushes only on request. Without "discard", because it would also discard the blocks that an incomplete
 # transaction frees, which does not happen at a power cut.
@@ -123,3 +124,45 @@ def room_for(directory, bytes_count):
             raise
         return False
     return status.f_bavail * status.f_frsize >= bytes_count and os.access(directory, os.W_OK)
+
+
+class Image:
+    """An ext4 of its own on a loop device."""
+
+    def __init__(self, base, number, size):
+        self.file, self.dir = os.path.join(base, f"image{number}"), os.path.join(base, f"disk{number}")
+        self.ballast = os.path.join(self.dir, "ballast")
+        with open(self.file, "wb") as f:
+            f.truncate(size)
+        subprocess.run(["mkfs.ext4", "-q", "-F", "-m", "0", self.file], check=True)
+        os.mkdir(self.dir)
+        subprocess.run(["mount", "-o", "loop", self.file, self.dir], check=True)
+
+    def free(self):
+        status = os.statvfs(self.dir)
+        return status.f_bavail * status.f_frsize
+
+    def leave(self, free):
+        """Takes so much that this is left."""
+        with open(self.ballast, "ab") as f:
+            size = f.tell() + self.free() - free
+            os.posix_fallocate(f.fileno(), 0, size)
+
+    def fill_up(self):
+        # With a buffer, close() would fail on the remainder of a partial write.
+        with open(self.ballast, "ab", buffering=0) as f:
+            try:
+                while True:
+                    f.write(bytes(MIB))
+            except OSError:
+                pass
+
+    def release(self):
+        os.unlink(self.ballast)
+
+    def close(self):
+        for _ in range(50):
+            if subprocess.run(["umount", self.dir], capture_output=True, check=False).returncode == 0:
+                return
+            time.sleep(0.1)
+        raise AssertionError(f"{self.dir} is busy")

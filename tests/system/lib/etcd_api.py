@@ -11,9 +11,9 @@ import re
 import time
 import urllib.parse
 
-from http2 import DATA, END_STREAM, FRAME_BYTES, Client, fields_of, frame, u32
 from lib.cluster import ROOT
-from lib.secured import PATIENCE, TIMEOUT
+from lib.http2 import DATA, END_STREAM, FRAME_BYTES, Client, fields_of, frame, u32
+from lib.secured import MIB, PATIENCE, TIMEOUT
 
 INVALID, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION, OUT_OF_RANGE, UNIMPLEMENTED, UNAVAILABLE, UNAUTHENTICATED = (
     3, 5, 7, 8, 9, 11, 12, 14, 16)
@@ -316,3 +316,30 @@ class Gateway(Calls):
 
 def expect_error(response, code, text=""):
     assert response.get("code") == code and text in response["error"], (str(response)[:500], code, text)
+
+
+class EtcdGateway(Gateway):
+    """Trilith's gateway follows Debian 12's etcd. In Debian 13's, an error has no field `error`, and a failed precondition has
+    the status 400."""
+
+    def error_in(self, document):
+        if "error" in document:
+            return super().error_in(document)
+        if (document["code"], self.status) == (PRECONDITION, 400):
+            self.status = 412
+        return error_of(document["code"], document["message"])
+
+
+def put_all(client, keys, value=b""):
+    keys, step = list(keys), min(128, MIB // (len(value) + 1))
+    for at in range(0, len(keys), step):
+        client.must("txn", success=[{"request_put": {"key": key, "value": value}} for key in keys[at:at + step]])
+
+
+def nested_protobuf(depth):
+    """Returns transactions within each other. They are built from the inside, as a list of their heads."""
+    heads, size = [], 0
+    for number in (4, 2) * depth:
+        heads.append(varint(number << 3 | 2) + varint(size))
+        size += len(heads[-1])
+    return b"".join(reversed(heads))

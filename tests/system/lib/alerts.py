@@ -1,0 +1,54 @@
+"""Evaluates the alerting rules of docs/alerts.yml with promtool."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+
+from lib.cluster import ROOT
+
+RULES = os.path.join(ROOT, "docs", "alerts.yml")
+STEP = "2m"                         # between two values of a series
+STEPS = 50                          # longer than any rule looks back and waits
+
+
+def run(promtool, *arguments, text_in=None):
+    done = subprocess.run([promtool, *arguments], input=text_in, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, timeout=300)
+    if done.returncode != 0:
+        sys.exit(f"promtool {' '.join(arguments)}:\n{done.stdout}")
+
+
+def case(name, series, causes, alerts, metrics):
+    """Of `promtool test rules`: which alerts fire at the end."""
+    values = {s: f"{value!r}x{STEPS}" for s, value in series.items() if s.split("{")[0] in metrics}
+    for pattern, changed in causes.items():
+        found = [s for s in values if re.search(pattern, s)]
+        assert found, f"{name}: no node has a series {pattern}"
+        values.update({s: changed for s in found})
+    samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in sorted(alerts)]
+    return {"name": name, "interval": STEP, "input_series": [{"series": s, "values": v} for s, v in values.items()],
+            "promql_expr_test": [{"expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
+                                  "eval_time": "100m", "exp_samples": samples}]}
+
+
+def test_rules(promtool, directory, rules, cases):
+    path = os.path.join(directory, "tests.json")      # which is YAML
+    with open(path, "w") as file:
+        json.dump({"rule_files": [rules], "evaluation_interval": STEP, "tests": cases}, file)
+    run(promtool, "test", "rules", path)
+
+
+def expect_alert(metrics, is_firing):
+    """Evaluates the alert rules on a node's metrics about backups."""
+    names = {name for name in metrics if name.startswith("trilith_backup_")}
+    series = {f'{name}{{job="trilith"}}': metrics[name] for name in names}
+    overdue = case("backups", series, {}, ["TrilithBackupOverdue"] if is_firing else [], names)
+    with tempfile.TemporaryDirectory() as directory:
+        test_rules("promtool", directory, RULES, [overdue])
+
+
+def is_overdue(metrics):
+    return metrics["trilith_backup_age_seconds"] > 2 * metrics["trilith_backup_interval_seconds"]

@@ -1,0 +1,256 @@
+"""Creates, reads and restores backups, and damages backup files and copies of data directories."""
+
+import base64
+import collections
+import contextlib
+import glob
+import hashlib
+import http.client
+import http.server
+import json
+import os
+import re
+import struct
+import subprocess
+import threading
+from urllib.parse import quote
+
+from lib.cluster import Cluster, program, wait_for
+
+CHUNK = r"/v1/snapshots/\w+/"
+UNTYPED = "application/octet-stream"
+
+PAGE = os.sysconf("SC_PAGESIZE")
+ROW_HEADER_BYTES = 96
+TABLE, LOG = "kv.1.*/data.mdb", "log/data.mdb"
+Item = collections.namedtuple("Item", "page key_at value_at")
+
+
+def command(nodes, *words):
+    return [program("trilith"), "-e", ",".join(n.address for n in nodes) or "127.0.0.1:1", *words]
+
+
+def expect(code, text, nodes, *words, **options):
+    """Runs the command line, and checks its exit code and that one of its outputs contains the text."""
+    done = subprocess.run(command(nodes, *words), capture_output=True, timeout=300, **options)
+    assert done.returncode == code and text.encode() in done.stdout + done.stderr, (
+        words, done.returncode, done.stdout[:300], done.stderr)
+    return done
+
+
+def verify(path):
+    return json.loads(expect(0, "keys", [], "-o", "json", "verify", path).stdout)
+
+
+def read(path):
+    with open(path, "rb") as file:
+        return file.read()
+
+
+@contextlib.contextmanager
+def new_cluster(count, *options):
+    """Yields a cluster that waits for a restore."""
+    with Cluster(count, ["--await-restore", *options], start=False) as cluster:
+        for node in cluster.nodes:
+            node.patience = 30
+            node.start()
+        for node in cluster.nodes:
+            wait_for(lambda node=node: is_closed(node), 30, "a node that waits for a restore", node)
+        yield cluster
+
+
+def is_closed(node):
+    try:
+        response = node.request_once("GET", "/v1/kv/any", None, None, 10)
+    except OSError:
+        return False
+    return response.status == 503 and response.json()["error"]["code"] == "restoring" and not node.ready()
+
+
+@contextlib.contextmanager
+def filled_cluster(count, rows, *options):
+    with Cluster(count, options) as cluster:
+        for node in cluster.nodes:
+            node.patience = 30
+        subprocess.run([program("trilith-bench"), "-t", cluster.view, "--fill", "--keys", str(rows)], check=True,
+                       stdout=subprocess.DEVNULL)
+        yield cluster
+
+
+def kill_all(cluster):
+    for node in cluster.nodes:
+        node.process.kill()
+    for node in cluster.nodes:
+        node.wait()
+
+
+class Proxy:
+    """This is an endpoint before a node. Before it forwards the first request whose path matches, it calls `action`. If that
+    returns "drop", the response is lost; if it returns "flip", a bit of the response is changed; if it returns "plain", the
+    request loses its checkpoint; and if it returns "later", it is called again for the next such request."""
+
+    def __init__(self, node, pattern, action):
+        proxy, lock = self, threading.Lock()
+        self.has_acted = False
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def serve(self):
+                body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+                effect = None
+                with lock:
+                    if not proxy.has_acted and re.fullmatch(pattern, self.path):
+                        effect = action()
+                        proxy.has_acted = effect != "later"
+                if effect == "plain":
+                    body = json.dumps({"group": json.loads(body)["group"]})
+                with contextlib.suppress(OSError, http.client.HTTPException):
+                    response = node.request_once(self.command, self.path, body or None,
+                                                 {"Content-Type": self.headers["Content-Type"]}, 30)
+                    if effect != "drop":
+                        self.send_response(response.status)
+                        self.send_header("Trilith-Node", response.headers["Trilith-Node"])
+                        self.send_header("Content-Length", str(len(response.body)))
+                        self.end_headers()
+                        self.wfile.write(flip(response.body, len(response.body) // 2) if effect == "flip" else response.body)
+
+            do_GET = do_POST = do_DELETE = serve
+
+            def log_message(self, *_):
+                pass
+
+        class Server(http.server.ThreadingHTTPServer):
+            request_queue_size = 64
+
+        self.server = Server(("127.0.0.1", 0), Handler)
+        self.address = f"127.0.0.1:{self.server.server_port}"
+
+    def __enter__(self):
+        threading.Thread(target=self.server.serve_forever, args=(0.02,), daemon=True).start()
+        return self
+
+    def __exit__(self, kind, *_):
+        self.server.shutdown()
+        self.server.server_close()
+        assert kind is not None or self.has_acted, "no request has matched"
+
+
+def flip(data, at):
+    return data[:at] + bytes([data[at] ^ 4]) + data[at + 1:]
+
+
+def rows_of_file(path, groups=range(1, 25)):
+    """Yields (key, value, content type, revision, version). It follows src/trilith/backup/FORMAT.md, and not the C code."""
+    with open(path, "rb") as file:
+        digest, end = hashlib.sha256(head := file.read(64)), os.path.getsize(path) - 32
+
+        def number():
+            digest.update(data := file.read(4))
+            return int.from_bytes(data, "little")
+
+        if head[8] == 2:                    # The losses of a partial backup follow.
+            number()
+            for _ in range(25):
+                for _ in range(2 * number()):
+                    digest.update(file.read(number()))
+        while file.tell() < end:
+            length = file.read(4)
+            chunk = file.read(*struct.unpack("<I", length))
+            digest.update(length + chunk)
+            group, items_count = struct.unpack_from("<4xI20xI", chunk)
+            at = 64
+            for _ in range(items_count if group in groups else 0):
+                key_bytes, row_bytes = struct.unpack_from("<HI", chunk, at)
+                key, row = chunk[at + 6:at + 6 + key_bytes], chunk[at + 6 + key_bytes:at + 6 + key_bytes + row_bytes]
+                at += 6 + key_bytes + row_bytes
+                if key[:1] == b"r":
+                    type_bytes, revision, version = struct.unpack_from("<2xH28xQQ", row)
+                    content_type = row[96:96 + type_bytes].decode() or UNTYPED
+                    yield key[1:], row[96 + type_bytes:], content_type, revision, version
+        assert file.read() == digest.digest()
+
+
+def decode(item, name, encoding):
+    return base64.b64decode(item[name]) if item.get(encoding) == "base64" else item[name].encode()
+
+
+def rows_of_node(node, query=""):
+    after = ""
+    while after is not None:
+        page = node.request("GET", f"/v1/kv?limit=1000&content_types=1{query}{after}").json()
+        for item in page["items"]:
+            yield (decode(item, "key", "key_encoding"), decode(item, "value", "encoding"), item.get("content_type") or UNTYPED,
+                   item["revision"], item["version"])
+        after = page["next"] and "&after=" + quote(decode(page, "next", "next_encoding"), safe="")
+
+
+def files_of(directory):
+    """Returns the hashes of all files except the lock, into which every user writes its process id."""
+    return {path: os.path.isfile(path) and hashlib.sha256(read(path)).digest()
+            for path in glob.glob(directory + "/**", recursive=True) if path != directory + "/lock"}
+
+
+def back_up_directory(node, code=0, text="Saved", suffix=".backup"):
+    """Returns the path of the backup."""
+    temporary, files = node.dir + ".tmp", files_of(node.dir)
+    os.makedirs(temporary, exist_ok=True)
+    expect(code, text, [], "backup", "--dir", node.dir, node.dir + suffix, env={**os.environ, "TMPDIR": temporary})
+    assert files_of(node.dir) == files and not os.listdir(temporary)
+    return node.dir + suffix
+
+
+def flush(node, group):
+    """Flushes a table by means of a snapshot."""
+    response = node.request("POST", "/v1/snapshots", json.dumps({"group": group}), {"Content-Type": "application/json"})
+    path = "/v1/snapshots/" + response.json()["id"]
+    assert node.request("GET", path + "/0").status == node.request("DELETE", path).status == 200
+
+
+def change(directory, pattern, how):
+    for path in glob.glob(f"{directory}/{pattern}"):
+        data = how(read(path))
+        with open(path, "wb") as file:
+            file.write(data)
+
+
+def newest_meta(data):
+    """Returns the offset of the newer meta page. src/store/env/lmdb_page.h describes the layout."""
+    return max((0, PAGE), key=lambda at: struct.unpack_from("<Q", data, at + 144))
+
+
+def root_of(data):
+    return struct.unpack_from("<Q", data, newest_meta(data) + 128)[0]
+
+
+def items_of(data, number=None):
+    """Returns the places of the items in the current version of a table, by their keys."""
+    page = PAGE * (number or root_of(data))
+    flags, lower = struct.unpack_from("<HH", data, page + 10)
+    items = {}
+    for (offset,) in struct.iter_unpack("<H", data[page + 16:page + lower]):
+        child, key_bytes = struct.unpack_from("<I2xH", data, page + offset)
+        at = page + offset + 8
+        items |= items_of(data, child) if flags == 1 else {data[at:at + key_bytes]: Item(page, at, at + key_bytes)}
+    return items
+
+
+def flip_value(key):
+    def how(data):
+        at = items_of(data)[b"r" + key.encode()].value_at
+        return flip(data, at + ROW_HEADER_BYTES + struct.unpack_from("<H", data, at + 2)[0])
+    return how
+
+
+def flip_items(prefix, count=1):
+    """Damages the values of the first items whose keys in the table have the prefix."""
+    def how(data):
+        for item in [item for key, item in items_of(data).items() if key.startswith(prefix)][:count]:
+            data = flip(data, item.value_at + 20)
+        return data
+    return how
+
+
+def trim_log(directory):
+    """Removes the zeros after the last page of the log, which would only slow the copies down."""
+    with open(f"{directory}/{LOG}", "r+b") as log:
+        metas = log.read(2 * PAGE)
+        log.truncate(PAGE * (struct.unpack_from("<Q", metas, newest_meta(metas) + 136)[0] + 1))

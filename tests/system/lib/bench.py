@@ -1,0 +1,43 @@
+"""Runs trilith-bench to fill a cluster or to put it under load."""
+
+import json
+import subprocess
+
+from lib.cluster import program
+
+
+def bench_puts(cluster, connections, seconds, *options):
+    """Returns the result of trilith-bench, which sends each put to its leader."""
+    return json.loads(subprocess.check_output([program("trilith-bench"), "--targets", cluster.nodes[0].address, "--mode", "put",
+                                               "--connections", str(connections), "--seconds", str(seconds), *options]))
+
+
+def run_bench(cluster, *arguments):
+    command = [program("trilith-bench"), "--targets", ",".join(n.address for n in cluster.nodes), *map(str, arguments)]
+    result = json.loads(subprocess.check_output(command))
+    assert result["failed"] == 0, result
+    cluster.wait_flushed()
+    return result
+
+
+class Load:
+    """trilith-bench writing to these nodes until it is stopped."""
+
+    def __init__(self, nodes, rows, seconds=600):
+        self.process = subprocess.Popen(
+            [program("trilith-bench"), "--targets", ",".join(n.address for n in nodes), "--keys",
+             str(rows), "--value-bytes", "256", "--connections", "32", "--seconds", str(seconds)],
+            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+
+
+def fill(leader, rows, connections=64):
+    out = subprocess.check_output([program("trilith-bench"), "--targets", leader.address, "--fill",
+                                   "--keys", str(rows), "--value-bytes", "256", "--connections", str(connections)])
+    assert json.loads(out)["ok"] == rows, out

@@ -1,0 +1,102 @@
+"""A Kubernetes control plane that stores its data in Trilith, and the environment of a pod."""
+
+import http.client
+import json
+import os
+import re
+import threading
+import time
+
+from lib.cluster import Answer, free_ports, trusting
+from lib.programs import Programs
+from lib.secured import TIMEOUT, Certificate, bearer, expect, openssl, replace
+
+ZONE = "topology.kubernetes.io/zone"
+
+TOKEN = "administrator"
+CORE = "/api/v1/namespaces/default"
+CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
+BROKEN = (OSError, http.client.HTTPException)
+
+
+def environment_of(container, pod, namespace, labels):
+    """Returns the variables as the kubelet sets them: $(NAME) stands for an earlier variable, and a missing label is empty."""
+    fields = {"metadata.name": pod, "metadata.namespace": namespace, f"metadata.labels['{ZONE}']": labels.get(ZONE, "")}
+    variables = {}
+    for entry in container["env"]:
+        variables[entry["name"]] = fields[entry["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in entry \
+            else re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], entry.get("value", ""))
+    return variables
+
+
+class ControlPlane(Programs):
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.port, self.local = free_ports(1)[0], threading.local()
+        self.ca = Certificate(directory, "kubernetes-ca")
+        self.tls = trusting(self.ca.file)
+
+    def start_api_server(self, urls, *options):
+        serving = Certificate(self.dir, "serving", self.ca)
+        openssl("genrsa", "-out", os.path.join(self.dir, "accounts.key"), "2048")
+        replace(os.path.join(self.dir, "tokens.csv"), f"{TOKEN},admin,1,system:masters")
+        # The advertised address must not be one of loopback. It is only stored, and nothing connects to it.
+        self.start("kube-apiserver", [
+            "kube-apiserver", f"--etcd-servers={','.join(urls)}", "--bind-address=127.0.0.1", f"--secure-port={self.port}",
+            "--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24", f"--tls-cert-file={serving.file}",
+            f"--tls-private-key-file={serving.key_file}", "--token-auth-file=tokens.csv", "--authorization-mode=RBAC",
+            "--service-account-issuer=https://kubernetes.invalid", "--service-account-key-file=accounts.key",
+            "--service-account-signing-key-file=accounts.key", *options])
+        self.wait_status("/readyz", 200)
+        self.wait_status(CORE, 200)
+
+    def start_controllers(self):
+        server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": self.ca.file}
+        replace(os.path.join(self.dir, "config"), json.dumps({
+            "apiVersion": "v1", "kind": "Config", "current-context": "test", "clusters": [{"name": "test", "cluster": server}],
+            "users": [{"name": "test", "user": {"token": TOKEN}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}))
+        options = {"kube-controller-manager": [f"--flex-volume-plugin-dir={self.dir}/plugins"], "kube-scheduler": []}
+        for name in CONTROLLERS:
+            self.start(name, [name, "--kubeconfig=config", "--secure-port=0", *options[name]])
+
+    def connect(self):
+        return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=2 * TIMEOUT, context=self.tls)
+
+    def request(self, method, path, document=None):
+        """Each thread keeps a connection of its own."""
+        if not hasattr(self.local, "connection"):
+            self.local.connection = self.connect()
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        try:
+            self.local.connection.request(method, path, document and json.dumps(document), {**bearer(TOKEN), "Content-Type": kind})
+            response = self.local.connection.getresponse()
+            return Answer(response.status, response.headers, response.read())
+        except BROKEN:
+            self.local.connection.close()
+            raise
+
+    def get(self, path):
+        return expect(self.request("GET", path), 200).json()
+
+    def create(self, path, name, **fields):
+        return expect(self.request("POST", path, {"metadata": {"name": name}, **fields}), 201).json()
+
+    def wait_status(self, path, status):
+        def has_status():
+            try:
+                return self.request("GET", path).status == status
+            except BROKEN:
+                return False
+
+        self.wait_for(paced(has_status), TIMEOUT, f"{status} from {path}")
+
+    def metric(self, name, *labels):
+        """Returns the sum of the series that have all of these labels."""
+        series = re.findall(rf"^{name}{{(.*)}} (\S+)$", expect(self.request("GET", "/metrics"), 200).body.decode(), re.MULTILINE)
+        return sum(float(value) for found, value in series if all(label in found for label in labels))
+
+
+def paced(condition):
+    """The API server needs much processor time for a request, so it is asked at most five times a second."""
+    return lambda: condition() or time.sleep(0.2)

@@ -1,0 +1,43 @@
+"""Measurements and limits that depend on the machine: times, rates and elections under load.
+
+at_most() and at_least() print a figure that is beyond its limit, but do not fail the test. `make check-timing` collects
+the figures and fails if one is beyond its limit.
+"""
+
+import json
+import os
+
+FIGURES = "TRILITH_TEST_FIGURES"     # the file that collects the figures of a run, a JSON object a line
+
+BUCKET = 'trilith_loop_turn_cpu_seconds_bucket{le="'
+
+
+def report(name, value, limit, unit, is_within, relation):
+    if not is_within:
+        print(f"beyond the limit of a quiet machine: {name}: {value:.4g}{unit}, {relation} {limit:g}{unit}",
+              flush=True)
+    if FIGURES in os.environ:
+        with open(os.environ[FIGURES], "a") as file:
+            print(json.dumps([name, value, f"{relation} {limit:g}{unit}", unit, is_within]), file=file)
+
+
+def at_most(name, value, limit, unit=""):
+    """Reports a figure; units begin with a space, " ms"."""
+    report(name, value, limit, unit, value <= limit, "at most")
+
+
+def at_least(name, value, limit, unit=""):
+    report(name, value, limit, unit, value >= limit, "at least")
+
+
+def turns(node):
+    """The histogram: (upper bound in seconds, turns up to it)."""
+    metrics = node.metrics(timeout=60)      # After a flood, thousands of connections wait to be accepted before this one.
+    return sorted((float(name[len(BUCKET):-2]), count) for name, count in metrics.items()
+                  if name.startswith(BUCKET))
+
+
+def quantile(before, after, share):
+    """The upper bound of the bucket in which it lies."""
+    counts = [(bound, count - dict(before)[bound]) for bound, count in after]
+    return next(bound for bound, count in counts if count >= share * counts[-1][1])

@@ -1,0 +1,116 @@
+"""Builds the Debian packages and machine images, and runs the commands of the manual on such machines."""
+
+import concurrent.futures
+import glob
+import os
+import platform
+import re
+import subprocess
+import sys
+
+from lib.cluster import ROOT
+from lib.engine import blocks_of, docker, need_engine
+from lib.package_machine import Container
+
+SUITES = {"12": "bookworm", "13": "trixie"}
+COMPILER = "gcc libc6-dev pkg-config"
+SESSION_TOOLS = "python3 iproute2"
+OBJECT_STORAGE = "Encrypted backups in object storage"
+# The other pages describe installations without the package.
+PAGES = sorted(set(glob.glob("*.md", root_dir=f"{ROOT}/docs/operations")) - {"containers.md", "kubernetes.md", "platforms.md"})
+
+
+def in_parallel(function, items):
+    with concurrent.futures.ThreadPoolExecutor(len(items)) as pool:
+        return list(pool.map(function, items))
+
+
+def field(package, name):
+    return subprocess.run(["dpkg-deb", "--field", package, name], check=True, capture_output=True, text=True).stdout.strip()
+
+
+def find_package(directory, name):
+    [path] = glob.glob(os.path.join(glob.escape(directory), f"{name}_*.deb"))
+    return path
+
+
+def build_image(stage, suite, depends=()):
+    image = f"trilith-test-{stage}:{suite}"
+    with open(os.path.join(ROOT, "tests", "system", "package.Dockerfile")) as file:
+        docker("build", "--tag", image, "--target", stage, "--build-arg", f"SUITE={suite}",
+               "--build-arg", f"DEPENDS={', '.join(sorted(depends))}", "-", stdin=file, timeout=1800)
+    return image
+
+
+def build_machine_image(suite, packages):
+    """Returns an image that can install these packages, those that they recommend, and the tools of the test."""
+    depends = {entry for package in packages for name in ("Depends", "Recommends") for entry in field(package, name).split(", ")
+               if entry and "trilith" not in entry}
+    return build_image("machine", suite, depends | {*COMPILER.split(), *SESSION_TOOLS.split()})
+
+
+def build_packages(suite, commands, directory):
+    """Runs the commands in a clone on a minimal system, which reaches the mirror, and returns the directory of the packages."""
+    subprocess.run(["git", "-c", "advice.detachedHead=false", "clone", "-q", "--no-local", "--single-branch", ROOT,
+                    f"{directory}/trilith"], check=True)
+    builder = Container(docker("run", "--detach", "--init", build_image("minimal", suite), "sleep", "infinity"))
+    try:
+        builder.receive(f"{directory}/trilith")
+        builder.run(f"cd trilith\n{commands}", timeout=3600)
+        print("ok Building the packages", flush=True)
+        builder.run("cd trilith; scripts/install-packages --no-tests lintian; lintian --fail-on error,warning build/deb/*.changes",
+                    timeout=1800)
+        print("ok lintian", flush=True)
+        docker("cp", f"{builder.id}:/home/admin/trilith/build/deb", directory)
+    finally:
+        docker("rm", "--force", builder.id)
+    return f"{directory}/deb"
+
+
+class Manual:
+    def __init__(self):
+        self.blocks = {(page, heading): blocks for page in PAGES for heading, blocks in blocks_of(page).items()}
+        self.unused = {(*section, number) for section, blocks in self.blocks.items() for number in range(1, len(blocks) + 1)}
+        self.settings = self.take("install.md", "Prepare your shell", 1)
+        self.machines, self.cluster = {}, []
+
+    def take(self, page, heading, number):
+        self.unused.discard((page, heading, number))
+        return self.blocks[page, heading][number - 1]
+
+    def follow(self, page, heading, *numbers, settings="", each=None):
+        """Runs all blocks under the heading, or those with these numbers, where their first lines say. Each has a new shell.
+        Returns the output of the last block, from all of its machines."""
+        for number in numbers or range(1, len(self.blocks[page, heading]) + 1):
+            block = self.take(page, heading, number)
+            place = re.match(r"# On (each machine|db\d)\n", block)
+            assert place, f"{page}: the first line does not say where to run the block:\n{block}"
+            machines = (each or self.cluster) if place[1] == "each machine" else [self.machines[place[1]]]
+            outputs = in_parallel(lambda machine, block=block: machine.run(settings + block), machines)
+        print(f"ok {page}: {heading}", *numbers, flush=True)
+        return "\n".join(outputs)
+
+    def trilith(self, words):
+        return self.cluster[0].run(f"sudo trilith {words}")
+
+    def each(self, name):
+        return [machine.service(name) for machine in self.cluster]
+
+    def expect_version(self, package):
+        members = self.trilith("members")
+        assert members.count(field(package, "Version")) == len(self.cluster), members
+
+    def wait_voters(self, *addresses):
+        voters = "trilith members | awk '/^db/ { print $1, /voter/ }' | sort | xargs"
+        self.cluster[0].wait(f"test \"$({voters})\" = '{' '.join(f'{address} 1' for address in addresses)}'")
+
+
+def choose_release(packages):
+    """Returns the release of Debian to test, or ends the test if it cannot run."""
+    release = os.environ.get("RELEASE") or platform.freedesktop_os_release().get("VERSION_ID", "")
+    if release not in SUITES:
+        sys.exit(f"package: RELEASE is '{release}', but must be 12 or 13")
+    if not packages and not os.path.exists(f"{ROOT}/.git"):
+        sys.exit("package: the packages are built from a clone, so the sources must be a Git checkout")
+    need_engine()
+    return release

@@ -1,0 +1,135 @@
+"""A cluster whose nodes have disks that can lose power, and the child processes in which such tests run."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+import traceback
+
+from lib import disk
+from lib.cluster import BUILD, Cluster, program
+
+ROOM_BYTES = 6 << 30                      # that the images of all workers may take
+OPTIONS = ("--log-retain", "4MiB")
+
+
+class Loss(AssertionError):
+    """What a power cut must never do."""
+
+
+class PowerCluster(Cluster):
+    """Its nodes' directories are on disks of their own."""
+
+    def __init__(self, count, directory, options=OPTIONS, env=None):
+        os.environ["TRILITH_TEST_DIR"] = directory
+        self.disks, self.cuts = {}, 0
+        super().__init__(count, options, env, start=False)
+        for node in self.nodes:
+            self.give_disk(node)
+
+    def give_disk(self, node):
+        name = os.path.join(self.dir, f"{node.port}.disk")
+        self.disks[node] = disk.Disk(name + ".img", name)
+        node.dir = os.path.join(name, "data")
+        node.wrapper = ["setpriv", "--pdeathsig", "KILL"]
+
+    def add_on_disk(self, join):
+        node = self.add(join)
+        self.give_disk(node)
+        return node
+
+    def cut(self, nodes):
+        """Cuts them all at once, as close as that can be had; they are down afterwards."""
+        self.cuts += 1
+        for node in nodes:
+            self.disks[node].cut()
+        for node in nodes:
+            node.process.kill()
+        for node in nodes:
+            node.wait()
+            self.disks[node].restore()
+
+    def start_all(self, nodes):
+        for node in nodes:
+            node.start()
+
+    def wait_started(self, timeout=60):
+        """Ready, all of them: one that ends instead has not borne the cut."""
+        deadline = time.monotonic() + timeout
+        while True:
+            for node in self.nodes:
+                if not node.running and node.process is not None:
+                    raise Loss(f"{node.address} ended with {node.process.returncode}: "
+                               + node.log_text().splitlines()[-1])
+            if all(node.ready() for node in self.nodes):
+                return
+            if time.monotonic() > deadline:
+                raise AssertionError(f"not ready within {timeout} s")
+            time.sleep(0.02)
+
+    def inspect(self):
+        """Every directory as a whole, once the nodes are down."""
+        for node in self.nodes:
+            r = subprocess.run([program("trilith"), "inspect", node.dir], capture_output=True, text=True)
+            if r.returncode != 0:
+                raise Loss(f"{node.address}: {r.stdout}{r.stderr}")
+
+    def __exit__(self, kind, value, trace):
+        for node in self.nodes + self.removed:
+            node.kill()
+        for d in self.disks.values():
+            if "TRILITH_TEST_KEEP" in os.environ:
+                d.unmount()
+            else:
+                d.destroy()
+        super().__exit__(kind, value, trace)
+
+
+def end(*_):
+    """Leaves by all the ways that clean up, once."""
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    sys.exit(143)
+
+
+def fork(function, *args):
+    """Runs it in a process of its own, whose mounts go with it, and which ends with this one; its id."""
+    sys.stdout.flush()
+    pid = os.fork()
+    if pid > 0:
+        return pid
+    code = 1
+    try:
+        signal.signal(signal.SIGTERM, end)
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+        disk.enter()
+        function(*args)
+        code = 0
+    except SystemExit as error:
+        code = error.code
+    except BaseException:
+        traceback.print_exc()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(code)
+
+
+def end_all(pids):
+    for pid in pids:
+        os.kill(pid, signal.SIGTERM)
+
+
+def alone(function, *args):
+    """Whether it has gone well, in a process of its own."""
+    pid = fork(function, *args)
+    signal.signal(signal.SIGTERM, lambda *_: end_all([pid]))
+    signal.signal(signal.SIGINT, lambda *_: end_all([pid]))
+    return os.waitpid(pid, 0)[1] == 0
+
+
+def image_directory():
+    """Where the images are: in memory when there is room, for the flushes of many disks there cost
+    nothing, and what a node's disk keeps is decided by its own file system."""
+    if "TRILITH_TEST_DIR" in os.environ:
+        return os.environ["TRILITH_TEST_DIR"]
+    return "/dev/shm" if disk.room_for("/dev/shm", ROOM_BYTES) else os.path.abspath(BUILD)

@@ -1,0 +1,77 @@
+"""Damages the log of a node, and checks that the node sets its data aside and recovers."""
+
+import glob
+import os
+import re
+import signal
+
+from lib.lmdb_pages import pages_with
+
+KEYS = 40
+MARKER = b"flipped-by-the-test"
+
+
+def value_of(number):
+    return MARKER + b"%d;" % number
+
+
+def fill(cluster):
+    for number in range(KEYS):
+        cluster.nodes[0].patience = 10
+        assert cluster.nodes[0].put(f"kept/{number}", value_of(number)).status == 201
+    for node in cluster.nodes:
+        check_keys(node)
+
+
+def check_keys(node):
+    node.patience = 10
+    for number in range(KEYS):
+        assert node.get(f"kept/{number}").body == value_of(number), number
+
+
+def path_of(node, *names):
+    return os.path.join(node.dir, *names)
+
+
+def read(path):
+    with open(path, "rb") as file:
+        return file.read()
+
+
+def erase_records(node):
+    """Zeroes every page with a copy of some records, because LMDB may have left older copies of a page."""
+    with open(path_of(node, "log", "data.mdb"), "r+b") as file:
+        places = pages_with(file.read(), MARKER + rb"1\d;")
+        assert places, "the values are not in the log"
+        for at in places:
+            file.seek(at)
+            file.write(bytes(4096))
+
+
+def overwrite_head(path):
+    """Destroys both meta pages, so that opening the file fails."""
+    with open(path, "r+b") as file:
+        file.write(b"\x55" * 8192)
+
+
+def fail_by_check(node):
+    """Damages the log of a running node, which then finds the damage and leaves the mark."""
+    node.process.send_signal(signal.SIGSTOP)  # A running node may reuse a page that has an old copy of a record.
+    erase_records(node)
+    node.process.send_signal(signal.SIGCONT)
+    try:
+        node.request("GET", "/v1/log/verify?group=1")
+    except OSError:
+        pass
+    assert node.wait() == 4
+    assert os.path.exists(path_of(node, "damaged"))
+    overwrite_head(*glob.glob(path_of(node, "kv.0.*", "data.mdb")))     # Otherwise the log might be rebuilt.
+
+
+def heals(cluster, node):
+    identity = read(path_of(node, "identity"))
+    cluster.wait_ready([node.start()])
+    assert re.search("event=set_aside .*tentative_writes_lost=0", node.log_text())
+    assert read(path_of(node, "set-aside", "identity")) == identity != read(path_of(node, "identity"))
+    assert not os.path.exists(path_of(node, "damaged")) and not os.path.exists(path_of(node, "set-aside", "lock"))
+    check_keys(node)

@@ -1,0 +1,93 @@
+"""Runs the command line or a node on a pseudoterminal."""
+
+import os
+import pty
+import re
+import select
+import subprocess
+import termios
+import time
+
+from lib.cluster import program, wait_for
+
+ENABLED = ["--enable-fault-injection"]
+
+
+class Terminal:
+    """The command line on a terminal."""
+
+    def __init__(self, history, *words):
+        environment = {**os.environ, "TERM": "xterm", "LC_ALL": "C", "TRILITH_SHELL_HISTORY": history}
+        self.shown = ""
+        self.pid, self.fd = pty.fork()
+        if self.pid == 0:
+            os.execve(program("trilith"), ["trilith", *words], environment)
+        termios.tcsetwinsize(self.fd, (40, 200))
+
+    def expect(self, pattern, timeout=30):
+        """Waits until what has been shown since the last time has it."""
+        deadline = time.monotonic() + timeout
+        while not (found := re.search(pattern, self.shown)):
+            ready, _, _ = select.select([self.fd], [], [], max(0, deadline - time.monotonic()))
+            assert ready, f"waited {timeout} s for {pattern!r}: {self.shown!r}"
+            try:
+                self.shown += os.read(self.fd, 4096).decode(errors="replace")
+            except OSError:
+                raise AssertionError(f"ended before {pattern!r}: {self.shown!r}") from None
+        self.shown = self.shown[found.end():]
+        return found.group()
+
+    def complete(self, line, answer):
+        """Keys to complete a word with have to come in a moment, which a busy machine may not have: again, then."""
+        for _ in range(20):
+            self.type(line)
+            if re.fullmatch(answer, self.expect(answer + "|not closed|KEY_DOES_NOT_EXIST")):
+                return
+            self.expect("trilith> ")
+        raise AssertionError(f"{line!r} was not completed")
+
+    def type(self, text):
+        os.write(self.fd, text.encode())
+
+    def wait(self, timeout=30):
+        """The exit code; what it still shows is read, or it could not end."""
+        deadline = time.monotonic() + timeout
+        try:
+            while select.select([self.fd], [], [], max(0, deadline - time.monotonic()))[0]:
+                self.shown += os.read(self.fd, 4096).decode(errors="replace")
+            raise AssertionError(f"waited {timeout} s for the end: {self.shown!r}")
+        except OSError:  # it has closed the terminal
+            pass
+        finally:
+            os.close(self.fd)  # a shell that has not ended is hung up
+            status = os.waitpid(self.pid, 0)[1]
+        return os.waitstatus_to_exitcode(status)
+
+
+class NodeTerminal:
+    """A node whose standard input and output are a terminal."""
+
+    def __init__(self, node):
+        self.node, self.text = node, ""
+        self.fd, child = pty.openpty()
+        command = [node.program, "--address", node.address, "--view", node.cluster.view, "--data-dir", node.dir, *ENABLED]
+        with open(node.log, "ab") as log:
+            node.process = subprocess.Popen(command, stdin=child, stdout=child, stderr=log, start_new_session=True,
+                                            env={**os.environ, **node.cluster.env})
+        os.close(child)
+
+    def type(self, line, expected):
+        """Types the line, waits until the output after it matches, and returns the output."""
+        self.text = ""
+        os.write(self.fd, f"{line}\n".encode())
+
+        def found():
+            if select.select([self.fd], [], [], 0)[0]:
+                self.text += os.read(self.fd, 65536).decode()
+            return re.search(expected, self.text)
+
+        try:
+            wait_for(found, 20, expected, self.node)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {self.text!r}") from None
+        return self.text

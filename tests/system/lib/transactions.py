@@ -1,0 +1,136 @@
+"""Clients that run transactions across tablets, and checks of their results."""
+
+import itertools
+import json
+import time
+from collections import Counter
+
+from lib.cluster import wait_for
+from lib.load import NOT_SENT, Caller
+
+BANKS, ACCOUNTS = 8, 125                  # One transaction can read a whole bank.
+
+
+def tablet_of(node, key):
+    """Writes the key for a moment, and finds it in a tablet."""
+    assert node.put(key, "").status == 201
+    tablet = next(group for group in range(1, 25) if node.request("GET", f"/v1/kv?group={group}&prefix={key}").json()["items"])
+    assert node.request("DELETE", f"/v1/kv/{key}").status in (200, 204)
+    return tablet
+
+
+def keys_on_two_nodes(cluster):
+    """Returns the keys and the leaders of a participant and a home that are in different shards."""
+    node = cluster.nodes[0]
+    tablets = {each["tablet"]: each for each in node.request("GET", "/v1/tablets").json()["tablets"]}
+    found = {}
+    for key in (f"pair/{number}/" for number in itertools.count()):
+        tablet = tablet_of(node, key)
+        found[tablets[tablet]["shard"]] = tablet, key
+        if len(found) == 2:
+            return [(key, next(n for n in cluster.nodes if n.address == tablets[tablet]["leader"]))
+                    for tablet, key in sorted(found.values())]
+
+
+def total(nodes, name):
+    return sum(group[name] for node in nodes for group in node.request("GET", "/v1/status").json()["groups"])
+
+
+def wait_without_attempts(cluster):
+    wait_for(lambda: total(cluster.nodes, "intents") + total(cluster.nodes, "commit_records") == 0, 30,
+             "the end of all intents and commit records")
+
+
+def increments(*pairs):
+    return json.dumps({"then": [{"op": "incr", "key": key, "by": by} for key, by in pairs]})
+
+
+class Worker(Caller):
+    """A client that repeats step() until it is stopped or an assertion fails."""
+
+    error = None
+
+    def run(self):
+        try:
+            while not self.stop_now.is_set():
+                self.operations += bool(self.step())
+        except Exception as error:
+            self.error = error
+
+    def insist(self, method, path, body=None, headers=None):
+        """Repeats a request that is safe to repeat until it has an outcome."""
+        while (response := self.request(method, path, body, headers or {})).status in (None, 429, 503, 504):
+            pass
+        return response
+
+
+class Workers:
+    def __init__(self, workers):
+        self.workers = workers
+
+    def __enter__(self):
+        for worker in self.workers:
+            worker.start()
+        return self
+
+    def check(self):
+        for worker in self.workers:
+            if worker.error is not None:
+                raise worker.error
+
+    def wait_progress(self, count):
+        wanted = [worker.operations + count for worker in self.workers]
+        wait_for(lambda: self.check() or all(w.operations >= n for w, n in zip(self.workers, wanted)), 60, "every client's progress")
+
+    def __exit__(self, kind, *_):
+        for worker in self.workers:
+            worker.stop_now.set()
+        if kind is not None:
+            return
+        for worker in self.workers:
+            worker.join(120)
+            assert not worker.is_alive(), f"{type(worker).__name__} does not end"
+        self.check()
+
+
+def account(bank, number):
+    return f"bank/account/{bank}/{number}"
+
+
+class Teller(Worker):
+    """Each transfer also increments a receipt of its own. Every second teller has no idempotency key, and does not retry."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.transfers = {}                 # receipt -> the changes, and the possible values of the receipt
+
+    def step(self):
+        receipt, bank = f"bank/receipt/{self.number}/{len(self.transfers)}", self.random.randrange(BANKS)
+        amount = self.random.randrange(1, 100)
+        changes = {account(bank, number): by for number, by in zip(self.random.sample(range(ACCOUNTS), 2), (amount, -amount))}
+        body = increments(*changes.items(), (receipt, 1))
+        if self.number % 2 == 0:
+            response = self.insist("POST", "/v1/txn", body, {"Idempotency-Key": receipt})
+        else:
+            response = self.request("POST", "/v1/txn", body, {})
+        assert response.status in (200, None, 429, 503, 504), response
+        is_refused = response is NOT_SENT or b'"outcome":"not_executed"' in response.body
+        self.transfers[receipt] = changes, {1} if response.status == 200 else {0} if is_refused else {0, 1}
+        time.sleep(0.02)                    # leaves CPU time for the other clients
+        return response.status == 200
+
+
+def read_rows(node):
+    return {row["key"]: int(row["value"]) for row in node.rows("bank/")}
+
+
+def check_receipts(rows, tellers, is_final):
+    """The balances are the sum of the transfers with a receipt."""
+    balances = Counter()
+    for teller in tellers:
+        for receipt, (changes, possible) in teller.transfers.items():
+            count = rows.get(receipt, 0)
+            assert count in possible or (count == 0 and not is_final), (receipt, count, possible)
+            balances.update(changes if count == 1 else {})
+    wrong = [key for key in {*balances, *rows} if key.startswith("bank/account/") and balances[key] != rows.get(key, 0)]
+    assert not wrong, wrong

@@ -1,0 +1,86 @@
+"""Runs the commands that a document shows, and compares their output with the documented output."""
+
+import os
+import pty
+import re
+import subprocess
+import time
+
+from lib.cluster import ROOT
+
+BUILD = os.path.abspath(os.environ.get("builddir", os.path.join(ROOT, "build")))
+PAGE = os.path.join(ROOT, "docs", "experiments.md")
+INDENT = "    "
+PATIENCE_S = 30
+CODES = re.compile(r"\x1b\[[0-9;]*[mK]")       # colours, and the end of a line deleted
+CHANGES = re.compile(r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
+                     "|leader transfer|members (add|remove)|import|backup |restore|sleep")
+VARYING = (
+    (r"node\d", "NODE"),
+    (r"@[0-9a-f]{16}", "@CLUSTER"),
+    (r"\d+\.\d+\.\d+~dev\S*", "0.1.0"),
+    (r"leads(, previously NODE:8080| already)", "leads"),
+    # The code depends on whether the node has noticed yet that its peers are gone. The outcome does not.
+    (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
+    (r"\d+(\.\d+)?", "N"),
+    (r"[ \t]+", " "),
+)
+
+
+def parse(text):
+    """The page as a list: lines of text, and [command, answer lines]."""
+    parts, command = [], None
+    for line in text.splitlines():
+        if line.startswith(INDENT + "$ "):
+            command = [line[len(INDENT) + 2:], []]
+            parts.append(command)
+        elif command is not None and line.startswith(INDENT):
+            command[1].append(line[len(INDENT):])
+        else:
+            command = None
+            parts.append(line)
+    return parts
+
+
+def run(command):
+    """The lines that are on a terminal in the end."""
+    terminal, inside = pty.openpty()            # programs print what a person would see
+    process = subprocess.Popen(["bash", "-c", command], env={**os.environ, "TRILITH_BUILD": BUILD},
+                               stdin=subprocess.DEVNULL, stdout=inside, stderr=inside)
+    os.close(inside)
+    answer = b""
+    try:
+        while part := os.read(terminal, 4096):
+            answer += part
+    except OSError:                             # the last process has closed it
+        pass
+    os.close(terminal)
+    process.wait()
+    # Each terminal on the way puts a \r before a line's end. Any other one begins the line anew, as a progress bar does.
+    lines = CODES.sub("", answer.decode()).removesuffix("\n").split("\n") if answer else []
+    return [line.rstrip("\r").rsplit("\r", 1)[-1].rstrip() for line in lines]
+
+
+def shape(lines):
+    """Returns the part of an output that must be the same in every run."""
+    text = "\n".join(lines)
+    for pattern, word in VARYING:
+        text = re.sub(pattern, word, text)
+    return sorted(text.split("\n"))
+
+
+def difference(command, wanted, found):
+    return "\n".join([f"$ {command}", "--- the page has", *wanted, "--- found", *found])
+
+
+def check(command, wanted, normal=shape):
+    """Checks a command of another page, for documents.py. A command that changes nothing is repeated until it matches."""
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        found = run(command)
+        if normal(found) == normal(wanted):
+            return True
+        if CHANGES.search(command) or time.monotonic() > deadline:
+            print(difference(command, wanted, found))
+            return False
+        time.sleep(0.2)
