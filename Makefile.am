@@ -91,7 +91,7 @@ help:
 # ---- the Debian packages ----
 # They are built from the files of a release.
 deb:
-	$(srcdir)/scripts/install-packages --no-tests debhelper
+	$(srcdir)/scripts/install-packages --no-tests build-essential debhelper
 	$(MAKE) -s distdir distdir=deb.build
 	$(srcdir)/scripts/build-deb deb.build deb
 .PHONY: deb
@@ -140,7 +140,8 @@ sim-coverage:
     check-sim-long check-sim-second check-threads lint sim-coverage
 
 clean-local:
-	rm -rf deb deb.build fresh-logs go-cache kubernetes npm-* planted.build seaweedfs sim-coverage.build
+	rm -rf deb deb.build fresh-logs go-cache kubernetes npm-* planted.build seaweedfs sim-coverage.build \
+	    unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
 	rm -rf tmpdir.* old-*

@@ -12,14 +12,14 @@ A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios 
   grpc[@BUILD]      three nodes, asked like etcd: by the same gRPC client
   etcd[@PROGRAM]    three nodes, asked by gRPC
   redis[@PROGRAM]   one server that flushes each write before it answers (appendfsync always)
-Without sides: trilith, single, grpc, and etcd and redis if they are in the PATH.
+Without sides: trilith, single, grpc, and etcd and redis if they are installed.
 
 A load is put or get and a number of connections to the leader: put64, get64, put1. All servers run all the time, and one
 is asked at a time. Reads are linearizable. "CPU" is the processor time of all processes of a
 side for one request, in us: it depends less on the rest of the machine than the rate does.
 
 Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build directory).
-etcd: apt-get install etcd-server, or conda-forge's package etcd. Redis: apt-get install redis-server.
+etcd: scripts/install-packages --all, or conda-forge's package etcd. Redis: apt-get install redis-server.
 """
 
 import argparse
@@ -38,10 +38,13 @@ import time
 import urllib.request
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
-from lib.cluster import Cluster, cpu_us, free_ports, program, wait_for  # noqa: E402
+from lib.cluster import ROOT, Cluster, cpu_us, free_ports, program, wait_for  # noqa: E402
+
+# scripts/install-packages --all extracts etcd to this directory.
+os.environ["PATH"] += os.pathsep + os.path.join(ROOT, "build-tools", "bin")
 
 SLICE_S = 0.025
-INSTALL = {"etcd": "apt-get install etcd-server, or conda-forge's package etcd",
+INSTALL = {"etcd": "scripts/install-packages --all, or conda-forge's package etcd",
            "redis-server": "apt-get install redis-server"}
 
 

@@ -85,7 +85,7 @@ def test_configuration(cluster):
 
 
 def test_build_dependencies():
-    installed = re.search(r'^packages="(.*?)"', read("scripts/install-packages"), re.DOTALL | re.MULTILINE)[1].split()
+    installed = re.findall(r"^build +(\S+)", read("scripts/install-packages"), re.MULTILINE)
     declared = re.findall(r"^ ([a-z0-9+.-]+)(?: <.*>)?,$", read("debian/control"), re.MULTILINE)
     assert {name for name in installed if name.endswith("-dev")} == {name for name in declared if name.endswith("-dev")}
 

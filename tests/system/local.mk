@@ -142,7 +142,7 @@ check-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(install_packages)
 	$(system_test_environment) $(srcdir)/tests/system/kubernetes.py --bin '$(KUBERNETES_BIN)'
 compare-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
-	$(srcdir)/scripts/install-packages
+	$(srcdir)/scripts/install-packages --all
 	$(system_test_environment) $(srcdir)/tests/system/kubernetes.py --bin '$(KUBERNETES_BIN)' --compare
 check-patroni: trilithd trilith
 	$(install_packages) patroni python3-etcd postgresql
@@ -163,7 +163,7 @@ seaweedfs/bin/weed:
 	@command -v micromamba >/dev/null || { echo "Install micromamba, or set WEED to the program of SeaweedFS." >&2; exit 1; }
 	micromamba create -q -y -p '$(abs_builddir)/seaweedfs' --override-channels -c conda-forge seaweedfs
 check-backup-s3: $(WEED)
-	$(srcdir)/scripts/install-packages
+	$(srcdir)/scripts/install-packages --all
 	$(system_test_environment) RELEASE='$(RELEASE)' $(srcdir)/tests/system/backup_s3.py --weed '$(WEED)' --packages '$(PACKAGES)'
 check-containers: $(system_test_needs)
 	$(system_test_environment) srcdir=$(srcdir) $(srcdir)/tests/system/containers.py
@@ -173,7 +173,9 @@ check-package:
 check-statefulset: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(install_packages)
 	$(system_test_environment) $(srcdir)/tests/system/statefulset.py --bin '$(KUBERNETES_BIN)'
-.PHONY: check-archive check-backup-s3 check-containers check-package check-statefulset
+check-unprivileged:
+	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-unprivileged
+.PHONY: check-archive check-backup-s3 check-containers check-package check-statefulset check-unprivileged
 
 # These targets bootstrap a minimal Debian, and need root or sudo.
 check-fresh:
