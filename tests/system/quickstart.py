@@ -21,7 +21,8 @@ def make_checkout(directory):
     """What the script needs of one: nothing is installed or built here."""
     os.makedirs(os.path.join(directory, "scripts"))
     os.makedirs(os.path.join(directory, "build"))
-    shutil.copy(os.path.join(ROOT, "scripts", "quickstart"), os.path.join(directory, "scripts"))
+    for name in ("quickstart", "fs-option"):
+        shutil.copy(os.path.join(ROOT, "scripts", name), os.path.join(directory, "scripts"))
     for name in ("install-packages", "build"):
         path = os.path.join(directory, "scripts", name)
         with open(path, "w") as file:
