@@ -137,9 +137,8 @@ static bool has_ended(struct keeper *keeper, uint32_t i)
     return keeper->pids[i] == 0;
 }
 
-/* Returns whether the node has logged that it is ready. Probing its port would not do, because
- * another program may be listening there. */
-static bool is_ready(struct keeper *keeper, uint32_t i)
+/* Reads the beginning of the log of node `i` into `keeper->log`. */
+static void read_log(struct keeper *keeper, uint32_t i)
 {
     char name[32];
     (void)snprintf(name, sizeof name, "%u.log", keeper->cluster.port + i);
@@ -147,7 +146,22 @@ static bool is_ready(struct keeper *keeper, uint32_t i)
     ssize_t count = fd >= 0 ? read(fd, keeper->log, LOG_BYTES_MAX) : 0;
     if (fd >= 0) (void)close(fd);
     keeper->log[TL_MAX(count, 0)] = '\0';
+}
+
+/* Returns whether the node has logged that it is ready. Probing its port would not do, because
+ * another program may be listening there. */
+static bool is_ready(struct keeper *keeper, uint32_t i)
+{
+    read_log(keeper, i);
     return strstr(keeper->log, " event=ready ") != NULL;
+}
+
+/* Prints that node `i` has failed to start, and its log. */
+static void report_node(struct keeper *keeper, uint32_t i)
+{
+    read_log(keeper, i);
+    (void)fprintf(stderr, "trilith: 127.0.0.1:%u did not become ready; its log:\n%s",
+                  keeper->cluster.port + i, keeper->log);
 }
 
 static bool start_nodes(struct keeper *keeper)
@@ -156,12 +170,16 @@ static bool start_nodes(struct keeper *keeper)
     for (uint32_t i = 0; i < cluster->nodes_count; i++) start_node(keeper, i);
     uint32_t waited_ms = 0;
     for (uint32_t i = 0; i < cluster->nodes_count;) {
-        bool is_over = has_ended(keeper, i) || waited_ms > START_MS_MAX;
+        /* All nodes are checked, because node `i` may be waiting for another. */
+        for (uint32_t k = 0; k < cluster->nodes_count; k++) {
+            if (!has_ended(keeper, k)) continue;
+            report_node(keeper, k);
+            return false;
+        }
         if (is_ready(keeper, i)) {
             i++;
-        } else if (is_over) {
-            (void)fprintf(stderr, "trilith: 127.0.0.1:%u did not become ready; its log:\n%s",
-                          cluster->port + i, keeper->log);
+        } else if (waited_ms > START_MS_MAX) {
+            report_node(keeper, i);
             return false;
         } else if (!is_wanted(keeper, POLL_MS)) {
             return false;
