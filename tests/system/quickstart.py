@@ -1,35 +1,62 @@
 #!/usr/bin/env python3
-"""scripts/quickstart, with the programs of this build, in a network namespace of its own, where its ports are free.
+"""scripts/quickstart with the programs of this build, and the errors of the scripts that it calls.
 
 - If another program uses a port, the script names the port, starts nothing, and sends no request to that program.
-- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running. After SIGTERM, and a
-  second one, no process and no file is left.
+- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running, also after it has reported a
+  node that was killed. After SIGTERM, and a second one, no process and no file is left.
+- It passes --allow-any-fs exactly if the server refuses the file system, as it does with tmpfs, and says so in one line.
+- It reports a node that exits during the start, with its log, and not the node that waits for it.
+- scripts/build refuses a path with a blank.
+- Without apt, scripts/install-packages names all that is required and missing, and does not fail for what is optional.
 """
 
+import contextlib
+import glob
 import os
+import re
 import shutil
 import signal
 import socket
 import subprocess
 import tempfile
 
-from lib.cluster import ROOT, base_directory, names_dashboard, program, wait_for
-from lib.namespaces import enter, run
+from lib.cluster import ROOT, base_directory, free_ports, names_dashboard, program, wait_for
+from lib.needs import skip
+
+PORTS = free_ports(3)
+MEMORY = "/dev/shm"
 
 
-def make_checkout(directory):
-    """What the script needs of one: nothing is installed or built here."""
+def copy_scripts(directory, *names):
     os.makedirs(os.path.join(directory, "scripts"))
-    os.makedirs(os.path.join(directory, "build"))
-    for name in ("quickstart", "fs-option"):
+    for name in names:
         shutil.copy(os.path.join(ROOT, "scripts", name), os.path.join(directory, "scripts"))
-    for name in ("install-packages", "build"):
-        path = os.path.join(directory, "scripts", name)
-        with open(path, "w") as file:
-            file.write("#!/bin/sh\n")
-        os.chmod(path, 0o755)
-    for name in ("trilithd", "trilith"):
-        os.symlink(os.path.abspath(program(name)), os.path.join(directory, "build", name))
+
+
+def write_script(path, text):
+    with open(path, "w") as file:
+        file.write(f"#!/bin/sh\n{text}")
+    os.chmod(path, 0o755)
+
+
+def temporary_directory(parent=None):
+    return tempfile.TemporaryDirectory(prefix="trilith-system-", dir=parent or base_directory())
+
+
+@contextlib.contextmanager
+def checkout(build=None):
+    """Yields a directory with what the quickstart needs of a checkout. Nothing is installed or built there."""
+    with temporary_directory() as directory:
+        copy_scripts(directory, "quickstart", "fs-option")
+        if build:
+            os.symlink(build, os.path.join(directory, "build"))
+        else:
+            os.makedirs(os.path.join(directory, "build"))
+        for name in ("install-packages", "build"):
+            write_script(os.path.join(directory, "scripts", name), "")
+        for name in ("trilithd", "trilith"):
+            os.symlink(os.path.abspath(program(name)), os.path.join(directory, "build", name))
+        yield directory
 
 
 def session_of(pid):
@@ -45,10 +72,21 @@ def processes_of(session):
     return [pid for pid in os.listdir("/proc") if pid.isdigit() and session_of(pid) == session]
 
 
-def start(directory):
+@contextlib.contextmanager
+def quickstart(directory, *options):
+    environment = {name: value for name, value in os.environ.items() if name != "TRILITH_ALLOW_ANY_FS"}
     with open(os.path.join(directory, "output"), "wb") as output:
-        return subprocess.Popen([os.path.join(directory, "scripts", "quickstart")], stdout=output,
-                                stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL, start_new_session=True)
+        process = subprocess.Popen([os.path.join(directory, "scripts", "quickstart"), *options], stdout=output,
+                                   stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL, start_new_session=True,
+                                   env={**environment, "QUICKSTART_PORTS": " ".join(map(str, PORTS))})
+    try:
+        yield process
+        assert not processes_of(process.pid), "a process has outlived the script"
+        assert sorted(os.listdir(os.path.join(directory, "build"))) == ["trilith", "trilithd"]
+    finally:
+        for pid in processes_of(process.pid):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(int(pid), signal.SIGKILL)
 
 
 def output_of(directory):
@@ -61,49 +99,126 @@ def is_stopping(directory):
     return subprocess.run(f"grep -qs event=stopping {directory}/build/quickstart.*/*.log", shell=True).returncode == 0
 
 
-def check_nothing_is_left(directory, process):
-    assert not processes_of(process.pid), "a process has outlived it"
-    assert sorted(os.listdir(os.path.join(directory, "build"))) == ["trilith", "trilithd"]
+def file_system_of(path):
+    return subprocess.run(["stat", "-f", "-c", "%T", path], check=True, capture_output=True, text=True).stdout.strip()
 
 
-def leaves_others_alone(directory):
-    for port in (8082, 18083):
-        with socket.create_server(("127.0.0.1", port)) as other:
-            process = start(directory)
+def node_at(session, port):
+    """Returns the pid and the arguments of the node."""
+    for pid in processes_of(session):
+        with contextlib.suppress(OSError), open(f"/proc/{pid}/cmdline") as file:
+            if f"127.0.0.1:{port}" in (arguments := file.read().split("\0")):
+                return int(pid), arguments
+    raise AssertionError(f"no node has the port {port}")
+
+
+def leaves_others_alone():
+    for port in (PORTS[1], PORTS[2] + 10000):
+        with checkout() as directory, socket.create_server(("127.0.0.1", port)) as other, quickstart(directory) as process:
             assert process.wait(30) == 1
             other.settimeout(1)
             connection, _ = other.accept()      # the one that has found out
             assert connection.recv(1) == b"", "it was asked something"
             connection.close()
-        assert f"port {port} " in output_of(directory), output_of(directory)
-        check_nothing_is_left(directory, process)
+            assert f"port {port} " in output_of(directory), output_of(directory)
 
 
-def leaves_no_files(directory):
-    process = start(directory)
-    try:
+def leaves_no_files():
+    with checkout() as directory, quickstart(directory) as process:
         wait_for(lambda: "stays until" in output_of(directory) or process.poll() is not None, 60, "the demonstration")
         text = output_of(directory)
         assert process.poll() is None and text.count("granite\n") == 2 and "Can lose 1 more node." in text, text
         assert names_dashboard(text), text
+
+        pid, arguments = node_at(process.pid, PORTS[2])
+        check = subprocess.run([program("trilithd"), "--check-config", "--address", "a:1", "--view", "a:1", "--data-dir", directory],
+                               capture_output=True, text=True, env={})
+        is_refused = "the file system is" in check.stderr
+        assert is_refused or check.returncode == 0, check.stderr
+        assert text.count("--allow-any-fs") == arguments.count("--allow-any-fs") == is_refused, (text, arguments)
+
+        os.kill(pid, signal.SIGKILL)
+        wait_for(lambda: f"node 127.0.0.1:{PORTS[2]} exited with code 137" in output_of(directory), 30, "the report of the node")
+        assert names_dashboard(text) and process.poll() is None, output_of(directory)
+
         process.send_signal(signal.SIGTERM)
         wait_for(lambda: is_stopping(directory) or process.poll() is not None, 30, "the first signal to have an effect")
         process.send_signal(signal.SIGTERM)
         assert process.wait(30) == 143
-        check_nothing_is_left(directory, process)
-    finally:
-        for pid in processes_of(process.pid):
-            os.kill(int(pid), signal.SIGKILL)
+
+
+def runs_on_tmpfs():
+    with temporary_directory(MEMORY) as build, checkout(build) as directory, quickstart(directory, "--once") as process:
+        code, text = process.wait(90), output_of(directory)
+        assert code == 0 and text.count("granite\n") == 2, text
+        [line] = [line for line in text.splitlines() if "--allow-any-fs" in line]
+        assert "tmpfs" in line, line
+
+
+def reports_exit():
+    """The last two nodes get an invalid option, so the first node never becomes ready."""
+    with checkout() as directory:
+        wrapper = os.path.join(directory, "build", "trilithd")
+        os.rename(wrapper, os.path.join(directory, "trilithd"))
+        write_script(wrapper, f'''case $2 in *:{PORTS[1]} | *:{PORTS[2]}) set -- "$@" --max-value-size=much ;; esac
+exec "${{0%/build/*}}/trilithd" "$@"\n''')
+        with quickstart(directory) as process:
+            code, text = process.wait(60), output_of(directory)
+            assert code == 1 and re.search(rf"node 127.0.0.1:({PORTS[1]}|{PORTS[2]}) exited with code 2.*\n.*max-value-size", text), text
+            assert "did not become ready" not in text, text
+
+
+def refuses_blank():
+    with temporary_directory() as parent:
+        directory = os.path.join(parent, "my sources")
+        copy_scripts(directory, "build")
+        done = subprocess.run([os.path.join(directory, "scripts", "build")], capture_output=True, text=True)
+        assert done.returncode == 1 and directory in done.stderr and "must not contain a blank" in done.stderr, done.stderr
+        assert os.listdir(directory) == ["scripts"]
+
+
+def install_without(programs, *options, **variables):
+    """Runs scripts/install-packages with a PATH that lacks apt-get and these programs."""
+    with temporary_directory() as directory:
+        copy_scripts(directory, "install-packages")
+        links = os.path.join(directory, "bin")
+        os.mkdir(links)
+        paths = {os.path.basename(path): os.path.abspath(path)
+                 for entry in reversed(os.get_exec_path()) for path in glob.glob(os.path.join(glob.escape(entry), "*"))}
+        for name in paths.keys() - {"apt-get", *programs}:
+            os.symlink(paths[name], os.path.join(links, name))
+        done = subprocess.run([os.path.join(directory, "scripts", "install-packages"), *options], capture_output=True, text=True,
+                              env={**os.environ, "PATH": links, "H2O_FILES": directory, **variables})
+        assert sorted(os.listdir(directory)) == ["bin", "scripts"]
+        return done
+
+
+def names_missing_packages():
+    done = install_without(["protoc-c", "curl", "jq"], PKG_CONFIG_LIBDIR="/nonexistent", PKG_CONFIG_PATH="", CHART_JS_DIR="/nonexistent")
+    named = dict(re.findall(r"^  \w+ (\S+) +Debian package (\S+)$", done.stderr, re.MULTILINE))
+    expected = {"protoc-c": "protobuf-c-compiler", "curl": "curl", "lmdb": "liblmdb-dev", "libuv": "libuv1-dev",
+                "criterion": "libcriterion-dev", "/nonexistent/chart.min.js": "libjs-chart.js"}
+    assert done.returncode == 1 and expected.items() <= named.items() and "jq" not in named, done.stderr
+
+    done = install_without(["jq"], "--no-tests", "jq")
+    assert done.returncode == 1 and "Debian package jq" in done.stderr, done.stderr
+
+    # This machine may lack something else that is required, such as Criterion.
+    before, done = install_without([]), install_without(["jq", "pyflakes3"])
+    assert (done.returncode, done.stderr) == (before.returncode, before.stderr), done.stderr
+    assert done.returncode != 0 or re.fullmatch(r".*optional.* jq pyflakes3.*\n", done.stdout), done.stdout
 
 
 def main():
-    enter()
-    run("ip", "link", "set", "lo", "up")
-    with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
-        make_checkout(directory)
-        leaves_others_alone(directory)
-        leaves_no_files(directory)
-    print("quickstart: leaves others' ports alone, and no process running")
+    refuses_blank()
+    names_missing_packages()
+    leaves_others_alone()
+    reports_exit()
+    leaves_no_files()
+    if not os.access(MEMORY, os.W_OK) or file_system_of(MEMORY) != "tmpfs":
+        skip(f"{MEMORY} is not a writable tmpfs")
+    runs_on_tmpfs()
+    print("quickstart: runs on tmpfs, reports what is missing or has exited, and leaves no process or file behind")
 
 
 if __name__ == "__main__":
