@@ -184,6 +184,12 @@ check-symbolic:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh tests/system/symbolic.sh
 .PHONY: check-fresh check-symbolic
 
+# gVisor has its own loopback, and discards what is written to the file system. So the programs are built before.
+check-gvisor: all
+	$(install_packages) curl runsc
+	cd $(srcdir) && runsc --rootless --network=none do scripts/quickstart --once
+.PHONY: check-gvisor
+
 # ---- the pictures of the dashboard in docs/ ----
 screenshots: trilithd trilith trilith-bench
 	$(install_packages) chromium chromium-driver fonts-inter pngquant
