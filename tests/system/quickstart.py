@@ -25,6 +25,7 @@ from lib.needs import skip
 
 PORTS = free_ports(3)
 MEMORY = "/dev/shm"
+MEMORY_BYTES_MIN = 1 << 30              # Each node preallocates a log of 128 MiB, and other tests need space too.
 
 
 def copy_scripts(directory, *names):
@@ -124,6 +125,7 @@ def leaves_others_alone():
 
 
 def leaves_no_files():
+    """Returns whether the nodes needed --allow-any-fs."""
     with checkout() as directory, quickstart(directory) as process:
         wait_for(lambda: "stays until" in output_of(directory) or process.poll() is not None, 60, "the demonstration")
         text = output_of(directory)
@@ -145,6 +147,7 @@ def leaves_no_files():
         wait_for(lambda: is_stopping(directory) or process.poll() is not None, 30, "the first signal to have an effect")
         process.send_signal(signal.SIGTERM)
         assert process.wait(30) == 143
+    return is_refused
 
 
 def runs_on_tmpfs():
@@ -214,11 +217,13 @@ def main():
     names_missing_packages()
     leaves_others_alone()
     reports_exit()
-    leaves_no_files()
-    if not os.access(MEMORY, os.W_OK) or file_system_of(MEMORY) != "tmpfs":
-        skip(f"{MEMORY} is not a writable tmpfs")
-    runs_on_tmpfs()
-    print("quickstart: runs on tmpfs, reports what is missing or has exited, and leaves no process or file behind")
+    was_refused = leaves_no_files()
+    # A container has a small tmpfs, but there the previous case has usually run on a refused file system.
+    if os.access(MEMORY, os.W_OK) and file_system_of(MEMORY) == "tmpfs" and shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MIN:
+        runs_on_tmpfs()
+    elif not was_refused:
+        skip(f"the case with --allow-any-fs needs a tmpfs with 1 GiB of free space at {MEMORY}")
+    print("quickstart: runs on a file system that the server refuses, reports what is missing or has exited, and leaves nothing behind")
 
 
 if __name__ == "__main__":
