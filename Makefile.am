@@ -82,8 +82,8 @@ include bench/local.mk
 
 help:
 	@cat $(srcdir)/scripts/make-help.txt
-	@echo 'Names for system-NAME:'
-	@printf '%s\n' $(SYSTEM_TESTS) | sort | xargs | fold -s -w 78 | sed 's/^/  /'
+	@echo 'Names for `make system`:'
+	@$(srcdir)/tests/system/run.py --list | fold -s -w 78 | sed 's/^/  /'
 	@echo 'Names for long-NAME:'
 	@echo $(LONG_TESTS) | fold -s -w 78 | sed 's/^/  /'
 .PHONY: help
@@ -101,9 +101,11 @@ deb:
 lint:
 	@status=0; for test in $(lint_tests); do \
 	    srcdir='$(srcdir)' builddir=. $(srcdir)/$$test || test $$? -eq 77 || status=1; done; exit $$status
-check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench
+check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench tests/system/sync_shim.so
 	tests/unit/test_view_threads
-	$(system_test_environment) $(LOG_COMPILER) $(srcdir)/tests/system/basic.py || test $$? -eq 77
+	$(run_system) basic
+check-sim-sample: trilith-sim
+	./trilith-sim --seed 1001 --seeds 20
 # The two batches take equally long with `make -j2`.
 check-sim: check-sim-first check-sim-second
 check-sim-first: trilith-sim
@@ -137,11 +139,11 @@ check-model-long:
 sim-coverage:
 	$(srcdir)/tests/sim/coverage.py $(abs_srcdir) sim-coverage.build --with-h2o='$(H2O_DIR)'
 .PHONY: check-fuzz check-model check-model-long check-planted check-sim check-sim-first check-sim-large \
-    check-sim-long check-sim-second check-threads lint sim-coverage
+    check-sim-long check-sim-sample check-sim-second check-threads lint sim-coverage
 
 clean-local:
 	rm -rf deb deb.build fresh-logs go-cache kubernetes npm-* planted.build seaweedfs sim-coverage.build \
 	    unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
-	rm -rf tmpdir.* old-*
+	rm -rf first-tier-logs old-* tmpdir.*

@@ -29,9 +29,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
 from lib.cluster import Cluster, Node, free_ports, program, reserve_port, wait_for  # noqa: E402
-from lib.disk import enter, need_loop_devices  # noqa: E402
+from lib.disk import enter  # noqa: E402
 from lib.memory import Cgroup, evict, loop_faults, read_bytes, stop_all, table_files, wait_logs_verified  # noqa: E402
-from lib.needs import need_programs, need_root  # noqa: E402
+from lib.needs import require  # noqa: E402
 from lib.slow_disk import slow_copy  # noqa: E402
 
 PARTS = ("disk", "gets", "puts", "scan", "backup", "mixed")
@@ -246,11 +246,11 @@ def parse_arguments():
 def main():
     arguments = parse_arguments()
     parts = [part for part in PARTS if part in arguments.only.split(",")]
-    need_root("cgroups")
+    require("cgroups")
     if "disk" in parts:
-        need_programs("fio")
+        require("fio")
     if arguments.read_delay is not None:
-        need_loop_devices()
+        require("loop")
         enter()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     with ColdCluster(arguments) as cluster, contextlib.ExitStack() as stack:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the targets of make against `make help`, the documents and the system tests.
+"""Checks the targets of make against `make help`, the documents and the system tests, and the table of those tests.
 
 The variable builddir names a configured build directory, by default the current one.
 """
@@ -11,10 +11,17 @@ import subprocess
 import sys
 
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
+sys.dont_write_bytecode = True
+sys.path.insert(0, os.path.join(ROOT, "tests", "system"))
+
+from lib.table import read_table  # noqa: E402
+
 PAGES = ("*.md", "bench/*.md", "docs/**/*.md", "examples/*.md", "scripts/test", "tests/system/*.py", "tests/system/*.sh")
 MAKEFILES = ("Makefile.am", "bench/*.mk", "src/*/*.mk", "tests/*/*.mk")
 # Targets that only other targets use, and help itself.
-INTERNAL = {"check-sim-first", "check-sim-second", "help", "system-power-cut-planted"}
+INTERNAL = {"check-sim-first", "check-sim-second", "help"}
+# Programs in tests/system that start tests, or that run in another system.
+NOT_TESTS = {"first_tier.sh", "limits.py", "run.py", "symbolic.sh"}
 
 
 def files(patterns):
@@ -34,9 +41,9 @@ def make(*arguments):
 
 def check_help(targets):
     text = make("help")
-    table, system, long = re.split(r"Names for \S+:", text)
+    table, _, long = re.split(r"Names for .+:", text)
     listed = set(re.findall(r"(?m)^  ([a-z0-9-]+) ", table))
-    listed |= {f"system-{name}" for name in system.split()} | {f"long-{name}" for name in long.split()}
+    listed |= {f"long-{name}" for name in long.split()}
     phony = re.findall(r"(?m)^\.PHONY:(.*)", "\n".join(files(MAKEFILES).values()).replace("\\\n", " "))
     own = {name for name in " ".join(phony).split() if "$" not in name}
     yield from (f"make help lists {name}, which is not a target" for name in sorted(listed - targets))
@@ -65,10 +72,18 @@ def check_long_tests(database):
                 yield f"long-{name}: {path} has no option {option}"
 
 
+def check_table():
+    """A test that is not in the table would never run."""
+    listed = {os.path.basename(test.command[0]) for test in read_table().values()}
+    programs = {os.path.basename(path) for path in files(["tests/system/*.py", "tests/system/*.sh"])} - NOT_TESTS
+    yield from (f"tests/system/tests.txt lacks {name}" for name in sorted(programs - listed))
+    yield from (f"tests/system/tests.txt lists {name}, which does not exist" for name in sorted(listed - programs))
+
+
 def main():
     database = make("--print-data-base", "help")
     targets = set(re.findall(r"(?m)^(?<!# Not a target:\n)([\w-]+):", database))
-    sys.exit("\n".join([*check_help(targets), *check_pages(targets), *check_long_tests(database)]) or 0)
+    sys.exit("\n".join([*check_help(targets), *check_pages(targets), *check_long_tests(database), *check_table()]) or 0)
 
 
 if __name__ == "__main__":

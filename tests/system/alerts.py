@@ -8,7 +8,7 @@
 - Each query of the page has a result, and its example of a configuration is valid.
 - Each query of docs/grafana.json has a result, with the labels that its legend shows.
 
-promtool evaluates the rules. scripts/install-packages installs it; without it the test is skipped.
+promtool evaluates the rules.
 """
 
 import glob
@@ -24,7 +24,6 @@ import yaml
 
 from lib.alerts import RULES, STEPS, case, run, test_rules
 from lib.cluster import BUILD, ROOT, Cluster, trusting, wait_for
-from lib.needs import need_programs
 from lib.secured import Certificate
 
 PAGE = os.path.join(ROOT, "docs", "operations", "monitor.md")
@@ -125,7 +124,7 @@ def measure(directory):
         wait_for(lambda: left.metrics()["trilith_backup_size_bytes"] == 1, 20, "the record of the backup")
         for node in others:
             node.kill()
-        wait_for(lambda: left.put("stone", "slate").status == 503, 20, "writes to be refused")
+        wait_for(lambda: left.put("stone", "slate", repeats=False).status == 503, 20, "writes to be refused")
         wait_for(lambda: has_noticed(left), 20, "the node to notice")
         lost = scrape(cluster)
         for node in others:
@@ -230,12 +229,11 @@ def test_names(series):
 
 
 def main():
-    need_programs("openssl")
     with tempfile.TemporaryDirectory(prefix="trilith-alerts-", dir=BUILD) as directory:
         directory = os.path.abspath(directory)
         healthy, lost = measure(directory)
         test_names(healthy)
-        promtool, = need_programs("promtool")
+        promtool = shutil.which("promtool")
         test_exposition(promtool)
         test_configuration(promtool, directory)
         queries = test_queries(promtool, directory, healthy)

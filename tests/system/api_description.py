@@ -777,7 +777,7 @@ def send(node, method, request):
         if request.path.startswith("/v1/watch") and request.status == "200":
             answer = read_watch(node, request)
         else:
-            answer = node.request(method.upper(), request.path, request.body, request.headers)
+            answer = node.request(method.upper(), request.path, request.body, request.headers, repeats=False)
         if answer.status != 503 or request.status == "503" or time.monotonic() > deadline:
             return answer
         time.sleep(0.1)

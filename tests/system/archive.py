@@ -12,8 +12,7 @@ import subprocess
 import tempfile
 
 from lib.cluster import BUILD, ROOT, base_directory, free_ports
-from lib.engine import docker, need_engine
-from lib.needs import need_programs
+from lib.engine import docker
 
 GLIBC = re.compile(r"lib(c|m|dl|rt|pthread|resolv)\.so\.\d+")
 
@@ -58,9 +57,6 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--image", help="a Docker image, such as debian:trixie-slim")
     image = parser.parse_args().image
-    need_programs("patchelf", "dpkg-query")
-    if image:
-        need_engine()
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         archive = run(os.path.join(ROOT, "scripts", "build-archive"), BUILD, os.path.join(directory, "out"))
         if image:

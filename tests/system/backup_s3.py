@@ -15,7 +15,6 @@ from lib import package
 from lib.alerts import expect_alert, is_overdue
 from lib.cluster import wait_for
 from lib.engine import Network, docker
-from lib.needs import need_programs
 from lib.package_machine import Container, Machine
 
 SETTINGS = "/etc/trilith/backup.conf"
@@ -197,7 +196,6 @@ def main():
     parser.add_argument("--weed", required=True, help="the statically linked program of SeaweedFS")
     parser.add_argument("--packages", metavar="DIRECTORY", help="test these packages of the release instead of building them")
     args = parser.parse_args()
-    need_programs("promtool")
     suite = package.SUITES[package.choose_release(args.packages)]
     manual, secret_key = package.Manual(), secrets.token_hex(16)
     with tempfile.TemporaryDirectory(prefix="trilith-package-") as directory, Network() as network:

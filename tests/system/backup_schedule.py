@@ -15,7 +15,6 @@ from pathlib import Path
 
 from lib.alerts import expect_alert, is_overdue
 from lib.cluster import BUILD, ROOT, Cluster, run_trilith, wait_for
-from lib.needs import need_programs
 
 TIMEOUT = 180
 KEEP_NOTHING = {f"BACKUP_KEEP_{period}": "0" for period in ("HOURLY", "DAILY", "WEEKLY")}
@@ -231,7 +230,6 @@ def test_restore(site):
 
 
 def main():
-    need_programs("age", "promtool", "rclone", "zstd")
     with Cluster(1, secured=True) as cluster:
         site = Site(cluster)
         for i in range(20):                 # The backup must be far larger than what `trilith backup` reads ahead.

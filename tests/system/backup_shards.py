@@ -118,7 +118,6 @@ def pause_reader(count, options):
     """Stops reading a backup until a younger snapshot, which no client renews, has expired."""
     with Cluster(count, options) as cluster:
         node, path = cluster.nodes[0], os.path.join(cluster.dir, "backup")
-        node.patience = 30
         for number in range(48):
             assert node.put(f"large/{number}", os.urandom(200000)).status == 201
         with subprocess.Popen([program("trilith"), "-e", node.address, "backup", "-"], stdout=subprocess.PIPE) as command:
@@ -234,7 +233,6 @@ def test_salvage(_):
     with Cluster(4, ["--shards", "2"]) as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
         (node, _), homes = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)
-        node.patience = 30
         tag, payee = find_tags(node, [1, shards[1]["tablets"][0]])
         paid, gone, other, late = (f"{tag}{i}" for i in range(4))
         for key, value in ((paid, "10"), (gone, "x"), (other, "early value")):

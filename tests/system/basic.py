@@ -2,12 +2,10 @@
 """The quick system test of `make check`: a first session, restarts, refusals and bad input."""
 
 import contextlib
-import errno
 import fcntl
 import json
 import os
 import re
-import shutil
 import signal
 import socket
 import struct
@@ -18,9 +16,8 @@ from urllib.parse import quote
 
 from lib.cluster import Cluster, Fake, free_ports, program, run_trilith, wait_for
 from lib.limits import at_most
-from lib.needs import skip
+from lib.shim import Shim
 
-omitted = []                              # This has the reason for each part that could not be run.
 
 
 def trilith(cluster, *args, text=None):
@@ -593,38 +590,31 @@ def a_start_that_fails_names_what_helps(cluster):
             fails(1, b"event=start_delayed", directory, timeout="300ms")
     fails(1, b"in use", directory, "env", f"TRILITH_PEER_LISTEN=localhost:{port}")
     fails(2, b'see="--data-dir"', file)
-    fails(2, b'see="--data-dir"', "/dev/shm/trilith-failed")
+    fails(2, b'see="--data-dir"', "/dev/shm/trilith-failed", "env", "TRILITH_ALLOW_ANY_FS=no")
     fails(4, b"File too large", directory, "prlimit", "--fsize=100000")   # no SIGXFSZ, but a write that failed
     for files in (8, 16, 24, 511):           # with 24 it would fail at its first flush
         fails(1, b"ulimit -n", directory, "prlimit", f"--nofile={files}")
     os.mkdir(directory, 0o500)
-    # Permissions do not apply to root, so root starts the node as another user.
-    fails(1, b'see="--data-dir"', directory, *(["setpriv", "--reuid=65534", "--clear-groups"] if os.geteuid() == 0 else []))
+    # Permissions do not apply to root with its usual capabilities, so root starts the node as another user.
+    fails(1, b'see="--data-dir"', directory, *(["setpriv", "--reuid=65534", "--clear-groups"] * os.access(directory, os.W_OK)))
 
 
 def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
     """It is free when it is checked, before the data directory is made, and taken when it is bound."""
     directory = os.path.join(cluster.dir, "overtaken")
-    for _ in range(100):
-        port = free_ports(1)[0]
-        process = subprocess.Popen([program("trilithd"), "--address", f"127.0.0.1:{port}", "--start-timeout", "0s",
-                                    "--data-dir", directory], stderr=subprocess.DEVNULL)
+    port = free_ports(1)[0]
+    shim = Shim(os.path.join(cluster.dir, "overtaken.shim"))
+    shim.set("hold", 1)                   # The node stops at the first flush of its log, before it binds the port.
+    with subprocess.Popen([program("trilithd"), "--address", f"127.0.0.1:{port}", "--start-timeout", "0s", "--data-dir", directory],
+                          stderr=subprocess.DEVNULL, env={**os.environ, **shim.env}) as process:
         try:
-            deadline = time.monotonic() + 90
-            while not os.path.exists(directory):        # wait_for() sleeps for longer than a start takes on a fast disk.
-                assert time.monotonic() < deadline, "the node has made no data directory"
+            wait_for(lambda: os.path.exists(directory), 30, "the data directory")
             with socket.create_server(("127.0.0.1", port)):
+                shim.set("hold", 0)
                 assert process.wait(30) == 1
-            os.rmdir(directory)           # it is empty
-            return
-        except OSError as error:
-            if error.errno != errno.EADDRINUSE:
-                raise
-        finally:                          # the node was faster
+        finally:
             process.kill()
-            process.wait()
-        shutil.rmtree(directory)
-    omitted.append("the test could not take a port during a start, because the node was always faster")
+    os.rmdir(directory)                   # it is empty
 
 
 @contextlib.contextmanager
@@ -702,8 +692,8 @@ def foreign_cluster(cluster):
         wait_for(lambda: "event=other_cluster" in goes.log_text(), 30, "the new cluster to be called", goes)
         name = 'trilith_peer_connections_refused_total{reason="foreign_cluster"}'
         wait_for(lambda: goes.metrics()[name] > 0, 20, "the refusal to be counted")
-        wait_for(lambda: goes.get("theirs?consistency=local").status != 503, 10, "the new replica to catch up", goes)
-        assert goes.get("theirs?consistency=local").status == 404 and goes.put("mine", "x").status == 503
+        wait_for(lambda: goes.get("theirs?consistency=local", repeats=False).status != 503, 10, "the new replica to catch up", goes)
+        assert goes.get("theirs?consistency=local").status == 404 and goes.put("mine", "x", repeats=False).status == 503
         assert stays.request("GET", "/v1/kv/theirs?consistency=local").body == b"x"
         assert stays.status()["has_quorum"] is False
     with Cluster(1) as other:
@@ -783,8 +773,6 @@ def without_quorum(cluster):
 
 def main():
     with Cluster(3) as cluster:
-        for node in cluster.nodes:
-            node.patience = 20            # a busy machine has elections
         for part in (first_session, idempotency, followers_serve_linearizable_reads, transactions,
                      scans, list_family,
                      admin_status, bad_input, garbage, http2_needs_prior_knowledge, pipelined,
@@ -800,8 +788,6 @@ def main():
             start = time.monotonic()
             part(cluster)
             print(f"ok {part.__name__} ({time.monotonic() - start:.1f} s)", flush=True)
-    if omitted:
-        skip("; ".join(omitted))
 
 
 if __name__ == "__main__":

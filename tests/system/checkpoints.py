@@ -90,8 +90,6 @@ def check_errors(node, position):
 
 def check_reads(cluster, take_position):
     state = {}
-    for node in cluster.nodes:
-        node.patience = 30
     change(cluster, state, 120)
     position, present = take_position(), dict(state)
     change(cluster, present, 120)

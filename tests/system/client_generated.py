@@ -27,7 +27,7 @@ main();
 
 
 def main():
-    modules = npm.need_packages("@hey-api/openapi-ts@0.87.5", "typescript@5.9.3", "@types/node@20.19.43")
+    modules = npm.install("@hey-api/openapi-ts@0.87.5", "typescript@5.9.3", "@types/node@20.19.43")
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         def run(*words, **options):
             return subprocess.run(["node", *words], cwd=directory, check=True, timeout=300, **options).stdout

@@ -13,7 +13,6 @@ import time
 
 from lib import client_programs, npm
 from lib.cluster import ROOT, Cluster, base_directory, program
-from lib.needs import need_programs
 from lib.secured import Certificate, add_token
 
 SOURCE = pathlib.Path(ROOT)
@@ -78,7 +77,6 @@ def main():
     parser.add_argument("--seed", type=int, default=random.getrandbits(32))
     options = parser.parse_args()
     print(f"seed {options.seed}", flush=True)
-    need_programs("openssl")
     client_programs.check_examples(lambda name: SOURCE / f"examples/javascript/{name}.mjs")
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         project = pathlib.Path(directory).absolute()

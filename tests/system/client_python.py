@@ -11,7 +11,6 @@ proxy      Each of 10,000 increments counts once, although responses are lost.
 
 import argparse
 import glob
-import importlib.util
 import os
 import random
 import re
@@ -22,7 +21,6 @@ import tempfile
 
 from lib import client_programs
 from lib.cluster import BUILD, ROOT, Cluster, base_directory
-from lib.needs import skip
 from lib.secured import Certificate, add_token, read
 
 SOURCE = f"{ROOT}/clients/python"
@@ -111,9 +109,6 @@ def main():
     parser.add_argument("--rounds", type=int, default=1, help="rounds of faults")
     parser.add_argument("--seed", type=int, default=random.getrandbits(32))
     args = parser.parse_args()
-    for module in ("aiohttp", "build", "mypy", "pip", "setuptools", "wheel", "xxhash"):
-        if not importlib.util.find_spec(module):
-            skip(f"python3-{module} is not installed")
     print(f"client_python: seed {args.seed}", flush=True)
     client_programs.check_examples(path_of)
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:

@@ -363,8 +363,6 @@ def main():
     parser.add_argument("--only", help="one of slow_leader, full_table, slow_node, seeds")
     options = parser.parse_args()
     shim = options.shim or program("tests/system/clock_shim.so")
-    # A disk that hangs for two seconds would hang for twenty of the nodes' time, which ends them.
-    os.environ.update(TRILITH_TEST_DIR="/dev/shm", TRILITH_ALLOW_ANY_FS="yes")
     for scenario in (slow_leader, full_table, slow_node):
         if options.only in (None, scenario.__name__):
             scenario(shim)

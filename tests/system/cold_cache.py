@@ -15,15 +15,13 @@ import os
 import random
 import subprocess
 import sys
-import tempfile
 import time
 
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
-from lib.cluster import Cluster, base_directory, program, wait_for
+from lib.cluster import Cluster, program, wait_for
 from lib.memory import evict, loop_faults, read_bytes, stop_all, table_files, wait_logs_verified
-from lib.needs import skip
 
 TAGS, ROWS_PER_TAG = 400, 100
 KEYS = 450                                  # the number of keys that a part reads or writes
@@ -48,8 +46,6 @@ class Table:
     def __init__(self, cluster, kind):
         self.cluster, self.nodes, self.kind, self.part = cluster, cluster.nodes, kind, "fill"
         self.rows, self.random = {}, random.Random(1)
-        for node in self.nodes:
-            node.patience = 30
 
     def each(self, function, items):
         """Calls function(node, item) for all items, concurrently and with the nodes in turn."""
@@ -291,18 +287,6 @@ KINDS = {"plain": [], "shards": ["--shards", "1"]}
 PLAIN_ONLY = ("etcd_gets", "compared_values", "compared_range", "after_idling")
 
 
-def need_eviction():
-    if not os.path.exists("/proc/self/io"):
-        skip("the kernel does not count the reads of a process")
-    with tempfile.NamedTemporaryFile(dir=base_directory(), buffering=0) as file:
-        file.write(os.urandom(1 << 20))
-        evict(file.name)
-        before = read_bytes("self")
-        os.pread(file.fileno(), 1 << 20, 0)
-        if read_bytes("self") - before < 1 << 20:
-            skip(f"files in {base_directory()} cannot be evicted from the page cache; set TRILITH_TEST_DIR to a directory on a disk")
-
-
 def run_kind(kind, parts):
     """Returns the failures. A failed part does not prevent the figures of the next ones."""
     failures = []
@@ -327,7 +311,6 @@ def main():
     parts, kinds = arguments.only.split(","), arguments.kinds.split(",")
     if unknown := (set(parts) - set(PARTS)) | (set(kinds) - set(KINDS)):
         parser.error(f"unknown: {', '.join(unknown)}; --help lists the parts and the kinds")
-    need_eviction()
     runs = {kind: [p for p in PARTS if p in parts and (kind == "plain" or p not in PLAIN_ONLY)] for kind in kinds}
     if not any(runs.values()):
         parser.error("these parts need --kinds plain")

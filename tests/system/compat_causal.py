@@ -19,8 +19,9 @@ import statistics
 import subprocess
 import time
 
-from lib.cluster import Cluster, cpu_us, program
+from lib.cluster import IS_STRICT, Cluster, cpu_us, program
 from lib.limits import at_least, at_most
+from lib.older_apis import ATTEMPTS_MAX
 
 WRITES = 600
 KEYS = 2000                      # of the load
@@ -28,7 +29,6 @@ BLOCK = 50                       # writes with metadata and without it take turn
 RATE_RATIO_MIN = 0.9
 CPU_RATIO_MAX = 1.1              # depends less on what else the machine does
 CHAIN_RATIO_MAX = 1.1
-ELECTIONS_MAX = 10               # on a busy machine, in a row
 MIB = 1024 * 1024
 
 
@@ -41,7 +41,7 @@ class Client:
     def request(self, node, method, path, body=None, headers=None):
         """The status, and what the JSON of the answer holds. A write whose leader has lost its place is repeated."""
         connection = self.connections[node % len(self.connections)]
-        for _ in range(ELECTIONS_MAX):
+        for _ in range(ATTEMPTS_MAX):
             connection.request(method, path, None if body is None else json.dumps(body), headers or {})
             r = connection.getresponse()
             document = json.loads(r.read())
@@ -116,7 +116,7 @@ def without_quorum():
         c.pause()
         for method, body in (("PUT", '{"value":1}'), ("GET", None)):
             began = time.monotonic()
-            r = a.request(method, "/key-value-store/k", body=body)
+            r = a.request(method, "/key-value-store/k", body=body, repeats=False)
             assert (r.status, r.json()) == (503, error(method, "Shard is down")), r
             assert r.headers["Trilith-Outcome"] in ("not_executed", "unknown"), r.headers
             assert time.monotonic() - began >= timeout_s, "it has not waited"
@@ -162,7 +162,7 @@ def load(cluster, rounds, seconds):
         """Answers in a second, and the CPU time that all nodes take for one."""
         command = [program("trilith-bench"), "-t", ",".join(n.address for n in cluster.nodes), "-k", str(KEYS),
                    "--family", family, *arguments]
-        for _ in range(ELECTIONS_MAX):
+        for _ in range(10):         # On a busy machine a short run may end before its first response.
             before = cpu_us(pids)
             result = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
             if result["ok"] > 0:
@@ -196,7 +196,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--seconds", type=int, default=1, help="of each measurement")
     args = parser.parse_args()
-    with Cluster(3, ["--request-timeout", "30s"]) as cluster:
+    with Cluster(3, [] if IS_STRICT else ["--request-timeout", "30s"]) as cluster:
         client = Client(cluster)
         session(cluster, client)
         chain(client)

@@ -9,7 +9,7 @@
 
 import time
 
-from lib.cluster import Cluster, free_ports, wait_for
+from lib.cluster import IS_STRICT, Cluster, free_ports, wait_for
 from lib.limits import at_most
 from lib.older_apis import K, SUCCESS, UNAVAILABLE, KvsMember, waits
 
@@ -21,7 +21,8 @@ class Store(Cluster):
     """Requests have the time that a busy machine may take, so that none ends without a result."""
 
     def __init__(self, count):
-        super().__init__(count, env={"TRILITH_REQUEST_TIMEOUT": "30s", "TRILITH_TENTATIVE_WRITES": "no"})
+        timeout = {} if IS_STRICT else {"TRILITH_REQUEST_TIMEOUT": "30s"}
+        super().__init__(count, env={**timeout, "TRILITH_TENTATIVE_WRITES": "no"})
 
     def make_nodes(self, count):
         return [KvsMember(self, port) for port in free_ports(count)]
@@ -110,7 +111,7 @@ def add_and_remove(store):
         assert third.ask_once("GET", "/kvs", key="key_1") == UNAVAILABLE
         assert third.ask_once("PUT", "/kvs", key="key_1", value="v") == UNAVAILABLE
         assert third.ask_once("GET", "/kvs/get_partition_id") == UNAVAILABLE
-        assert third.get("key_1").status == 503
+        assert third.get("key_1", repeats=False).status == 503
         assert third.kill(15) == 0
     third.start()
     wait_for(lambda: waits(third), 20, "the node to say that it waits", third)

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Nodes in containers: the image, the compose files, the partition lab, and `docker run` as scripts for the older APIs use it.
 
-Without a Docker engine the test is skipped after it has checked the scripts' refusals. It needs the ports 8080 to 8086, and
+The test needs the ports 8080 to 8086, and
 that no containers node1 to node7 exist. It builds the images `trilith` and `trilith-lab` and keeps them; --no-build uses
 the existing ones.
 """
@@ -19,7 +19,6 @@ import tempfile
 import types
 
 from lib.cluster import Node, base_directory, trusting, wait_for
-from lib.needs import skip
 
 ROOT = os.path.abspath(os.environ.get("srcdir", "."))
 LAB = os.path.join(ROOT, "docker", "partition")
@@ -281,12 +280,6 @@ def main():
     build = not parser.parse_args().no_build
     refusals()
     print("ok refusals", flush=True)
-    try:
-        has_engine = run("docker", "compose", "version").returncode == run("docker", "info").returncode == 0
-    except FileNotFoundError:
-        has_engine = False
-    if not has_engine:
-        skip("there is no Docker engine with Compose")
     for part in (scripts_with_shards, scripts_with_a_disconnected_node, three_nodes, secured, shards, partitions):
         part(build)
         print(f"ok {part.__name__}", flush=True)

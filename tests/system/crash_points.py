@@ -24,7 +24,6 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import disk
 from lib.cluster import Cluster, program, wait_for
 from lib.load import Load
 from lib.shards import TABLETS, TABLET_REPLICAS, replicas
@@ -32,7 +31,6 @@ from lib.shards import TABLETS, TABLET_REPLICAS, replicas
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "src")
 TRANSFER = {"Content-Type": "application/json"}
 TRIES = 6
-ROOM_BYTES = 2 << 30
 
 # A follower that needs a snapshot is killed at these points while it receives one, ...
 BEFORE_SWITCH = ["stage-begun", "stage-chunk", "stage-chunk:3", "stage-before-sync",
@@ -393,8 +391,6 @@ def main():
     began = time.monotonic()
     print(f"crash_points: seed {args.seed}", flush=True)
     refuse_other_builds()
-    if disk.room_for("/dev/shm", ROOM_BYTES):  # what a killed process has written is there without a disk that stops
-        os.environ.update(TRILITH_TEST_DIR="/dev/shm", TRILITH_ALLOW_ANY_FS="yes")
     with Cluster(3, options=["--log-retain", "0"]) as cluster:
         fill = [program("trilith-bench"), "--targets", cluster.leader().address, "--fill", "--keys", "20000"]
         assert json.loads(subprocess.check_output(fill))["ok"] == 20000

@@ -15,7 +15,6 @@ import yaml
 
 from lib.cluster import ROOT, Cluster, program, wait_for
 from lib.kubernetes import ZONE, environment_of
-from lib.needs import need_programs
 
 TIMEOUT = 60
 # The package's file leaves out the options that cannot be in a file, and those for tests.
@@ -166,17 +165,15 @@ def test_cron_job(directory):
     assert {**pod["spec"]["securityContext"], "fsGroupChangePolicy": "OnRootMismatch"} == model["securityContext"]
     variables = environment_of(container, "backup", "shop", {})
     assert variables["TRILITH_ENDPOINTS"].removesuffix(":8080") in environment_of(node, "trilith-0", "shop", {})["TRILITH_ALIAS"].split(",")
-    need_programs("zstd")
     run(f"{ROOT}/scripts/{container['command'][0]}", "list", "--config", write(directory, "backup.conf", ""),
         env={**variables, "BACKUP_DESTINATION": directory})
 
 
 def rate_unit(directory, name, text):
     """Returns the rating of its sandbox. `verify` requires that the program exists, and only prints unknown settings."""
-    analyze, = need_programs("systemd-analyze")
     unit = write(directory, name, re.sub(r"=/usr/bin/trilith\S+", "=/bin/true", text))
-    assert name not in (output := run(analyze, "verify", "--man=no", unit)), output
-    return re.search(rf"exposure level for {name}: (\S+)", run(analyze, "security", "--offline=yes", "--threshold=20", unit))[1]
+    assert name not in (output := run("systemd-analyze", "verify", "--man=no", unit)), output
+    return re.search(rf"exposure level for {name}: (\S+)", run("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit))[1]
 
 
 def test_units(directory):

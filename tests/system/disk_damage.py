@@ -46,7 +46,6 @@ def cluster_on_disks(count, chance, *options):
             node.disk = disk.Disk(node.dir + ".img", node.dir)
             stack.callback(node.disk.destroy)
             stack.callback(node.kill)
-            node.patience = 30
             node.start()
         cluster.wait_ready()
         put_all(cluster, rows)
@@ -258,7 +257,6 @@ def main():
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
     parser.add_argument("--only", choices=PARTS)
     args = parser.parse_args()
-    disk.need_loop_devices()
     disk.enter()
     print(f"disk_damage: --seed {args.seed}", flush=True)
     for name, part in PARTS.items():

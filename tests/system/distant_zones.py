@@ -25,7 +25,6 @@ from lib.bench import bench_puts
 from lib.cluster import Cluster, Node
 from lib.limits import at_most
 from lib.namespaces import Network, enter, run
-from lib.needs import skip
 from lib.old_version import terms_of
 from lib.scale import ZONES, check_spread, count_elections, light_load, wait_leaders, zone_of
 from lib.transactions import increments, keys_on_two_nodes
@@ -125,8 +124,6 @@ def main():
     parser.add_argument("--election-timeout", default="400ms", help="docs/operations/configure.md recommends ten round trips")
     args = parser.parse_args()
     enter()
-    if not os.access(TUN, os.R_OK | os.W_OK):
-        skip(f"{TUN} cannot be opened")
     network = Network(len(ZONES))
     devices = {socket.inet_aton(host): open_device(network, i) for i, host in enumerate(network.hosts)}
     router = multiprocessing.get_context("fork").Process(target=delay_packets, args=(devices, args.round_trip / 2000, os.getpid()),

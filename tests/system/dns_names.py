@@ -99,7 +99,7 @@ class Writer:
         while not self.is_stopping:
             for node in self.cluster.nodes:
                 try:
-                    if node.running and node.put(f"k{self.written}", "v", timeout=3).status in (200, 201):
+                    if node.running and node.put(f"k{self.written}", "v", timeout=3, repeats=False).status in (200, 201):
                         now = time.monotonic()
                         self.longest_s = max(self.longest_s, now - self.last)
                         self.last, self.written = now, self.written + 1

@@ -6,7 +6,6 @@ etcd_clients.py [CASE...]
 # Debian's python3 and not the first one in PATH, which may lack the modules: scripts/install-packages has them.
 
 import base64
-import importlib.util
 import re
 import signal
 import subprocess
@@ -17,8 +16,7 @@ from lib.etcd_api import (CALLS, DENIED, INVALID, NOT_EXECUTED, PRECONDITION, UN
                           Grpc, expect_error, message_of, prefix)
 from lib.etcdctl import ENVIRONMENT, Etcdctl
 from lib.http2 import DATA, END_STREAM, frame
-from lib.needs import need_programs, skip
-from lib.secured import PATIENCE, TIMEOUT, Certificate, add_token, ask, run, stop
+from lib.secured import TIMEOUT, Certificate, add_token, ask, run, stop
 
 
 # ---- the commands of etcdctl ----
@@ -317,7 +315,7 @@ def secured():
     with Cluster(3, secured=True, start=False) as cluster:
         authority = Certificate(cluster.dir, "authority")
         for node in cluster.nodes:
-            node.start(["--tls-client-ca", authority.file]).patience = PATIENCE
+            node.start(["--tls-client-ca", authority.file])
         cluster.wait_ready()
         node = cluster.followers()[0]
         token = add_token(node, "shop", write=["shop/"], read=["prices/"])
@@ -364,10 +362,6 @@ def sharded():
 
 
 def main():
-    need_programs("etcdctl", "openssl")
-    for module in ("etcd3gw", "oslotest"):
-        if importlib.util.find_spec(module) is None:
-            skip(f"python3-{module} is not installed")
     run("etcd_clients", __doc__, (failures, long_waits, etcd3gw, commands, secured, sharded))
 
 

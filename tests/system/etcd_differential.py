@@ -17,7 +17,6 @@ import re
 from lib.cluster import Cluster
 from lib.etcd_api import ENUMS, EtcdGateway, Gateway, Grpc
 from lib.etcd_server import running_etcd
-from lib.needs import need_programs
 from lib.secured import stop
 
 KEYS = sorted([b"\0", b"\0\0", b"a", b"a\0", b"a/", b"a/1", b"a/2", b"a/3", b"a0", b"ab", b"b", b"b/{x}", b"c", b"c\xff", b"d d",
@@ -342,7 +341,6 @@ def main():
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds")
     parser.add_argument("--requests", type=int, default=2000)
     args = parser.parse_args()
-    need_programs("etcd")
     for seed in range(args.seed, args.seed + args.seeds):
         run_seed(seed, args.requests)
     print("etcd_differential: ok")

@@ -7,6 +7,7 @@ The tests start a program `etcd`, which here becomes a node. They use fixed port
 import argparse
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -14,7 +15,6 @@ import tempfile
 from lib import namespaces
 
 from lib.cluster import BUILD, base_directory, program
-from lib.needs import need_programs, skip
 from lib.secured import replace
 
 GOPATH = "/usr/share/gocode"
@@ -54,17 +54,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("tests", nargs="*", help="the names of etcd's tests, instead of the usual ones")
     names = parser.parse_args().tests
-    go, etcdctl, *_ = need_programs("/usr/bin/go", "etcdctl", "curl", "ip")
-    if not os.path.isdir(SOURCE):
-        skip("golang-etcd-server-dev is not installed")
     namespaces.enter()
     namespaces.run("ip", "link", "set", "lo", "up")
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         tests = os.path.join(directory, "e2e.test")
         environment = {**os.environ, "GO111MODULE": "off", "GOPATH": GOPATH, "GOCACHE": os.path.abspath(f"{BUILD}/go-cache"),
                        "TMPDIR": directory, "TRILITHD": os.path.abspath(program("trilithd"))}
-        subprocess.run([go, "test", "-c", "-vet=off", "-o", tests], cwd=SOURCE, env=environment, check=True, timeout=1800)
-        os.symlink(etcdctl, os.path.join(directory, "etcdctl"))
+        subprocess.run(["/usr/bin/go", "test", "-c", "-vet=off", "-o", tests], cwd=SOURCE, env=environment, check=True, timeout=1800)
+        os.symlink(shutil.which("etcdctl"), os.path.join(directory, "etcdctl"))
         replace(os.path.join(directory, "etcd"), SERVER)
         os.chmod(os.path.join(directory, "etcd"), 0o755)
 

@@ -7,7 +7,6 @@ etcd_locks.py [CASE...]
 """
 # Debian's python3 and not the first one in PATH, which may lack the modules: scripts/install-packages has them.
 
-import importlib.util
 import signal
 
 from lib.cluster import Cluster, wait_for
@@ -16,11 +15,7 @@ from lib.etcd_api import (DENIED, INVALID, NOT_FOUND, UNAUTHENTICATED, UNAVAILAB
 from lib.etcd_grpcio import Grpcio
 from lib.etcd_server import running_etcd
 from lib.etcdctl import Etcdctl
-from lib.needs import need_programs, skip
 from lib.secured import PATIENCE, add_token, run, stop
-
-if importlib.util.find_spec("grpc") is None:
-    skip("python3-grpcio is not installed")
 
 UNKNOWN = 2
 
@@ -261,7 +256,6 @@ def secured():
 
 
 def main():
-    need_programs("etcd", "etcdctl", "openssl")
     run("etcd_locks", __doc__, (failures, control, one_node, secured))
 
 

@@ -101,7 +101,7 @@ def survivor():
         wait_recovered(node.start())
         assert count_locally(node) is None
         for path in ("/v1/kv/k0?consistency=local", "/v1/kv?consistency=local", "/v1/kv/k0?consistency=causal"):
-            response = node.request("GET", path)
+            response = node.request("GET", path, repeats=False)
             assert response.status == 503 and b'"outcome":"not_executed"' in response.body, (path, response)
         lines = run_trilith([node], "export", "--consistency", "local", "-", check=True).stdout.splitlines()
         # The survivor need not know that its newest entries are committed.

@@ -7,9 +7,7 @@ etcd_streams.py [CASE...]
 """
 # Debian's python3 and not the first one in PATH, which may lack the modules: scripts/install-packages has them.
 
-import importlib.util
 import os
-import shutil
 import subprocess
 import time
 
@@ -20,18 +18,14 @@ from lib.etcd_api import (DENIED, INVALID, NOT_FOUND, UNAUTHENTICATED, UNAVAILAB
 from lib.etcd_grpcio import Grpcio
 from lib.etcd_server import is_healthy, running_etcd
 from lib.http2 import Client, fields_of
-from lib.needs import need_programs, skip
+from lib.needs import has
 from lib.secured import MIB, PATIENCE, TIMEOUT, add_token, ask, run, stop, wait_live, wait_logged
-
-if importlib.util.find_spec("grpc") is None:
-    skip("python3-grpcio is not installed")
 
 ETCD3_VERSION = "1.1.2"
 END = error_of(0, "")
 SERVING, NOT_SERVING = {"status": "SERVING"}, {"status": "NOT_SERVING"}
 METRICS = ("etcd_server_has_leader", "etcd_server_leader_changes_seen_total", "etcd_server_proposals_failed_total",
            "etcd_server_quota_backend_bytes", "etcd_mvcc_db_total_size_in_bytes", "etcd_mvcc_db_total_size_in_use_in_bytes")
-lacks_etcd3 = []
 
 
 def create(key, **fields):
@@ -293,20 +287,16 @@ def check_etcd3(node, modules):
 
 
 def etcd3():
-    modules = npm.install(f"etcd3@{ETCD3_VERSION}") if shutil.which("node") else None
-    if modules is None:
-        lacks_etcd3.append(True)
+    if not has("npm"):
         return
+    modules = npm.install(f"etcd3@{ETCD3_VERSION}")
     with Cluster(1) as cluster, running_etcd(cluster) as etcd:
         for node in (etcd, cluster.nodes[0]):
             check_etcd3(node, modules)
 
 
 def main():
-    need_programs("etcd")
-    run("etcd_streams", __doc__, (control, one_node, etcd3, follower, secured))
-    if lacks_etcd3:
-        skip("the case etcd3 needs that package, and npm is missing or could not get it")
+    run("etcd_streams", __doc__, (control, one_node, follower, secured, etcd3))
 
 
 if __name__ == "__main__":

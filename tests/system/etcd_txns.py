@@ -12,7 +12,6 @@ import threading
 from lib.cluster import Cluster, wait_for
 from lib.etcd_api import INVALID, UNAVAILABLE, EtcdGateway, Gateway, Grpc, expect_error, framed, nested_protobuf, prefix, put_all
 from lib.etcd_server import running_etcd
-from lib.needs import need_programs
 from lib.secured import MIB, run, stop
 
 ROWS = [b"row/%04d" % i for i in range(1025)]
@@ -125,7 +124,6 @@ def options():
 
 
 def main():
-    need_programs("etcd")
     run("etcd_txns", __doc__, (reads, reads_without_quorum, options))
 
 

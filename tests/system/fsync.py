@@ -52,7 +52,6 @@ def main():
     with Cluster(3, start=False) as cluster:
         shims = [Shim(os.path.join(cluster.dir, f"shim{i}")) for i in range(3)]
         for node, shim in zip(cluster.nodes, shims):
-            node.patience = 20            # a busy machine has elections
             node.start(env=shim.env)
         cluster.wait_ready()
         counted(cluster, shims)

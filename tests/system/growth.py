@@ -37,7 +37,7 @@ class Scripted(Cluster):
 
 def ask(node, method, path, body=None):
     """Returns the status and the JSON of the response. A body that is not a form is sent as JSON."""
-    response = node.request(method, path, body=json.dumps(body) if isinstance(body, dict) else body, timeout=90)
+    response = node.request(method, path, body=json.dumps(body) if isinstance(body, dict) else body, timeout=90, repeats=False)
     return response.status, response.json()
 
 
@@ -49,13 +49,11 @@ def is_live(node):
 
 
 def write_keys(node):
-    node.patience = 30
     for i in range(KEYS):
         assert node.put(f"key{i}", f"value{i}").status == 201
 
 
 def expect_keys(node):
-    node.patience = 30
     for i in range(KEYS):
         assert node.get(f"key{i}").body == f"value{i}".encode(), i
 

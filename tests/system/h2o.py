@@ -15,7 +15,6 @@ import subprocess
 import tempfile
 
 from lib.cluster import ROOT, base_directory, h2o_directory, program
-from lib.needs import need_programs
 
 DT_FLAGS, DF_SYMBOLIC = 30, 2
 
@@ -76,7 +75,6 @@ def other_sources_are_rejected(script, directory):
 
 
 def main():
-    need_programs("cc", "readelf", "apt-get")
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         usable, symbolic = shared_library(f"{directory}/usable", False), shared_library(f"{directory}/symbolic", True)
         configure_rejects(directory, symbolic)

@@ -18,7 +18,6 @@ from lib.cluster import Cluster, trusting, wait_for
 from lib.http2 import (CANCEL, CLIENT_MEMORY, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, HELD, INITIAL_WINDOW_SIZE, LARGEST,
                        MAX_CONCURRENT_STREAMS, NO_ERROR, PING, PROTOCOL_ERROR, RST_STREAM, SETTINGS, VALUE, Client, check_growth, fields_of,
                        finish, frame, single, u32)
-from lib.needs import need_programs
 from lib.secured import MIB, TIMEOUT, Certificate, add_token, run
 
 
@@ -305,7 +304,6 @@ def incomplete_bodies():
 
 
 def main():
-    need_programs("curl", "openssl")
     run("http2", __doc__, (zero_windows, unread_sockets, incomplete_bodies, floods, watch_and_stop, many_streams, secured, api,
                            malformed))
 

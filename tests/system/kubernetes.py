@@ -23,7 +23,6 @@ from urllib.parse import quote
 
 from lib.cluster import ROOT, Cluster, cpu_us, run_trilith, wait_for
 from lib.kubernetes import CONTROLLERS, CORE, TOKEN, ControlPlane, paced
-from lib.needs import need_programs
 from lib.programs import restart_in_turn
 from lib.secured import TIMEOUT, Certificate, add_token, bearer, expect, wait_live
 
@@ -319,7 +318,6 @@ def measure(store, objects, kills):
 
 
 def print_comparison(objects, kills):
-    need_programs("etcd", "etcdctl")
     print("| store | objects/s | store's CPU us per object | pause s, median | longest | resident MB | of it anonymous |")
     print("|---|---|---|---|---|---|---|", flush=True)
     for name, kind in (("Trilith", Trilith), ("etcd", Etcd)):
@@ -341,7 +339,6 @@ def main():
     args = parser.parse_args()
     if args.bin:
         os.environ["PATH"] = os.path.abspath(args.bin) + os.pathsep + os.environ["PATH"]
-    need_programs("kube-apiserver", *CONTROLLERS, "openssl")
     if args.compare:
         print_comparison(args.objects, args.kills)
         return

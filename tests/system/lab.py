@@ -17,7 +17,6 @@ import types
 from lib import cluster
 from lib.cluster import ROOT, Cluster, Node, wait_for
 from lib.limits import at_most
-from lib.needs import need_root, skip, succeeds
 
 NAMES = [f"node{i}" for i in range(1, 6)]
 
@@ -127,9 +126,6 @@ def main():
     if not args.namespaces:
         check("on loopback", ["--loopback"])
     if not args.loopback:
-        need_root("the namespaces of the lab", ["--namespaces"])
-        if not succeeds("unshare", "--mount", "--net", "true"):
-            skip("root is not permitted to make namespaces here")
         check("in namespaces", [])
 
 

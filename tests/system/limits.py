@@ -49,7 +49,7 @@ MEASURING = (
 def measure(test, arguments, path):
     """Runs a test; returns what went wrong, or None."""
     directory = os.path.dirname(os.path.abspath(__file__))
-    command = [os.path.join(directory, f"{test}.py"), *arguments]
+    command = [os.path.join(directory, "run.py"), "--measure", test, *arguments]
     began = time.monotonic()
     done = subprocess.run(command, env={**os.environ, FIGURES: path}, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT, text=True, check=False)

@@ -15,9 +15,7 @@ With --etcd the test also measures etcd, if it is installed, and prints one tabl
 
 The data directories are in memory, unless TRILITH_TEST_DIR is set. The test and each node have a network
 namespace of their own, which ends with its last process. Each pair of nodes is connected by a veth pair with
-a token bucket at both ends.
-The test needs root or sudo, and is skipped otherwise.
-"""
+a token bucket at both ends."""
 
 import argparse
 import base64
@@ -33,12 +31,10 @@ import time
 from lib import cluster
 from lib.cluster import Cluster, Node, wait_for
 from lib.limits import at_most
-from lib.needs import need_root
 
 MIB = 1024 * 1024
 MISSED_VALUES = 15
 MISSED_VALUE_BYTES = 1_000_000
-MEMORY = "/dev/shm"             # for the data, so that disks do not affect the measurement
 PORT = 8080
 HOST = "10.77.0.{}"             # of a node, on its loopback device
 MANAGE = "10.78.{}.{}"          # of a node, for the test: a link without a token bucket
@@ -330,7 +326,7 @@ def catch_up_once(system, mbit, victim_leads, delay):
     victim = leader if victim_leads else followers[1 + spare]
     last = system.last(leader)
     lagging.start()
-    wait_for(lambda: answers(system, lagging), 10, "the follower to answer", None)
+    wait_for(lambda: answers(system, lagging), 10, "the follower to answer")
     time.sleep(delay)
     missing = min(max(last - system.last(lagging), 0), MISSED_VALUES) * MISSED_VALUE_BYTES
     term = system.term()
@@ -427,9 +423,6 @@ def main():
     parser.add_argument("--etcd", action="store_true")
     parser.add_argument("--build", default=cluster.BUILD, help="where trilithd is")
     args = parser.parse_args()
-    need_root("links with a limited rate")
-    os.environ.setdefault("TRILITH_TEST_DIR", MEMORY if os.path.isdir(MEMORY)
-                          else os.path.abspath(cluster.BUILD))
     if os.environ.get("TL_LINKS_NAMESPACE") != str(os.getpid()):
         os.environ["TL_LINKS_NAMESPACE"] = str(os.getpid())
         os.execvp("unshare", ["unshare", "--net", sys.executable, *sys.argv])

@@ -1,8 +1,8 @@
-# System tests run real processes on loopback. `make help` describes the targets.
+# System tests run real processes on loopback. tests.txt lists them, and `make help` describes the targets.
 
 # The directory itself cannot be distributed, because a build has its objects and logs under the same name.
 EXTRA_DIST += $(srcdir)/tests/system/*.py $(srcdir)/tests/system/*.sh tests/system/lib tests/system/library_types.c \
-    tests/system/etcd_streams.js tests/system/package.Dockerfile tests/system/stored_formats
+    tests/system/etcd_streams.js tests/system/package.Dockerfile tests/system/stored_formats tests/system/tests.txt
 CLEANFILES += axe-core-*.tgz
 
 # ---- programs that the tests use ----
@@ -29,53 +29,16 @@ system-test-needs: $(system_test_needs)
 .PHONY: system-test-needs
 
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
+run_system = $(system_test_environment) $(srcdir)/tests/system/run.py
 
-# ---- tests of `make check` ----
-# scripts/test runs the first list with sanitizers, and the second one in `make distcheck`.
-sanitized_system_tests = tests/system/basic.py tests/system/command_line.py tests/system/faults.py \
-    tests/system/security_hostile.py tests/system/shell.py
-release_system_tests = tests/system/api_description.py tests/system/completion.sh tests/system/linear.py \
-    tests/system/log_verify.py tests/system/manual.sh tests/system/one_key_space.py tests/system/set_aside.py \
-    tests/system/log_damage.py tests/system/stored_formats.py
-TESTS += $(sanitized_system_tests) $(release_system_tests)
-
-# ---- tests of `make check-system` ----
-# Each test has a target system-NAME, so that `make -j` runs several at once. The longest tests start first.
-# small_machines and snapshot keep the disk busy, so they run beside tests that have their data in memory.
-SYSTEM_TESTS = small_machines resharding readiness dashboard members transactions snapshot backup_schedule client_python \
-    client_javascript client_generated
-SYSTEM_TESTS += admin_commands alerts archive backup backup_shards balancer_cli checkpoints clocks cold_cache \
-    compat_causal compat_key_value_store compat_kvs crash demo deployment disk_damage dns_names documents etcd_clients \
-    etcd_differential etcd_hostile etcd_locks etcd_recovery etcd_streams etcd_txns experiments export failover fsync \
-    growth h2o handover hostile http2 image lab large_restart library locks loop_latency moves node_config old_names \
-    overview power_cut quickstart repair routing salvage scale security security_clients security_hostile security_procedures \
-    service sessions shards shards_status slow_flush space tentative transactions_power_cut \
-    undelete upgrade watches
-
-# These tests need no real disk. If MEMORY_DIR names a directory on a tmpfs, they keep their data there. Their many
-# nodes would keep a disk busy, and a disk that stalls for all nodes at once causes elections and timeouts.
-MEMORY_TESTS = admin_commands alerts backup backup_schedule backup_shards balancer_cli checkpoints \
-    compat_causal compat_key_value_store \
-    compat_kvs dashboard deployment disk_damage dns_names documents etcd_clients etcd_differential etcd_hostile etcd_locks \
-    etcd_recovery etcd_streams etcd_txns experiments export failover growth handover hostile http2 library locks \
-    members moves node_config old_names overview readiness repair resharding routing salvage scale security security_clients \
-    security_hostile security_procedures service sessions shards shards_status space tentative transactions undelete upgrade \
-    watches client_python client_javascript client_generated
-$(MEMORY_TESTS:%=system-%): data_place = $${MEMORY_DIR:+TRILITH_TEST_DIR=$$MEMORY_DIR TRILITH_ALLOW_ANY_FS=yes}
-
-run_test = env $(data_place) $(system_test_environment) $(srcdir)/tests/run
-check-system: $(SYSTEM_TESTS:%=system-%) system-power-cut-planted
-$(SYSTEM_TESTS:%=system-%): $(system_test_needs)
-	@$(run_test) $(@:system-%=%) $(srcdir)/tests/system/$(@:system-%=%).py
-system-library: libtrilith.so.1
-# These two tests use the same ports.
-system-experiments: system-lab
-# Checks that power_cut.py detects lost writes, and runs its case of a failed flush.
-system-power-cut-planted: $(system_test_needs)
-	@$(run_test) power_cut_40 $(srcdir)/tests/system/power_cut.py --expect-loss 40
-	@$(run_test) power_cut_41 $(srcdir)/tests/system/power_cut.py --expect-loss 41
-	@$(run_test) power_cut_cache $(srcdir)/tests/system/power_cut.py --cache
-.PHONY: check-system $(SYSTEM_TESTS:%=system-%) system-power-cut-planted
+# ---- the tiers ----
+TESTS += tests/system/first_tier.sh
+check-system: $(system_test_needs) libtrilith.so.1
+	$(run_system) --batch 1 2
+# NAME is that of a test, and OPTIONS has its arguments.
+system: $(system_test_needs) libtrilith.so.1
+	$(run_system) $(NAME) $(OPTIONS)
+.PHONY: check-system system
 
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
@@ -108,23 +71,22 @@ long-upgrade: OPTIONS = --rounds 5
 
 check-long: $(LONG_TESTS:%=long-%) check-scale
 $(LONG_TESTS:%=long-%): $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/$(@:long-%=%).py $(OPTIONS)
-long-power_cut: system-power-cut-planted
+	$(run_system) --measure $(@:long-%=%) $(OPTIONS)
 .PHONY: check-long $(LONG_TESTS:%=long-%)
 
 # ---- large clusters ----
-# Up to 72 nodes would saturate one disk, so their data is in MEMORY_DIR, or else in /dev/shm.
-scale_environment = TRILITH_TEST_DIR=$${MEMORY_DIR:-/dev/shm} TRILITH_ALLOW_ANY_FS=yes $(system_test_environment)
+# Up to 72 nodes would saturate one disk, so their data is in memory.
+run_scale = TRILITH_TEST_DIR=$${TRILITH_TEST_DIR:-/dev/shm} $(run_system) --measure
 check-scale: $(system_test_needs)
-	$(scale_environment) $(srcdir)/tests/system/scale.py --only zones --shards 24 --spares 0 --idle 30 --replace-after 10
-	$(scale_environment) $(srcdir)/tests/system/scale.py --only growth,upgrade
-	$(scale_environment) $(srcdir)/tests/system/distant_zones.py
-	$(scale_environment) $(srcdir)/tests/system/scale_cost.py
+	$(run_scale) scale --only zones --shards 24 --spares 0 --idle 30 --replace-after 10
+	$(run_scale) scale --only growth,upgrade
+	$(run_scale) distant_zones
+	$(run_scale) scale_cost
 .PHONY: check-scale
 
 # ---- tests that need a special build or a quiet machine ----
 check-crash-points: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/crash_points.py
+	$(run_system) crash_points
 check-timing: $(system_test_needs)
 	$(system_test_environment) $(srcdir)/tests/system/limits.py
 .PHONY: check-crash-points check-timing
@@ -140,23 +102,23 @@ kubernetes/bin/kube-apiserver:
 	micromamba create -q -y -p '$(abs_builddir)/kubernetes' --override-channels -c conda-forge kubernetes-server=1.34 kubernetes-client=1.34
 check-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(install_packages)
-	$(system_test_environment) $(srcdir)/tests/system/kubernetes.py --bin '$(KUBERNETES_BIN)'
+	$(run_system) kubernetes --bin '$(KUBERNETES_BIN)'
 compare-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(srcdir)/scripts/install-packages --all
-	$(system_test_environment) $(srcdir)/tests/system/kubernetes.py --bin '$(KUBERNETES_BIN)' --compare
+	$(run_system) --measure kubernetes-compare --bin '$(KUBERNETES_BIN)'
 check-patroni: trilithd trilith
 	$(install_packages) patroni python3-etcd postgresql
-	$(system_test_environment) $(srcdir)/tests/system/patroni.py
+	$(run_system) patroni
 check-etcd-e2e: trilithd
 	$(install_packages) curl iproute2 etcd-client golang-go golang-etcd-server-dev
-	$(system_test_environment) $(srcdir)/tests/system/etcd_e2e.py
+	$(run_system) etcd_e2e
 .PHONY: check-etcd-e2e check-kubernetes check-patroni compare-kubernetes
 
 # ---- ways to install and deploy ----
 # These targets need a Docker engine. RELEASE is 12 or 13, and by default the Debian release of this machine.
 check-archive: trilithd trilith
 	$(install_packages) patchelf
-	$(system_test_environment) $(srcdir)/tests/system/archive.py --image debian:trixie-slim
+	$(run_system) archive-image
 # SeaweedFS comes from conda-forge, unless WEED names its program. PACKAGES may name a directory with built packages.
 WEED = seaweedfs/bin/weed
 seaweedfs/bin/weed:
@@ -164,15 +126,15 @@ seaweedfs/bin/weed:
 	micromamba create -q -y -p '$(abs_builddir)/seaweedfs' --override-channels -c conda-forge seaweedfs
 check-backup-s3: $(WEED)
 	$(srcdir)/scripts/install-packages --all
-	$(system_test_environment) RELEASE='$(RELEASE)' $(srcdir)/tests/system/backup_s3.py --weed '$(WEED)' --packages '$(PACKAGES)'
+	RELEASE='$(RELEASE)' $(run_system) backup_s3 --weed '$(WEED)' --packages '$(PACKAGES)'
 check-containers: $(system_test_needs)
-	$(system_test_environment) srcdir=$(srcdir) $(srcdir)/tests/system/containers.py
+	$(run_system) containers
 check-package:
 	$(install_packages) git
-	$(system_test_environment) RELEASE='$(RELEASE)' $(srcdir)/tests/system/package.py
+	RELEASE='$(RELEASE)' $(run_system) package
 check-statefulset: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(install_packages)
-	$(system_test_environment) $(srcdir)/tests/system/statefulset.py --bin '$(KUBERNETES_BIN)'
+	$(run_system) statefulset --bin '$(KUBERNETES_BIN)'
 check-unprivileged:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-unprivileged
 .PHONY: check-archive check-backup-s3 check-containers check-package check-statefulset check-unprivileged
@@ -193,5 +155,5 @@ check-gvisor: all
 # ---- the pictures of the dashboard in docs/ ----
 screenshots: trilithd trilith trilith-bench
 	$(install_packages) chromium chromium-driver fonts-inter pngquant
-	$(system_test_environment) $(srcdir)/tests/system/screenshots.py $(srcdir)/docs
+	$(run_system) screenshots $(srcdir)/docs
 .PHONY: screenshots

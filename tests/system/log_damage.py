@@ -27,7 +27,6 @@ def value_of(number):
 
 
 def fill(cluster):
-    cluster.nodes[0].patience = 10
     for number in range(KEYS):
         assert cluster.nodes[0].put(f"kept/{number}", value_of(number)).status == 201
     for node in cluster.nodes:
@@ -35,7 +34,6 @@ def fill(cluster):
 
 
 def check_keys(node):
-    node.patience = 10
     for number in range(KEYS):
         assert node.get(f"kept/{number}").body == value_of(number), number
 

@@ -91,7 +91,7 @@ def assert_waits(cluster, emptied):
         assert (r.status, r.body.decode()) == (503, f"not ready: waiting for {reasons}\n"), r
         seen = node.request("GET", "/v1/cluster").json()
         assert (seen["cluster_id"], seen["members"], seen["groups"]) == ("0" * 32, [], []), seen
-        for r in (node.put("key", "1"), node.get("key"), node.get("key?consistency=local")):
+        for r in (node.put("key", "1", repeats=False), *(node.get(path, repeats=False) for path in ("key", "key?consistency=local"))):
             error = r.json()["error"]
             assert (r.status, error["code"], error["outcome"]) == (503, "starting", "not_executed"), r
             assert int(r.headers["Retry-After"]) >= 1, r.headers
@@ -104,7 +104,7 @@ def change(cluster, method, path, body=None, timeout=60):
     def asked():
         for node in cluster.nodes:
             try:
-                answer[:] = [node.request(method, "/v1/cluster/members" + path, body=body)]
+                answer[:] = [node.request(method, "/v1/cluster/members" + path, body=body, repeats=False)]
             except OSError:
                 continue
             if answer[0].status not in (429, 503, 504):
@@ -347,7 +347,7 @@ def two_emptied(which):
         assert_waits(cluster, two)
         r = third.request("GET", "/readyz")
         assert (r.status, r.body) == (503, b"not ready: group 1: no leader is known\n"), r
-        for r in (third.put("kept/new", "1"), third.get("kept/000")):
+        for r in (third.put("kept/new", "1", repeats=False), third.get("kept/000", repeats=False)):
             assert r.status == 503 and r.json()["error"]["outcome"] == "not_executed", r
         assert local_rows(cluster, third) == rows and tentative_rows(third) == late
         rows.update(late)

@@ -6,8 +6,6 @@ moves.py [--only PART]
 refused   six nodes with 137 MiB free: a reshard that does not fit is refused, and writes go on; a removal avoids a full node
 rescued   four nodes without a free block admit two new nodes, and give them tablets
 waiting   a target becomes full or dies: reshard, status and shards name it; the removal is canceled, and the reshard undone
-
-The test needs loop devices, and root or sudo; it is skipped otherwise.
 """
 
 import argparse
@@ -51,7 +49,6 @@ def filled_cluster(count):
             for number, node in enumerate(cluster.nodes):
                 images[node] = Image(cluster.dir, number, 400 * MIB)
                 node.dir = os.path.join(images[node].dir, "data")
-                node.patience = 30
                 node.start()
             cluster.wait_ready()
             for number in range(KEYS):
@@ -200,7 +197,6 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", choices=parts)
     only = parser.parse_args().only
-    disk.need_loop_devices()
     disk.enter()
     for name, part in parts.items():
         if only in (None, name):

@@ -9,7 +9,6 @@ import subprocess
 
 from lib.cluster import BUILD, Cluster, Fake, trusting, wait_for
 from lib.namespaces import enter, run
-from lib.needs import need_programs
 from lib.secured import Certificate, replace
 
 CONFIG, SECRET = "/etc/trilith/trilith.conf", "/etc/trilith/secret"
@@ -181,7 +180,6 @@ def test_open_node(secret):
 
 
 def main():
-    need_programs("openssl", "setpriv")
     enter()
     run("ip", "link", "set", "lo", "up")
     for name in ("ENDPOINTS", "CA", "TOKEN_FILE", "SECRET_FILE"):

@@ -47,7 +47,7 @@ def wait_connected(cluster):
 
 
 def fault(via, node, name, **body):
-    return via.request("POST", f"/v1/faults/{name}?node={node.address}", json.dumps(body) if body else None)
+    return via.request("POST", f"/v1/faults/{name}?node={node.address}", json.dumps(body) if body else None, repeats=False)
 
 
 def expect_error(response, status, code):
@@ -199,7 +199,7 @@ def partition():
             # A write whose entry has reached the other side never completes, and leaves no diverged tail. So each write
             # has its own thread, and the next write does not wait for it.
             while not done.wait(0.05) and cluster.data_group(old)["role"] == "leader":
-                writers.append(threading.Thread(target=old.put, args=("split", "minority")))
+                writers.append(threading.Thread(target=old.put, args=("split", "minority"), kwargs={"repeats": False}))
                 writers[-1].start()
 
         # The leader steps down soon after its last link is broken, so writes must be under way by then.

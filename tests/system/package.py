@@ -202,7 +202,7 @@ def run_the_sessions(machine):
     machine.receive(f"{ROOT}/tests", f"{ROOT}/docs", f"{ROOT}/README.md")
     machine.run(f"sudo apt-get install -y {SESSION_TOOLS}; sudo chown admin: /srv")
     pages = " ".join(f"docs/operations/{page}" for page in PAGES)
-    output = machine.run(f"builddir=/usr/bin TRILITH_TEST_DIR=/srv tests/system/documents.py {pages}", timeout=900)
+    output = machine.run(f"builddir=/usr/bin TRILITH_TEST_DIR=/srv tests/system/run.py documents {pages}", timeout=900)
     print("ok", output.splitlines()[-1], flush=True)
 
 

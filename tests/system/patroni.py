@@ -20,7 +20,6 @@ import time
 import urllib.request
 
 from lib.cluster import Cluster, free_ports, run_trilith, wait_for
-from lib.needs import need_programs
 from lib.programs import Programs, restart_in_turn
 from lib.secured import TIMEOUT, add_token, expect, read, replace
 
@@ -220,7 +219,6 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("cases", nargs="*", choices=[[], "plain", "tls"])
     names = parser.parse_args().cases or ("plain", "tls")
-    need_programs("/usr/bin/patroni", f"{POSTGRESQL}/postgres")
     for name in names:
         with Cluster(3, secured=name == "tls") as cluster, Group(cluster) as group:
             for check in (check_bootstrap, check_switchover, check_rolling_restart, check_new_terms, check_failover):

@@ -14,8 +14,6 @@ A failure names its cluster as W.L (worker and sequence number). --seed S --life
 power_cut.py [--cuts N] [--seed S] [--workers N] [--life W.L]
 power_cut.py --expect-loss 40|41      planted: 40 the table's, 41 the log's flush is missing (sync_shim.c)
 power_cut.py --cache                  a page in the cache alone is not taken for durable
-
-The test needs loop devices, and root or sudo; it is skipped otherwise.
 """
 
 import argparse
@@ -28,10 +26,10 @@ import sys
 import threading
 import time
 
-from lib import disk, linear
-from lib.cluster import BUILD, program, wait_for
+from lib import linear
+from lib.cluster import base_directory, program, wait_for
 from lib.load import Client
-from lib.power_cut import OPTIONS, Loss, PowerCluster, alone, end_all, fork, image_directory
+from lib.power_cut import OPTIONS, Loss, PowerCluster, alone, end_all, fork
 from lib.shards import replicas
 from lib.shim import Shim
 
@@ -515,12 +513,11 @@ def main():
     parser.add_argument("--expect-loss", type=int, choices=(40, 41))
     parser.add_argument("--cache", action="store_true")
     args = parser.parse_args()
-    disk.need_loop_devices()
-    directory = image_directory()
+    directory = base_directory()
     print(f"power_cut: seed {args.seed}, images in {directory}", flush=True)
     began = time.monotonic()
     if args.cache:
-        sys.exit(0 if alone(in_cache_only, os.path.abspath(BUILD)) else 1)
+        sys.exit(0 if alone(in_cache_only, directory) else 1)
     if args.expect_loss:
         sys.exit(0 if alone(expect_loss, args.expect_loss, args.seed, directory) else 1)
     if args.life:

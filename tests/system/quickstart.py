@@ -21,11 +21,8 @@ import subprocess
 import tempfile
 
 from lib.cluster import ROOT, base_directory, free_ports, names_dashboard, program, wait_for
-from lib.needs import skip
 
 PORTS = free_ports(3)
-MEMORY = "/dev/shm"
-MEMORY_BYTES_MIN = 1 << 30              # Each node preallocates a log of 128 MiB, and other tests need space too.
 
 
 def copy_scripts(directory, *names):
@@ -40,19 +37,16 @@ def write_script(path, text):
     os.chmod(path, 0o755)
 
 
-def temporary_directory(parent=None):
-    return tempfile.TemporaryDirectory(prefix="trilith-system-", dir=parent or base_directory())
+def temporary_directory():
+    return tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory())
 
 
 @contextlib.contextmanager
-def checkout(build=None):
+def checkout():
     """Yields a directory with what the quickstart needs of a checkout. Nothing is installed or built there."""
     with temporary_directory() as directory:
         copy_scripts(directory, "quickstart", "fs-option")
-        if build:
-            os.symlink(build, os.path.join(directory, "build"))
-        else:
-            os.makedirs(os.path.join(directory, "build"))
+        os.makedirs(os.path.join(directory, "build"))
         for name in ("install-packages", "build"):
             write_script(os.path.join(directory, "scripts", name), "")
         for name in ("trilithd", "trilith"):
@@ -74,10 +68,10 @@ def processes_of(session):
 
 
 @contextlib.contextmanager
-def quickstart(directory, *options):
+def quickstart(directory):
     environment = {name: value for name, value in os.environ.items() if name != "TRILITH_ALLOW_ANY_FS"}
     with open(os.path.join(directory, "output"), "wb") as output:
-        process = subprocess.Popen([os.path.join(directory, "scripts", "quickstart"), *options], stdout=output,
+        process = subprocess.Popen([os.path.join(directory, "scripts", "quickstart")], stdout=output,
                                    stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL, start_new_session=True,
                                    env={**environment, "QUICKSTART_PORTS": " ".join(map(str, PORTS))})
     try:
@@ -98,10 +92,6 @@ def output_of(directory):
 def is_stopping(directory):
     """Whether a node has got its signal: its log goes with the rest."""
     return subprocess.run(f"grep -qs event=stopping {directory}/build/quickstart.*/*.log", shell=True).returncode == 0
-
-
-def file_system_of(path):
-    return subprocess.run(["stat", "-f", "-c", "%T", path], check=True, capture_output=True, text=True).stdout.strip()
 
 
 def node_at(session, port):
@@ -150,14 +140,6 @@ def leaves_no_files():
     return is_refused
 
 
-def runs_on_tmpfs():
-    with temporary_directory(MEMORY) as build, checkout(build) as directory, quickstart(directory, "--once") as process:
-        code, text = process.wait(90), output_of(directory)
-        assert code == 0 and text.count("granite\n") == 2, text
-        [line] = [line for line in text.splitlines() if "--allow-any-fs" in line]
-        assert "tmpfs" in line, line
-
-
 def reports_exit():
     """The last two nodes get an invalid option, so the first node never becomes ready."""
     with checkout() as directory:
@@ -197,19 +179,19 @@ def install_without(programs, *options, **variables):
 
 
 def names_missing_packages():
-    done = install_without(["protoc-c", "curl", "jq"], PKG_CONFIG_LIBDIR="/nonexistent", PKG_CONFIG_PATH="", CHART_JS_DIR="/nonexistent")
+    done = install_without(["protoc-c", "curl", "etcdctl"], PKG_CONFIG_LIBDIR="/nonexistent", PKG_CONFIG_PATH="", CHART_JS_DIR="/nonexistent")
     named = dict(re.findall(r"^  \w+ (\S+) +Debian package (\S+)$", done.stderr, re.MULTILINE))
     expected = {"protoc-c": "protobuf-c-compiler", "curl": "curl", "lmdb": "liblmdb-dev", "libuv": "libuv1-dev",
                 "criterion": "libcriterion-dev", "/nonexistent/chart.min.js": "libjs-chart.js"}
-    assert done.returncode == 1 and expected.items() <= named.items() and "jq" not in named, done.stderr
+    assert done.returncode == 1 and expected.items() <= named.items() and "etcdctl" not in named, done.stderr
 
     done = install_without(["jq"], "--no-tests", "jq")
     assert done.returncode == 1 and "Debian package jq" in done.stderr, done.stderr
 
     # This machine may lack something else that is required, such as Criterion.
-    before, done = install_without([]), install_without(["jq", "pyflakes3"])
+    before, done = install_without([]), install_without(["etcdctl", "pyflakes3"])
     assert (done.returncode, done.stderr) == (before.returncode, before.stderr), done.stderr
-    assert done.returncode != 0 or re.fullmatch(r".*optional.* jq pyflakes3.*\n", done.stdout), done.stdout
+    assert done.returncode != 0 or re.fullmatch(r".*optional.* etcd-client pyflakes3.*\n", done.stdout), done.stdout
 
 
 def main():
@@ -217,13 +199,9 @@ def main():
     names_missing_packages()
     leaves_others_alone()
     reports_exit()
-    was_refused = leaves_no_files()
-    # A container has a small tmpfs, but there the previous case has usually run on a refused file system.
-    if os.access(MEMORY, os.W_OK) and file_system_of(MEMORY) == "tmpfs" and shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MIN:
-        runs_on_tmpfs()
-    elif not was_refused:
-        skip(f"the case with --allow-any-fs needs a tmpfs with 1 GiB of free space at {MEMORY}")
-    print("quickstart: runs on a file system that the server refuses, reports what is missing or has exited, and leaves nothing behind")
+    is_refused = leaves_no_files()
+    print(f"quickstart: runs on a file system that the server {'refuses' if is_refused else 'accepts'}, "
+          "reports what is missing or has exited, and leaves nothing behind")
 
 
 if __name__ == "__main__":

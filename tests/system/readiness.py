@@ -28,14 +28,12 @@ def groups_of(node):
 
 
 def write_keys(node):
-    node.patience = 30
     for i in range(KEYS):
         response = node.put(f"key{i}", f"value{i}", {"Idempotency-Key": f"key{i}"})
         assert response.status == 201, response
 
 
 def expect_keys(node):
-    node.patience = 30
     assert {row["key"] for row in node.rows("key")} == {f"key{i}" for i in range(KEYS)}
 
 
@@ -64,7 +62,6 @@ def a_rolling_replacement_of_disks_loses_no_write_with_shards():
 def a_follower_that_lags_is_not_ready():
     with Cluster(3, ["--log-retain", "4MiB"]) as cluster:
         leader, follower = cluster.leader(), cluster.followers()[0]
-        leader.patience = 30
         follower.kill()
         for i in range(24):
             response = leader.put(f"large{i}", bytes(1 << 20), {"Idempotency-Key": f"large{i}"})
@@ -123,7 +120,7 @@ def tentative_writes_survive_a_reshard():
         def is_all_sent():
             is_sent = alone.metrics()["trilith_tentative_writes"] == 0
             for path in paths:
-                response = alone.request("GET", path)
+                response = alone.request("GET", path, repeats=False)
                 assert response.status == 503 or response.json().get("value") == path, (path, response)
             return is_sent
 

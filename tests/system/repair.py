@@ -43,8 +43,6 @@ def filled_cluster(count, chance, rows_count, *options):
     rows = {f"cold/{n:05}/{chance.getrandbits(32):08x}": chance.randbytes(3000 if n % 20 == 0 else 60).hex()
             for n in range(rows_count)}
     with Cluster(count, options) as cluster:
-        for node in cluster.nodes:
-            node.patience = 30
         put_all(cluster, rows)
         await_equal(cluster)
         if "--shards" in options:

@@ -67,7 +67,6 @@ def write_probes(nodes, value):
     seconds = time.monotonic() - began
     for tablet, key in enumerate(PROBES, 1):
         reader = nodes[tablet % len(nodes)]
-        reader.patience = 30
         assert reader.get(key).body == value.encode(), key
         assert reader.request("GET", f"/v1/kv?group={tablet}&prefix={key}").json()["items"], f"{key} is not in tablet {tablet}"
     return seconds
@@ -214,8 +213,6 @@ def non_voting(_):
         first, second = voters
         reader = cluster.add(first)
         reader.env["TRILITH_NON_VOTING"] = "yes"
-        for node in cluster.nodes:
-            node.patience = 30
 
         def check_roles():
             cluster.wait_ready()

@@ -7,7 +7,6 @@ import time
 
 from lib.browser import Browser
 from lib.cluster import Cluster, Node, program
-from lib.needs import need_programs
 
 FIRST_PORT = 8080                       # The lab has the same ports.
 LOAD_S = 25
@@ -80,7 +79,6 @@ def take_large(browser):
 
 
 def main():
-    need_programs("pngquant")
     with Browser() as browser:
         browser.set_scheme("light")
         for take in (take_overview, take_partition, take_shards, take_large):

@@ -23,8 +23,7 @@ from lib import set_aside
 from lib.cluster import Cluster, Keys, trusting, wait_for
 from lib.etcd_api import Gateway, Grpc, expect_error
 from lib.load import Load
-from lib.needs import need_programs
-from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
+from lib.secured import (MIB, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
                          denied, elections_of, expect, expect_denial, handshakes, head, openssl, read, read_answer,
                          read_to_end, replace, run, security_of, stop, token_names, wait_live, wait_logged, wait_metric)
 from lib.terminal import NodeTerminal
@@ -1044,7 +1043,6 @@ class Writer(threading.Thread):
             self.stop_now.wait(0.1)
 
     def check(self):
-        self.node.patience = PATIENCE
         if self.is_large:
             stored = {key: self.node.get(key).body for key in self.acked}
         else:
@@ -1232,7 +1230,6 @@ def deleted_line():
 
 
 def main():
-    need_programs("openssl", "setpriv")
     warnings.filterwarnings("ignore", "ssl.TLSVersion.TLSv1_1 is deprecated")
     run("security", __doc__,
         (revocation, secret_files, own_certificate, rotation_with_a_crash, joining_by_snapshot, damaged_log, deleted_line,

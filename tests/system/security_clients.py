@@ -23,14 +23,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 from lib.cluster import Cluster, Fake, base_directory, free_ports, program, trusting, wait_for
 from lib.namespaces import enter
-from lib.needs import need_programs, skip
 from lib.secured import Certificate, ask, curve, wait_logged
 
 TOKEN = re.compile(r"trl_[0-9a-f]{64}")
 # With this timeout, a command that retries until its time is over fails the test.
 NO_RETRY = ("--timeout", "1000")
 PATIENCE_S = 90
-skipped = []
 
 
 def read(path):
@@ -164,12 +162,8 @@ def check_failures(cluster, keys, other, scratch):
 
 def check_system_cas(node, keys, other, scratch):
     """The cluster's CA becomes a CA of the system, in a mount namespace."""
-    openssl, = need_programs("openssl")
-    if not os.path.isdir("/etc/ssl/certs"):
-        skipped.append("the CAs of this system are not in /etc/ssl/certs")
-        return
     certs = tempfile.mkdtemp(dir=scratch)
-    hashed = subprocess.check_output([openssl, "x509", "-hash", "-noout", "-in", keys.ca], text=True).strip()
+    hashed = subprocess.check_output(["openssl", "x509", "-hash", "-noout", "-in", keys.ca], text=True).strip()
     for name in ("ca-certificates.crt", hashed + ".0"):
         shutil.copy(keys.ca, os.path.join(certs, name))
     wrapper = ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/ssl/certs && exec "$@"', certs)
@@ -307,10 +301,9 @@ def test_cluster(scratch):
 
 def test_names(scratch):
     """The certificate has 127.0.0.1 but not the name, so a client that checked the resolved address would accept it."""
-    openssl, = need_programs("openssl")
     keys = Keys(scratch)
     certificate, key = os.path.join(keys.dir, "own.pem"), os.path.join(keys.dir, "own.key")
-    subprocess.run([openssl, "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=own",
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=own",
                     "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", certificate], check=True, capture_output=True)
     with Cluster(1, [*keys.root, "--tls-cert", certificate, "--tls-key", key]) as cluster:
         node, = cluster.nodes
@@ -386,7 +379,6 @@ def test_wrong_member(scratch):
 
 
 def test_expired_certificate(scratch):
-    need_programs("openssl")
     keys, authority = Keys(scratch), Certificate(scratch, "ca")
     expired = Certificate(scratch, "expired", authority, days=-1)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -398,7 +390,6 @@ def test_expired_certificate(scratch):
 
 
 def test_client_certificate(scratch):
-    need_programs("openssl")
     ca = Certificate(scratch, "ca")
     app, unknown = Certificate(scratch, "app", ca), Certificate(scratch, "unknown", ca)
     with Cluster(1, secured=True) as cluster:
@@ -425,7 +416,6 @@ def test_client_certificate(scratch):
 
 def test_company_algorithms(scratch):
     """For each algorithm, an intermediate CA issues one certificate, which both the node and its clients present."""
-    need_programs("openssl")
     pss = ("-sigopt", "rsa_padding_mode:pss")
     root, chains = Certificate(scratch, "root", kind=curve("P-384")), []
     for kind, *signings in ((("rsa:2048",), ("-sha256",), ("-sha384", *pss), ("-sha512",)), (("rsa-pss:2048",), ("-sha512",)),
@@ -522,7 +512,6 @@ def test_restore_without_group_0(scratch):
 
 
 def test_demo(scratch):
-    need_programs("curl")
     parent = os.path.join(scratch, "it's a $place")
     os.mkdir(parent)
     environment = {**os.environ, "TMPDIR": parent, "TRILITH_TOKEN_FILE": "/nowhere"}
@@ -564,8 +553,6 @@ def main():
 
     with ThreadPoolExecutor(2) as pool:         # The tests mostly wait for nodes.
         list(pool.map(run_test, [only] if only else tests))
-    if skipped:
-        skip("; ".join(skipped))
 
 
 if __name__ == "__main__":

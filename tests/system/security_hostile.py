@@ -19,8 +19,7 @@ import subprocess
 from lib.cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_for
 from lib.limits import at_most
 from lib.load import Load
-from lib.needs import need_programs
-from lib.secured import (MIB, PATIENCE, SECRET_REFUSALS, TIMEOUT, Certificate, Session, ask, connect, curve, denied,
+from lib.secured import (MIB, SECRET_REFUSALS, TIMEOUT, Certificate, Session, ask, connect, curve, denied,
                          elections_of, expect, expect_denial, handshakes, head, read, read_answer, read_to_end, replace, run,
                          stop, wait_live, wait_logged, wait_metric)
 
@@ -148,7 +147,6 @@ def strangers_at_a_running_cluster():
 
         stop(third)
         os.remove(os.path.join(third.dir, "secured"))
-        first.patience = PATIENCE
         wait_for(lambda: first.put("later", b"not for strangers").status in (200, 201), 30, "a write", first)
         for keys in (None, other):
             before = refusals()
@@ -360,7 +358,6 @@ def garbage():
         with Session(node, cluster.tls) as session:
             session.sock.sendall(b"\0garbage\r\n\r\n")
             expect(read_answer(session.stream), 400)
-        node.patience = PATIENCE
         expect(node.get("cut"), 404)
         stop(node)
 
@@ -539,7 +536,6 @@ def vanishing_clients():
     """Clients reset their connections in every phase, also while the node holds encrypted bytes for them."""
     with Cluster(1, secured=True) as cluster:
         node, root = cluster.nodes[0], f"Authorization: Bearer {cluster.keys.root}"
-        node.patience = PATIENCE
         expect(node.put("large", bytes(MIB)), 201)
         held = node.metrics()["trilith_http_held_bytes"]      # This is the response with the metrics.
         requests = (b"", head("GET", "/v1/kv/large", root) * 4, head("PUT", "/v1/kv/a", root, "Content-Length: 99999") + bytes(20000),
@@ -558,7 +554,6 @@ def vanishing_clients():
 
 
 def main():
-    need_programs("openssl")
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     run("security_hostile", __doc__,

@@ -21,7 +21,6 @@ import types
 
 from lib.cluster import BUILD, ROOT, Cluster, Node, trusting, wait_for
 from lib.namespaces import enter, run
-from lib.needs import need_programs
 from lib.secured import Certificate
 
 HOSTS = [f"10.0.0.{i}" for i in (1, 2, 3)]
@@ -156,7 +155,7 @@ class Writer:
             nodes = [node for node in self.nodes if node.address != self.avoided]
             node = nodes[self.count % len(nodes)]
             try:
-                response = node.request("POST", f"/v1/kv/{self.key}?op=incr", timeout=60)
+                response = node.request("POST", f"/v1/kv/{self.key}?op=incr", timeout=60, repeats=False)
                 assert response.status == 200 and response.json()["value"] == self.count + 1, response
             except (AssertionError, OSError, http.client.HTTPException) as error:
                 self.failure = f"write {self.count + 1} of {self.key} at {node.address}: {error!r}"
@@ -312,7 +311,6 @@ def own_certificates(operator):
 
 
 def main():
-    need_programs("curl", "openssl")
     enter()
     run("ip", "link", "set", "lo", "up")
     for host in HOSTS:

@@ -80,7 +80,6 @@ def check_flood(cluster):
 def check_restore(backup, options, keeps_records):
     with Cluster(1 if not options else 2, options) as cluster:
         node = cluster.nodes[0]
-        node.patience = 30
         run_trilith(cluster.nodes, "restore", backup, check=True)
         value = int(node.get("count").body)
         retry = write(node, "s", 2 + RECORDS)
@@ -92,8 +91,6 @@ def check_restore(backup, options, keeps_records):
 def main():
     for options, other in (([], SHARDS), (SHARDS, [])):
         with Cluster(3, ["--idempotency-records", str(RECORDS), *options]) as cluster:
-            for node in cluster.nodes:
-                node.patience = 30
             check_sequences(cluster)
             check_restart(cluster)
             check_flood(cluster)

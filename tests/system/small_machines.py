@@ -17,7 +17,6 @@ import subprocess
 
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.memory import Cgroup
-from lib.needs import need_root
 
 MIB, GIB = 1 << 20, 1 << 30
 SMALL_ADDRESS_SPACE = ["prlimit", f"--as={512 * GIB}"]
@@ -51,7 +50,6 @@ def small_address_space(count, *options):
             node.start(options)
         cluster.wait_ready()
         first = cluster.nodes[0]
-        first.patience = 30
         assert first.put("stone", "granite").status == 201
         map_size = int(logged(first, "small_address_space")["map_size"].removesuffix("MiB")) * MIB
         assert map_size == 64 * MIB if "--map-size" in options else map_size >= 8 * GIB, map_size
@@ -59,7 +57,7 @@ def small_address_space(count, *options):
         assert run_trilith(cluster.nodes, "defrag").returncode == 0
         if "--replicas" in options:
             joiner = cluster.add(first)
-            joiner.wrapper, joiner.patience = SMALL_ADDRESS_SPACE, 30
+            joiner.wrapper = SMALL_ADDRESS_SPACE
             cluster.wait_ready([joiner.start()])
             wait_for(lambda: len(joiner.request("GET", "/v1/status").json()["groups"]) == 25, 60, "all tablets", joiner)
         assert first.kill(signal.SIGTERM) == 0
@@ -79,7 +77,7 @@ def limited_cluster(count, limit, options=()):
         cgroups = [stack.enter_context(Cgroup(number, limit)) for number in range(count)]
         cluster = stack.enter_context(Cluster(count, options, start=False))
         for node, cgroup in zip(cluster.nodes, cgroups):
-            node.wrapper, node.patience = cgroup.wrapper, 30
+            node.wrapper = cgroup.wrapper
             node.start()
         cluster.wait_ready()
         yield cluster
@@ -146,7 +144,6 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", default="2", help="the length of each phase of load")
     seconds = parser.parse_args().seconds
-    need_root("cgroups")
     map_size = small_address_space(1)
     small_address_space(1, "--map-size", "64MiB")
     small_address_space(2, "--replicas", "3")

@@ -28,6 +28,7 @@ from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.damage import await_equal, data_groups, flip, scrub_node
 from lib.disk import MIB, Image
 from lib.limits import at_most
+from lib.needs import has
 
 VALUE = os.urandom(MIB // 2)
 
@@ -226,8 +227,6 @@ def await_flushes(cluster):
 
 def reuse():
     with cluster_on_images(400 * MIB, "--log-retain", "16MiB") as (cluster, images):
-        for node in cluster.nodes:
-            node.patience = 30                # Leadership moves while the disks become full.
         count, _ = fill(cluster, "disk_full", 800)
         await_flushes(cluster)
         for image in images:                  # The disks become equally full, whichever node has refused first.
@@ -268,7 +267,7 @@ def repair():
         cluster.wait_equal()
         assert run_trilith(cluster.nodes, "defrag").returncode == 0             # It flushes at once.
         wait_for(lambda: len([d for d in os.listdir(damaged.dir) if d.startswith("kv.1.")]) == 1, 10, "one table")
-        table_bytes = data_groups(damaged)[1]["map_used_bytes"]
+        table_bytes = data_groups(leader)[1]["map_used_bytes"]                  # The replicas keep different amounts of history.
         image.leave(table_bytes + 12 * MIB)                                     # The reserve is 32 MiB.
         flip(damaged, 1, "value", random.Random(1), keys)
         scrub_node(damaged)
@@ -318,8 +317,9 @@ def main():
         options()
     if args.only in (None, "map"):
         map_limit()
+    if not has("loop"):
+        return
     if args.only in (None, "disk", "repair"):
-        disk.need_loop_devices(["--only", args.only or "disk"])
         disk.enter()
         repair()
     if args.only in (None, "disk"):

@@ -15,9 +15,9 @@ import subprocess
 import threading
 
 from lib.cluster import BUILD, ROOT, Cluster
-from lib.engine import Network, commands_of, docker, need_engine
+from lib.engine import Network, commands_of, docker
 from lib.kubernetes import ZONE, ControlPlane, environment_of, paced
-from lib.needs import need_programs, succeeds
+from lib.needs import succeeds
 from lib.secured import expect
 
 NAMESPACE = "trilith"
@@ -287,8 +287,6 @@ def main():
     parser.add_argument("--image", help="an existing image of Trilith")
     args = parser.parse_args()
     os.environ["PATH"] = os.pathsep.join([os.path.abspath(path) for path in (BUILD, args.bin) if path] + [os.environ["PATH"]])
-    need_programs("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "openssl")
-    need_engine()
     image = args.image or "trilith-test-node"
     if not args.image:
         docker("build", "-t", image, ROOT, timeout=1800)

@@ -37,7 +37,6 @@ class FixedCluster(Cluster):
     def __init__(self, kind, start=True):
         super().__init__(1, [*KINDS[kind], "--zone", "north"], start=start, secured=True)
         self.node = self.nodes[0]
-        self.node.patience = 30
 
     def make_nodes(self, count):
         return [Node(self, 1805, "127.0.5.1")]

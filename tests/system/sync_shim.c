@@ -12,7 +12,7 @@
  *
  * TL_SHIM_HANGS=1 is a disk that hangs for up to a second every few seconds, for all processes of
  * the machine at once, as the disks of shared machines do. Any system test can be run with it:
- * LD_PRELOAD=$PWD/tests/system/sync_shim.so TL_SHIM_HANGS=1 make system-export
+ * LD_PRELOAD=$PWD/tests/system/sync_shim.so TL_SHIM_HANGS=1 make system NAME=export
  *
  * TL_SHIM_PLANT=40 opens tables, =41 the log with a flag of LMDB that must never be set: planted
  * bugs (docs/correctness.md) in the program as it ships.

@@ -194,7 +194,6 @@ def check_moment(rows):
 def restored_rows(path):
     with Cluster(1, ["--await-restore"], start=False) as restored:
         node = restored.nodes[0].start()
-        node.patience = 30
         wait_for(lambda: b"restor" in run_trilith([node], "status").stdout, 30, "a node that waits for a restore", node)
         done = run_trilith([node], "restore", path)
         assert done.returncode == 0, done
@@ -310,8 +309,6 @@ def main():
     args = parser.parse_args()
     print(f"transactions: seed {args.seed}", flush=True)
     with Cluster(6, SHARDS) as cluster:
-        for node in cluster.nodes:
-            node.patience = 30
         if args.throughput:
             measure(cluster, args.throughput)
             return

@@ -9,9 +9,8 @@ import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from lib import disk
-from lib.cluster import wait_for
-from lib.power_cut import PowerCluster, alone, image_directory
+from lib.cluster import base_directory, wait_for
+from lib.power_cut import PowerCluster, alone
 from lib.shim import Shim
 from lib.transactions import Worker, increments, keys_on_two_nodes, total, wait_without_attempts
 
@@ -59,7 +58,7 @@ def wait_idle(cluster):
 
 
 def run():
-    with PowerCluster(2, image_directory(), ["--replicas", "1", "--request-timeout", "30s"]) as cluster, ThreadPoolExecutor() as pool:
+    with PowerCluster(2, base_directory(), ["--replicas", "1", "--request-timeout", "30s"]) as cluster, ThreadPoolExecutor() as pool:
         for node in cluster.nodes:
             node.shim = Shim(os.path.join(cluster.dir, f"{node.port}.shim"))
             node.env, node.patience = node.shim.env, 30
@@ -94,5 +93,4 @@ def run():
 
 
 if __name__ == "__main__":
-    disk.need_loop_devices()
     sys.exit(0 if alone(run) else 1)

@@ -13,7 +13,7 @@ is restored into a new cluster. A third, secured cluster shows that tokens work 
 rotation wait for the end of the upgrade.
 
 --old names a directory with the old trilithd and trilith. Without it, they are built from a revision of this repository,
-in a directory that is kept for the next run. The test is skipped if git does not have that revision.
+in a directory that is kept for the next run.
 """
 
 import argparse
@@ -200,7 +200,6 @@ def check_finished(c, versions):
 def check_restore(path, is_sharded):
     with Cluster(1, ["--await-restore", *(["--shards", "1"] if is_sharded else [])], start=False) as c:
         node = c.nodes[0].start()
-        node.patience = 30
         wait_for(lambda: "restor" in status_text(c.nodes), 30, "a node that waits for a restore", node)
         expect(0, '{"key":"old","value":"3"', c.nodes, "export", "--backup", path)
         expect(0, "Restored 2 keys.", c.nodes, "restore", path)
@@ -228,7 +227,7 @@ def upgrade(kind, old, rounds):
     # A long election timeout keeps a busy machine from causing leader changes.
     with Cluster(count, [*options, "--election-timeout", "1s"], start=False) as c:
         for node in c.nodes:
-            node.program, node.patience = versions["old"], 30
+            node.program = versions["old"]
             node.start()
         c.wait_ready()
         assert increment(c.nodes[0], "once", "before-the-upgrade").status == 200
@@ -269,7 +268,7 @@ def upgrade_tokens(old):
             return {ask(node, bearer(token), "GET", "/v1/status").status for node in c.nodes for token in tokens}
 
         for node in c.nodes:
-            node.program, node.patience = os.path.join(old, "trilithd"), 30
+            node.program = os.path.join(old, "trilithd")
             node.start()
         c.wait_ready()
         by_old = add_token(first, "old")
@@ -295,8 +294,11 @@ def main():
     parser.add_argument("--revision", default=REVISION)
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--only", choices=[*KINDS, "tokens"])
+    parser.add_argument("--build-only", action="store_true", help="build the old version, and start no node")
     args = parser.parse_args()
     old = args.old or build_old(args.revision)
+    if args.build_only:
+        return
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda kind: upgrade(kind, old, args.rounds) if kind in KINDS else upgrade_tokens(old),
                       [args.only] if args.only else [*KINDS, "tokens"]))

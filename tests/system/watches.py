@@ -382,8 +382,6 @@ def restores(cluster):
 
 def expiry(_):
     with Cluster(3, ["--enable-fault-injection"]) as cluster:
-        for node in cluster.nodes:
-            node.patience = 30
         expires(cluster)
         restarts = expires_across_restarts(cluster)
         for check in (large_lease, large_deletion, restores):
@@ -453,8 +451,6 @@ def check_owners(cluster):
 def leases_with_shards(_):
     # With one replica of each tablet, one of the two nodes has none of a lease.
     with Cluster(2, ["--replicas", "1"], secured=True) as first, Cluster(1) as plain, Cluster(2, ["--replicas", "1"]) as second:
-        for node in first.nodes + plain.nodes + second.nodes:
-            node.patience = 30
         leases = {f"w{n}": (tagged_lease(first, f"w{n}", keys_count), keys_count) for n, keys_count in enumerate((0, 1, 2, 3, 1001))}
         expect_leases(first, leases)
         check_owners(first)

@@ -52,7 +52,6 @@ def new_cluster(count, *options):
     """Yields a cluster that waits for a restore."""
     with Cluster(count, ["--await-restore", *options], start=False) as cluster:
         for node in cluster.nodes:
-            node.patience = 30
             node.start()
         for node in cluster.nodes:
             wait_for(lambda node=node: is_closed(node), 30, "a node that waits for a restore", node)
@@ -70,8 +69,6 @@ def is_closed(node):
 @contextlib.contextmanager
 def filled_cluster(count, rows, *options):
     with Cluster(count, options) as cluster:
-        for node in cluster.nodes:
-            node.patience = 30
         subprocess.run([program("trilith-bench"), "-t", cluster.view, "--fill", "--keys", str(rows)], check=True,
                        stdout=subprocess.DEVNULL)
         yield cluster

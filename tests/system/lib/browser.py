@@ -11,7 +11,6 @@ import tempfile
 import time
 
 from lib.cluster import BUILD, base_directory, wait_for
-from lib.needs import need_programs
 
 # The browser connects only to the nodes.
 OPTIONS = ("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
@@ -45,7 +44,7 @@ class Browser:
     """with Browser() as browser: ... is a session of WebDriver, in which a user's steps are requests."""
 
     def __enter__(self):
-        chromium, driver = need_programs("chromium", "chromedriver")
+        chromium, driver = map(shutil.which, ("chromium", "chromedriver"))
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
         self.process = subprocess.Popen([driver, "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
                                         text=True)

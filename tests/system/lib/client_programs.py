@@ -118,8 +118,6 @@ class Workload(contextlib.ExitStack):
         return [line.removeprefix("done ") for worker in self.workers for line in worker.lines]
 
     def begin(self):
-        for node in self.cluster.nodes:
-            node.patience = PATIENCE
         for account in ACCOUNTS:
             self.put(self.cluster.nodes[0], f"bank/{account}", str(BALANCE))
         self.tellers = [self.start("bank") for _ in range(2)]
@@ -298,7 +296,6 @@ def run_with_lost_responses(command, seed, count=10000):
     with Cluster(3) as cluster:
         proxy = LossyProxy(cluster.nodes, random.Random(seed), 0.05)
         values = sorted(map(int, asyncio.run(run_client()).split()))
-        cluster.nodes[0].patience = PATIENCE
         stored = int(cluster.nodes[0].get("counter").body)
         assert stored == count and values == list(range(1, count + 1)) and proxy.lost_count > 0, (stored, len(values))
         print(f"lost responses: {count} increments, {proxy.lost_count} responses lost", flush=True)

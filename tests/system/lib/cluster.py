@@ -25,6 +25,9 @@ from urllib.parse import quote
 
 BUILD = os.environ.get("builddir", ".")
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
+TIMING = "TRILITH_TEST_TIMING"          # The variable in which run.py passes the test's timing from tests.txt.
+IS_STRICT = os.environ.get(TIMING) == "strict"
+PATIENCE_S = 30 if os.environ.get(TIMING) == "long" else 0
 os.umask(os.umask(0) | 0o022)           # A node refuses credential files that the group can write.
 
 
@@ -182,6 +185,11 @@ class Answer:
     def revision(self):
         return int(self.headers["ETag"].strip('"'))
 
+    @property
+    def is_not_executed(self):
+        """The older APIs state the outcome in a header."""
+        return b'"outcome":"not_executed"' in self.body or self.headers.get("Trilith-Outcome") == "not_executed"
+
     def __repr__(self):
         return f"<{self.status} {self.body[:200]!r}>"
 
@@ -198,7 +206,7 @@ class Node:
         self.env = {}                     # of its process, each time it starts
         self.wrapper = []                 # a command that becomes the program, in a namespace say
         self.join = None                  # the node to join through, instead of a view
-        self.patience = 0                 # seconds for which a request is repeated that was refused for want of a leader
+        self.patience = PATIENCE_S        # seconds for which a request is repeated while it gets 503 and is not executed
 
     def start(self, options=(), env=None, view=None):
         assert self.process is None or self.process.poll() is not None
@@ -230,11 +238,12 @@ class Node:
     def running(self):
         return self.process is not None and self.process.poll() is None
 
-    def request(self, method, path, body=None, headers=None, timeout=10):
-        end = time.monotonic() + self.patience
+    def request(self, method, path, body=None, headers=None, timeout=10, repeats=True):
+        """Returns the response. A test that expects 503, or that forbids it, passes repeats=False."""
+        end = time.monotonic() + self.patience * repeats
         while True:
             answer = self.request_once(method, path, body, headers, timeout)
-            if b'"outcome":"not_executed"' not in answer.body or answer.status != 503 or time.monotonic() >= end:
+            if answer.status != 503 or not answer.is_not_executed or time.monotonic() >= end:
                 return answer
             time.sleep(0.05)
 
@@ -291,7 +300,7 @@ class Node:
 
     def ready(self):
         try:
-            return self.request("GET", "/readyz", timeout=1).status == 200
+            return self.request("GET", "/readyz", timeout=1, repeats=False).status == 200
         except OSError:
             return False
 
@@ -437,8 +446,10 @@ class Cluster:
             shutil.rmtree(self.dir, ignore_errors=True)
 
     def wait_ready(self, nodes=None, timeout=60):
-        for node in nodes or self.nodes:
-            wait_for(node.ready, timeout, f"{node.address} to be ready", node)
+        """Fails at once if one of the nodes ends, because the others may be waiting for that node."""
+        nodes = nodes or self.nodes
+        for i, node in enumerate(nodes):
+            wait_for(node.ready, timeout, f"{node.address} to be ready", *nodes[i:])
 
     def leader(self, timeout=10):
         """The one leader that every running node names."""
@@ -508,14 +519,15 @@ class Cluster:
         return seen[0]
 
 
-def wait_for(condition, timeout, what, node=None):
-    """`timeout` is long on a quiet machine. A busy one has three times as long before it counts as a hang."""
+def wait_for(condition, timeout, what, *nodes):
+    """`timeout` is long on a quiet machine. A busy one has three times as long before it counts as a hang.
+    The wait fails at once if one of the `nodes` ends."""
     timeout *= 3
     deadline = time.monotonic() + timeout
     while True:
         if condition():
             return
-        if node is not None and not node.running:
+        for node in (node for node in nodes if not node.running):
             raise AssertionError(f"{node.address} ended with {node.process.returncode}:\n"
                                  + "\n".join(node.log_text().splitlines()[-10:]))
         if time.monotonic() > deadline:

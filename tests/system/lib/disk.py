@@ -9,19 +9,19 @@ namespace. When the last process in it ends, the kernel releases the mounts and 
 """
 
 import ctypes
-import errno
 import fcntl
+import mmap
 import os
 import signal
 import struct
 import subprocess
 import time
 
-from lib.needs import need_programs, need_root, skip, succeeds
 
 SHUTDOWN = 0x8004587D                     # EXT4_IOC_SHUTDOWN
 NO_LOG_FLUSH = 2
 FIBMAP = 1                                # returns the device block of a file's block
+MAP_LOCKED = 0x2000
 CLONE_NEWNS = 0x00020000
 PR_SET_PDEATHSIG = 1
 MIB = 1024 * 1024
@@ -29,16 +29,6 @@ IMAGE_BYTES = 512 << 20                   # sparse; a node refuses writes below 
 # The file system flushes only on request. Without "discard", because it would also discard the blocks that an incomplete
 # transaction frees, which does not happen at a power cut.
 OPTIONS = "loop,lazytime,commit=300"
-
-
-def need_loop_devices(arguments=None):
-    """Returns as root if this machine can make disks, and skips the test otherwise. See need_root() for the arguments."""
-    need_root("loop devices", arguments)
-    need_programs("mkfs.ext4", "losetup", "mount", "umount", "setpriv")
-    if not succeeds("unshare", "--mount", "true"):
-        skip("root is not permitted to mount file systems here")
-    if not succeeds("losetup", "--find"):
-        skip("there is no free loop device")
 
 
 def run(*command):
@@ -59,6 +49,7 @@ def enter():
 class Disk:
     def __init__(self, image, mount):
         self.image, self.mount_point, self.is_mounted = image, mount, False
+        self.pinned = {}                  # the locked mapping of each file that overwrite() has damaged
         os.makedirs(mount, exist_ok=True)
         self.format()
 
@@ -82,6 +73,8 @@ class Disk:
             os.close(fd)
 
     def unmount(self):
+        while self.pinned:
+            self.pinned.popitem()[1].close()
         deadline = time.monotonic() + 10
         while self.is_mounted:
             try:
@@ -99,10 +92,12 @@ class Disk:
 
     def overwrite(self, path, offset, change):
         """Changes a block of a file on the device, without the knowledge of the page cache. `change` gets the block's bytes
-        and the position of `offset` in them, and returns new bytes. Returns False if the file has no block there."""
+        and the position of `offset` in them, and returns new bytes. Returns False if the file has no block there.
+        The intact copy stays in the cache until the disk is unmounted, also on a machine that evicts idle pages."""
         block_bytes = os.statvfs(self.mount_point).f_bsize
         with open(path, "rb") as file:
             block, = struct.unpack("=I", fcntl.ioctl(file, FIBMAP, struct.pack("=I", offset // block_bytes)))
+            self.pinned[path] = mmap.mmap(file.fileno(), 0, mmap.MAP_SHARED | MAP_LOCKED, mmap.PROT_READ)
         if block == 0:
             return False
         with open(self.image, "r+b", buffering=0) as image:
@@ -113,17 +108,6 @@ class Disk:
     def destroy(self):
         self.unmount()
         os.unlink(self.image)
-
-
-def room_for(directory, bytes_count):
-    """Whether so many bytes may be used there."""
-    try:
-        status = os.statvfs(directory)
-    except OSError as error:
-        if error.errno != errno.ENOENT:
-            raise
-        return False
-    return status.f_bavail * status.f_frsize >= bytes_count and os.access(directory, os.W_OK)
 
 
 class Image:

@@ -9,18 +9,12 @@ import sys
 import textwrap
 
 from lib.cluster import ROOT
-from lib.needs import skip, succeeds
 
 
 def docker(*arguments, timeout=300, **options):
     done = subprocess.run(["docker", *arguments], capture_output=True, text=True, timeout=timeout, **options)
     assert done.returncode == 0, f"docker {' '.join(arguments)}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
     return done.stdout.strip()
-
-
-def need_engine():
-    if not succeeds("docker", "info"):
-        skip("there is no Docker engine")
 
 
 def blocks_of(page):

@@ -7,7 +7,6 @@ import re
 import signal
 
 from lib.cluster import wait_for
-from lib.needs import skip
 
 
 class Cgroup:
@@ -30,7 +29,7 @@ class Cgroup:
             os.makedirs(f"{self.path}/node")
         if not os.path.exists(f"{self.path}/{limit_name}"):
             self.__exit__()
-            skip("this machine does not allow a cgroup with a memory limit")
+            raise OSError("this machine does not allow a cgroup with a memory limit")
         for name, value in self.settings.items():
             if os.path.exists(f"{self.path}/{name}"):       # A kernel without swap lacks its setting.
                 with open(f"{self.path}/{name}", "w") as file:

@@ -4,27 +4,19 @@ import os
 import subprocess
 import sys
 
-from lib.needs import need_root, skip, succeeds
+from lib.needs import NAMESPACES, USER_NAMESPACE, has_user_namespaces
 
 INSIDE = "TRILITH_TEST_INSIDE"
 
 
 def enter():
     """Runs this program again in a user, a mount and a network namespace of its own, without an installed
-    /etc/trilith. Where user namespaces are not permitted, root makes the other two. If that fails too, the test is skipped."""
+    /etc/trilith. Where user namespaces are not permitted, root makes the other two. The test must have the need `namespaces`."""
     if INSIDE in os.environ:
-        need_root("namespaces")         # The process is root by now; under sudo this arranges for its files to be returned.
         if os.path.isdir("/etc/trilith"):       # A command without endpoints would use the configuration of an installed node.
             run("mount", "-t", "tmpfs", "-o", "mode=755", "empty", "/etc/trilith")
         return
-    command = ["unshare", "--mount", "--net", "--propagation", "private"]
-    user = ["--user", "--map-root-user"]
-    if succeeds(*command, *user, "true"):
-        command += user
-    else:
-        need_root("user namespaces are not permitted, so namespaces")
-        if not succeeds(*command, "true"):
-            skip("root is not permitted to make namespaces here")
+    command = [*NAMESPACES, *USER_NAMESPACE * has_user_namespaces()]
     os.execvpe(command[0], [*command, sys.executable, *sys.argv], {**os.environ, INSIDE: "1"})
 
 

@@ -1,27 +1,30 @@
-"""What a system test does when it needs something that the machine or the user may lack.
+"""The needs that tests.txt can name, and how run.py finds out whether this machine meets them."""
 
-A test that cannot run all of its parts runs those that it can, and then calls skip(). It must not exit with 0.
-"""
-
-import atexit
-import glob
 import os
 import re
 import shutil
-import signal
 import subprocess
 import sys
 
-from lib.cluster import BUILD, base_directory
+from lib.cluster import BUILD, ROOT, program
+from lib.memory import Cgroup
+from lib.old_version import REVISION
 
 SKIPPED = 77                            # Automake and tests/run count this exit code as a skip.
-OWNER = "TRILITH_TEST_OWNER"            # This is UID:GID of the user for whom the test runs under sudo.
-# The log of sudo and the list of processes show the variables that are passed on, so only those of the tests are.
-PASSED_ON = re.compile(r"builddir|srcdir|PATH|LD_PRELOAD|(TRILITH|TL|LAB)_\w+|\w+SAN_OPTIONS")
+LACKING = "TRILITH_TEST_LACKING"        # The variable in which run.py passes the optional needs that are not met.
+MEMORY_DIRECTORY = "/dev/shm"
+NODE_VERSION_MIN = (20, 19)
+NAMESPACES = ("unshare", "--mount", "--net", "--propagation", "private")
+USER_NAMESPACE = ("--user", "--map-root-user")
+
+
+def has(need):
+    """Returns whether an optional need of the running test is met. If it is not, run.py reports the test as skipped."""
+    return need not in os.environ.get(LACKING, "").split()
 
 
 def skip(reason):
-    """Ends the test as skipped."""
+    """Ends the test as skipped. This is for obstacles that cannot be found before the test, such as a failed download."""
     print(f"{os.path.basename(sys.argv[0]).removesuffix('.py')}: skipped: {reason}", flush=True)
     sys.exit(SKIPPED)
 
@@ -32,35 +35,104 @@ def succeeds(*command):
         command, stdin=subprocess.DEVNULL, capture_output=True, check=False).returncode == 0
 
 
-def need_programs(*names):
-    """Returns their paths, or skips the test."""
-    paths = [shutil.which(name) for name in names]
-    if None in paths:
-        skip(f"{names[paths.index(None)]} is not installed")
-    return paths
+def has_user_namespaces():
+    return succeeds(*NAMESPACES, *USER_NAMESPACE, "true")
 
 
-def need_root(purpose, arguments=None):
-    """Returns if this process runs as root. Otherwise it runs the program again under sudo, with these arguments or the
-    same ones, or skips the test. sudo never asks for a password here: scripts/test does that before the first test."""
-    if os.geteuid() == 0:
-        os.environ["PATH"] += ":/usr/sbin:/sbin"
-        if OWNER in os.environ:
-            atexit.register(return_files, os.environ[OWNER])
-            signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-        return
-    if not succeeds("sudo", "-n", "env", "true"):
-        skip(f"{purpose} need root, and sudo is missing, is not permitted, or asks for a password")
-    variables = [f"{name}={value}" for name, value in os.environ.items() if PASSED_ON.fullmatch(name)]
-    sys.stdout.flush()
-    os.execvp("sudo", ["sudo", "-n", "env", *variables, f"{OWNER}={os.getuid()}:{os.getgid()}",
-                       "PYTHONDONTWRITEBYTECODE=1", sys.executable, sys.argv[0],
-                       *(sys.argv[1:] if arguments is None else arguments)])
+def wants_root(need):
+    """Returns whether only root can meet the need on this machine."""
+    return need in ("root", "loop", "cgroups") or (need == "namespaces" and not has_user_namespaces())
 
 
-def return_files(owner):
-    """Gives the user the directories that root has left, after an interruption or with TRILITH_TEST_KEEP."""
-    for parent in {os.path.abspath(BUILD), base_directory()}:
-        for pattern in ("trilith-system-*", "lab-test"):
-            for path in glob.glob(os.path.join(glob.escape(parent), pattern)):
-                succeeds("chown", "-R", "--from=0", owner, path)
+def missing_programs(*names):
+    missing = [name for name in names if shutil.which(name) is None]
+    return f"not installed: {', '.join(missing)}" if missing else None
+
+
+def check_namespaces():
+    if not has_user_namespaces() and not succeeds(*NAMESPACES, "true"):
+        return "namespaces are not permitted"
+    return missing_programs("ip", "mount", "nsenter", "setpriv")
+
+
+def check_loop():
+    if not succeeds("unshare", "--mount", "true"):
+        return "mounts are not permitted"
+    if not succeeds("losetup", "--find"):
+        return "there is no free loop device"
+    return missing_programs("mkfs.ext4", "mount", "umount", "setpriv")
+
+
+def check_cgroups():
+    try:
+        with Cgroup("probe", 1 << 30):
+            return None
+    except OSError:
+        return "a cgroup with a memory limit is not permitted"
+
+
+def check_disk():
+    directory = os.environ.get("TRILITH_TEST_DIR", BUILD)
+    if succeeds(program("trilithd"), "--check-config", "--address", "127.0.0.1:1", "--allow-any-fs=false",
+                "--data-dir", os.path.join(directory, "absent")):
+        return None
+    return f"{directory} is not on a real disk; TRILITH_TEST_DIR can name another directory"
+
+
+def check_memory(gib=1):
+    status = os.statvfs(MEMORY_DIRECTORY) if os.access(MEMORY_DIRECTORY, os.W_OK) else None
+    if status and status.f_bavail * status.f_frsize >= gib << 30 and not status.f_flag & os.ST_NOEXEC:
+        return None
+    return f"{MEMORY_DIRECTORY} has less than {gib} GiB of free space, or forbids programs"
+
+
+def check_npm():
+    version = subprocess.check_output(["node", "--version"], text=True) if shutil.which("node") else ""
+    if tuple(map(int, re.findall(r"\d+", version))) >= NODE_VERSION_MIN and shutil.which("npm"):
+        return None
+    return "npm with Node {}.{} or later is not installed".format(*NODE_VERSION_MIN)
+
+
+def check_history():
+    if succeeds("git", "-c", f"safe.directory={ROOT}", "-C", ROOT, "cat-file", "-e", f"{REVISION}^{{commit}}"):
+        return None
+    return f"the git history lacks the commit {REVISION}"
+
+
+CHECKS = {
+    "alone": lambda: None,              # run.py itself provides this and the next two.
+    "lab-ports": lambda: None,
+    "root": lambda: None,
+    "browser": lambda: missing_programs("chromium", "chromedriver"),
+    "cgroups": check_cgroups,
+    "disk": check_disk,
+    "docker": lambda: None if succeeds("docker", "info") else "there is no Docker engine",
+    "history": check_history,
+    "loop": check_loop,
+    "memory": check_memory,
+    "namespaces": check_namespaces,
+    "npm": check_npm,
+    "tun": lambda: None if os.access("/dev/net/tun", os.R_OK | os.W_OK) else "/dev/net/tun cannot be opened",
+}
+
+
+def obstacle(need, test_program):
+    """Returns why the need is not met, or None. Modules are looked up with the interpreter of the test's program."""
+    if wants_root(need) and os.geteuid() != 0:
+        return f"`{need}` needs root, or sudo without a password"
+    if need in CHECKS:
+        return CHECKS[need]()
+    if need.startswith("/"):
+        return None if os.path.exists(need) else f"{need} does not exist"
+    if need.startswith("py:"):
+        with open(test_program) as file:
+            interpreter = file.readline().removeprefix("#!").split()
+        script = "import importlib.util, sys; sys.exit(importlib.util.find_spec(sys.argv[1]) is None)"
+        return None if succeeds(*interpreter, "-I", "-c", script, need[3:]) else f"the Python module {need[3:]} is not installed"
+    return missing_programs(need)
+
+
+def require(*needs):
+    """Ends a program that is not in the table, such as a benchmark, unless its needs are met."""
+    if reasons := [reason for need in needs if (reason := obstacle(need, sys.argv[0]))]:
+        raise SystemExit("; ".join(reasons))

@@ -4,7 +4,6 @@ import hashlib
 import json
 import os
 import pathlib
-import re
 import shutil
 import subprocess
 import tempfile
@@ -15,12 +14,11 @@ from lib.needs import skip
 DATE = "2026-12-01"                     # npm chooses the versions of dependencies that it had on this day.
 INSTALL = ("npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--prefer-offline", "--fetch-retries=1",
            f"--before={DATE}", "--loglevel=error")
-NODE_VERSION_MIN = (20, 19)
 LIBRARY = pathlib.Path(ROOT, "clients/javascript")
 
 
 def install(*packages):
-    """Returns the directory node_modules with the packages, which is kept in the build tree, or None if npm cannot get them."""
+    """Returns the directory node_modules with the packages, which is kept in the build tree. Skips the test if npm cannot get them."""
     path = pathlib.Path(BUILD, "npm-" + hashlib.sha256(repr((DATE, packages)).encode()).hexdigest()[:12]).absolute()
     modules = path / "node_modules"
     if not modules.exists():
@@ -28,18 +26,10 @@ def install(*packages):
             try:
                 subprocess.run([*INSTALL, *packages], cwd=directory, capture_output=True, check=True, timeout=300)
             except (OSError, subprocess.SubprocessError):
-                return None
+                skip(f"npm could not get {', '.join(packages)}")
             path.mkdir(exist_ok=True)
             os.rename(os.path.join(directory, "node_modules"), modules)
     return modules
-
-
-def need_packages(*packages):
-    """Returns the directory node_modules with the packages, or skips the test, also if Node is too old."""
-    version = subprocess.check_output(["node", "--version"], text=True) if shutil.which("node") else ""
-    if tuple(map(int, re.findall(r"\d+", version))) < NODE_VERSION_MIN:
-        skip("Node {}.{} or later with npm is missing".format(*NODE_VERSION_MIN))
-    return install(*packages) or skip(f"npm is missing or could not get {', '.join(packages)}")
 
 
 def copy_files(source, target, *patterns):
@@ -53,7 +43,7 @@ def copy_files(source, target, *patterns):
 def install_library(project):
     """Builds the library's package, and installs that file in a new project. Returns the directory of the build's modules."""
     manifest = json.loads((LIBRARY / "package.json").read_text())
-    tools = need_packages(*map("@".join, (manifest["dependencies"] | manifest["devDependencies"]).items()))
+    tools = install(*map("@".join, (manifest["dependencies"] | manifest["devDependencies"]).items()))
     source = project / "source"
     copy_files(LIBRARY, source, "package.json", "tsconfig.json", "src/*")
     (source / "node_modules").symlink_to(tools)

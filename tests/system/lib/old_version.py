@@ -7,7 +7,6 @@ import time
 
 from lib import cluster
 from lib.cluster import run_trilith, wait_for
-from lib.needs import need_programs, skip, succeeds
 
 REVISION = "6b2ca41f"           # The previous version; see "A release" in CONTRIBUTING.md.
 
@@ -25,12 +24,9 @@ def build_old(revision):
     build = os.path.join(target, "build")
     if all(os.path.exists(os.path.join(build, name)) for name in ("trilithd", "trilith")):
         return build
-    need_programs("git")
-    if not succeeds("git", "-C", source, "cat-file", "-e", f"{revision}^{{commit}}"):
-        skip(f"git does not find the old version {revision} in {source}")
     os.makedirs(build, exist_ok=True)
     archive = os.path.join(target, "source.tar")
-    run("git", "-C", source, "archive", "-o", archive, revision)
+    run("git", "-c", f"safe.directory={source}", "-C", source, "archive", "-o", archive, revision)
     run("tar", "-xf", archive, "-C", target)
     if not os.path.exists(os.path.join(target, "configure")):
         run("autoreconf", "-i", cwd=target)

@@ -7,10 +7,10 @@ import subprocess
 import uuid
 from urllib.parse import urlencode
 
-from lib.cluster import Cluster, Node, wait_for
+from lib.cluster import IS_STRICT, Cluster, Node, wait_for
 
 K = 3
-ELECTIONS_MAX = 10               # on a busy machine, in a row
+ATTEMPTS_MAX = 1 if IS_STRICT else 10   # A busy machine may have several elections in a row.
 SUCCESS = {"msg": "success"}
 UNAVAILABLE = (503, {"msg": "error", "error": "key value store is not available"})
 
@@ -42,14 +42,14 @@ class KvsMember(Node):
     def ask_once(self, method, path, headers=None, **fields):
         """The status and the document of the answer. GET and DELETE have their fields in the URL, PUT in the body."""
         form = urlencode(fields)
-        answer = (self.request(method, path, body=form, headers=headers, timeout=90) if method == "PUT"
-                  else self.request(method, f"{path}?{form}", headers=headers, timeout=90))
+        answer = (self.request(method, path, body=form, headers=headers, timeout=90, repeats=False) if method == "PUT"
+                  else self.request(method, f"{path}?{form}", headers=headers, timeout=90, repeats=False))
         return answer.status, answer.json()
 
     def ask(self, method, path, **fields):
         """Asks again while there is no leader, as may happen on a busy machine; a write has its effect once."""
-        headers = {"Idempotency-Key": uuid.uuid4().hex}
-        for _ in range(ELECTIONS_MAX):
+        headers = {} if IS_STRICT else {"Idempotency-Key": uuid.uuid4().hex}
+        for _ in range(ATTEMPTS_MAX):
             answer = self.ask_once(method, path, headers, **fields)
             if answer != UNAVAILABLE:
                 break

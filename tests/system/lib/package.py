@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 from lib.cluster import ROOT
-from lib.engine import blocks_of, docker, need_engine
+from lib.engine import blocks_of, docker
 from lib.package_machine import Container
 
 SUITES = {"12": "bookworm", "13": "trixie"}
@@ -112,5 +112,4 @@ def choose_release(packages):
         sys.exit(f"package: RELEASE is '{release}', but must be 12 or 13")
     if not packages and not os.path.exists(f"{ROOT}/.git"):
         sys.exit("package: the packages are built from a clone, so the sources must be a Git checkout")
-    need_engine()
     return release

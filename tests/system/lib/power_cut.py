@@ -8,9 +8,8 @@ import time
 import traceback
 
 from lib import disk
-from lib.cluster import BUILD, Cluster, program
+from lib.cluster import Cluster, program
 
-ROOM_BYTES = 6 << 30                      # that the images of all workers may take
 OPTIONS = ("--log-retain", "4MiB")
 
 
@@ -125,11 +124,3 @@ def alone(function, *args):
     signal.signal(signal.SIGTERM, lambda *_: end_all([pid]))
     signal.signal(signal.SIGINT, lambda *_: end_all([pid]))
     return os.waitpid(pid, 0)[1] == 0
-
-
-def image_directory():
-    """Where the images are: in memory when there is room, for the flushes of many disks there cost
-    nothing, and what a node's disk keeps is decided by its own file system."""
-    if "TRILITH_TEST_DIR" in os.environ:
-        return os.environ["TRILITH_TEST_DIR"]
-    return "/dev/shm" if disk.room_for("/dev/shm", ROOM_BYTES) else os.path.abspath(BUILD)

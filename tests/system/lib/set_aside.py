@@ -17,14 +17,12 @@ def value_of(number):
 
 def fill(cluster):
     for number in range(KEYS):
-        cluster.nodes[0].patience = 10
         assert cluster.nodes[0].put(f"kept/{number}", value_of(number)).status == 201
     for node in cluster.nodes:
         check_keys(node)
 
 
 def check_keys(node):
-    node.patience = 10
     for number in range(KEYS):
         assert node.get(f"kept/{number}").body == value_of(number), number
 

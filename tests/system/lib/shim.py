@@ -17,7 +17,7 @@ class Shim:
         self.map = mmap.mmap(fd, 8 * len(FIELDS))
         os.close(fd)
         self.env = {"LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
-                    "TL_SHIM": path}
+                    "TL_SHIM": path, "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 
     def get(self, name):
         return struct.unpack_from("=Q", self.map, 8 * FIELDS.index(name))[0]

@@ -1,0 +1,8 @@
+#!/bin/sh
+# first_tier.sh - runs the system tests of the first tier, or those that SYSTEM_TESTS names, as one test of `make check`.
+set -eu
+export TRILITH_TEST_LOGS="${builddir:-.}/first-tier-logs"
+rm -rf "$TRILITH_TEST_LOGS"
+# shellcheck disable=SC2086
+"$(dirname "$0")/run.py" --batch ${SYSTEM_TESTS:-1}
+if sed -n 's/^SKIP /first_tier: skipped: /p' "$TRILITH_TEST_LOGS/results" | grep .; then exit 77; fi
