@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
 """Nodes in containers: the image, the compose files, the partition lab, and `docker run` as scripts for the older APIs use it.
 
-The test needs the ports 8080 to 8086, and
-that no containers node1 to node7 exist. It builds the images `trilith` and `trilith-lab` and keeps them; --no-build uses
-the existing ones.
+The test needs the ports 8080 to 8086, and that no containers node1 to node7 exist. It builds the images `trilith` and
+`trilith-lab` and keeps them; --no-build uses the existing ones.
 """
 
 import argparse

@@ -13,9 +13,10 @@ A measurement, with limits for a quiet machine (limits.py). At each rate, with e
 
 With --etcd the test also measures etcd, if it is installed, and prints one table of both at the end.
 
-The data directories are in memory, unless TRILITH_TEST_DIR is set. The test and each node have a network
+The data directories are in memory, so that disks have no effect. The test and each node have a network
 namespace of their own, which ends with its last process. Each pair of nodes is connected by a veth pair with
-a token bucket at both ends."""
+a token bucket at both ends.
+"""
 
 import argparse
 import base64
