@@ -11,7 +11,7 @@ libnet_a_CPPFLAGS = $(AM_CPPFLAGS) $(UV_CFLAGS)
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_net
-tests_unit_test_net_SOURCES = $(key_files_sources) tests/unit/net/test_net_tls.c \
+tests_unit_test_net_SOURCES = $(key_files_sources) tests/unit/net/main.c tests/unit/net/test_net_tls.c \
     tests/lib/net_names.c tests/unit/net/net_world.c tests/unit/net/test_net_admission.c \
     tests/unit/net/test_net_faults.c tests/unit/net/test_net_log.c tests/unit/net/test_net_names.c \
     tests/unit/net/test_net_thread.c tests/unit/net/test_net_transport.c \

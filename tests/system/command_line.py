@@ -2,10 +2,11 @@
 """How `trilith` reads its arguments, and which form its output has: help, suggestions, --, URLs and -o."""
 
 import json
+import os
 import re
 import time
 
-from lib.cluster import Cluster, run_trilith
+from lib.cluster import Cluster, Keys, run_trilith
 from lib.command_line import offline, online, test_delete_all, test_formats, test_get, test_scan_prefix
 
 
@@ -48,7 +49,8 @@ def test_mistakes_in_endpoints():
 def test_urls(node):
     online(node, "-e", f"http://{node.address}/", "put", "url", "1")
     assert online(node, "-e", f"http://127.0.0.1:1,HTTP://{node.address}", "get", "url") == "1"
-    assert "the node has no TLS" in offline("-e", f"https://{node.address}", "get", "url", code=5)
+    ca_file = Keys(os.path.join(node.cluster.dir, "keys")).ca_file     # A container may lack the CAs of the system.
+    assert "the node has no TLS" in offline("-e", f"https://{node.address}", "--ca", ca_file, "get", "url", code=5)
 
 
 def test_values_like_options(node):

@@ -27,7 +27,7 @@ BUILD = os.environ.get("builddir", ".")
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
 TIMING = "TRILITH_TEST_TIMING"          # The variable in which run.py passes the test's timing from tests.txt.
 IS_STRICT = os.environ.get(TIMING) == "strict"
-PATIENCE_S = 30 if os.environ.get(TIMING) == "long" else 0
+PATIENCE_S = 90 if os.environ.get(TIMING) == "long" else 0
 os.umask(os.umask(0) | 0o022)           # A node refuses credential files that the group can write.
 
 

@@ -43,6 +43,8 @@ static void teardown(void)
 }
 
 TestSuite(net_names, .init = setup, .fini = teardown, .timeout = 600);
+/* These tests need the address ::1; see main.c. */
+TestSuite(net_ipv6, .init = setup, .fini = teardown, .timeout = 600);
 
 /* Makes the two pumps peers of each other; `high` is found by its name. */
 static void introduce(void)
@@ -230,7 +232,7 @@ Test(net_names, address_that_drops_packets_has_a_deadline_of_its_own)
     cr_assert(world_run(is_up, NULL, 3 * PUMP_CONNECT_TIMEOUT_MS + 500));
 }
 
-Test(net_names, either_family_is_reached)
+Test(net_ipv6, either_family_is_reached)
 {
     static const char *const hosts[] = {"127.0.0.1", "::1"};
     for (uint32_t i = 0; i < TL_COUNT_OF(hosts); i++) {
@@ -265,7 +267,7 @@ Test(net_names, address_of_another_node_is_passed_over)
     cr_assert(is_found);
 }
 
-Test(net_names, many_addresses_of_one_family_hide_no_other)
+Test(net_ipv6, many_addresses_of_one_family_hide_no_other)
 {
     world_close(TL_TAKE(&high));
     ports[1] = 0;
@@ -438,7 +440,7 @@ static bool can_connect(int family, const char *literal, uint16_t port)
     return rc == 0;
 }
 
-Test(net_names, node_listens_at_every_address_of_its_name)
+Test(net_ipv6, node_listens_at_every_address_of_its_name)
 {
     uint16_t port = 0;
     names_set("own.test", "::1 127.0.0.1 127.0.0.3");
@@ -479,7 +481,7 @@ Test(net_names, address_in_use_fails_and_leaves_nothing_open)
     cr_assert_eq(listen_sockets_open("own.test", ports[0], &sockets, &fault), TL_ERR_NOT_FOUND);
 }
 
-Test(net_names, every_address_means_both_families)
+Test(net_ipv6, every_address_means_both_families)
 {
     static const char *const hosts[] = {"::", NULL, LISTEN_EVERYWHERE};
     for (uint32_t i = 0; i < TL_COUNT_OF(hosts); i++) {
@@ -493,7 +495,7 @@ Test(net_names, every_address_means_both_families)
     }
 }
 
-Test(net_names, bound_addresses_are_logged_as_they_are)
+Test(net_ipv6, bound_addresses_are_logged_as_they_are)
 {
     uint16_t port = world_free_port();
     struct listen_sockets sockets;

@@ -640,14 +640,6 @@ Test(data_dir, a_damaged_identity_is_reported_by_a_read_only_look_too)
 
 /* ---- every system call fails once ---- */
 
-/* There a node starts only if that is allowed. */
-static bool is_on_tmpfs(void)
-{
-    struct statfs status;
-    cr_assert_eq(statfs(parent, &status), 0);
-    return (uint32_t)status.f_type == TMPFS_MAGIC;
-}
-
 static uint32_t sweep_open(bool is_born)
 {
     for (uint32_t n = 1;; n++) {
@@ -659,9 +651,9 @@ static uint32_t sweep_open(bool is_born)
             make_log();
             id = close_dir();
         }
-        bool is_allowed = is_on_tmpfs();
+        sys_fault_statfs_type(EXT4_SUPER_MAGIC); /* The real file system may be a refused one. */
         sys_fault_arm(n, EIO);
-        enum tl_err err = data_dir_open(path, ADDRESS, is_allowed, &dir, &fault);
+        enum tl_err err = data_dir_open(path, ADDRESS, false, &dir, &fault);
         bool has_fired = sys_fault_disarm();
         cr_assert_eq(err, has_fired ? TL_ERR_IO : TL_OK, "fault %u in %s", n, sys_fault_call());
         if (!has_fired) {
