@@ -13,10 +13,11 @@ The nodes are started with only the environment variables of that API.
 import shutil
 import time
 
-from lib.cluster import wait_for
+from lib.cluster import IS_STRICT, wait_for
 from lib.limits import at_most
 from lib.namespaces import Network, enter
 from lib.older_apis import DIALECTS, Member, Store, await_view, have_leader
+from lib.secured import wait_live
 
 KEYS = 30
 
@@ -87,7 +88,7 @@ def change_view(node, method, address):
 
     def is_answered():
         answers[:] = [node.ask(method, "/key-value-store-view", {"socket-address": address}, timeout=70)]
-        return answers[0][0] != 503
+        return IS_STRICT or answers[0][0] != 503
 
     wait_for(is_answered, 60, f"{method} of {address}")
     return answers[0]
@@ -99,6 +100,8 @@ def add_and_delete(store, client):
     store.view += f",{newcomer.address}"
     store.nodes.append(newcomer)    # is ended with the others
     newcomer.start()
+    if IS_STRICT:
+        wait_live(newcomer)
     status, answer = change_view(first, "PUT", newcomer.address)
     if status == 404:               # on a slow machine it has entered by itself before it was asked about
         assert answer["error"] == "Socket address already exists in the view", answer

@@ -7,13 +7,13 @@ etcd_recovery.py [CASE...]
 import contextlib
 import json
 import os
-import shutil
 import signal
 import time
 
 from lib.cluster import Cluster, run_trilith, wait_for
 from lib.etcd_api import NOT_EXECUTED, UNAVAILABLE, Gateway, Grpc, message_of, prefix
 from lib.etcd_server import running_etcd
+from lib.needs import has
 from lib.secured import run
 from lib.shim import Shim
 
@@ -209,7 +209,7 @@ def renew_many(node, before_renewals=lambda: None):
 def many_renewals():
     """The renewals that wait on a stream share their entries, so slow flushes do not add up."""
     with Cluster(2, FAULTS) as cluster:
-        if shutil.which("etcd"):
+        if has("etcd"):
             with running_etcd(cluster) as etcd:
                 renew_many(etcd)
         leader, applied = cluster.leader(), []

@@ -23,7 +23,7 @@ def counted(cluster, shims, writes=200):
 def one_held(leader, shim):
     """With the flushes of one follower held up, a write is acknowledged, however slow the other disks are."""
     shim.set("hold", 1)
-    wait_for(lambda: leader.put("held", "x").status in (200, 201), 5, "a write while a follower does not flush")
+    wait_for(lambda: leader.put("held", "x", repeats=False).status in (200, 201), 5, "a write while a follower does not flush")
     shim.set("hold", 0)
 
 

@@ -33,6 +33,7 @@ JOBS = min(len(os.sched_getaffinity(0)), 4) + 2     # Tests spend about half of 
 MEMORY_GIB = 6                          # The free space that the data of all concurrent tests may take.
 TEST_SECONDS_MAX = 1200                 # The time after which a test of a batch counts as hung.
 STOP_SECONDS_MAX = 60                   # The time that an interrupted test has for its cleanup.
+TESTS_FAILED = 3                        # The exit code of a batch that has reported failures. Python itself uses 1 and 2.
 OWNER = "TRILITH_TEST_OWNER"            # UID:GID of the user for whom a test runs under sudo.
 # The log of sudo and the list of processes show the variables that are passed on, so only those of the tests are.
 PASSED_ON = re.compile(r"builddir|PATH|LD_PRELOAD|(TRILITH|TL|LAB)_\w+|\w+SAN_OPTIONS")
@@ -106,10 +107,11 @@ def run_one(test, arguments, is_measuring):
         environment["TRILITH_ELECTION_TIMEOUT"] = ELECTION_TIMEOUT
     is_runnable = all(need.endswith("?") for need in obstacles)
     if is_runnable:
-        with data_directory(test, is_measuring) as path, open(__file__) as lock:
+        with open(__file__) as lock:
             if "lab-ports" in test.needs:
                 fcntl.flock(lock, fcntl.LOCK_EX)
-            code = supervise([*test.command, *arguments], {**environment, "TRILITH_TEST_DIR": path})
+            with data_directory(test, is_measuring) as path:
+                code = supervise([*test.command, *arguments], {**environment, "TRILITH_TEST_DIR": path})
         if code != 0 or not obstacles:
             return code
     print(f"{test.name}: skipped: {'in part, because ' * is_runnable}{'; '.join(obstacles.values())}")
@@ -117,7 +119,7 @@ def run_one(test, arguments, is_measuring):
 
 
 def run_batch(tests, label):
-    """Returns 1 if a test has failed, and otherwise 0."""
+    """Returns TESTS_FAILED if a test has failed, and otherwise 0."""
     def has_passed(test):
         name = f"{test.name}-{label}" if label else test.name
         command = [os.path.join(ROOT, "tests", "run"), "--timeout", str(TEST_SECONDS_MAX), name, os.path.abspath(__file__), test.name]
@@ -127,7 +129,7 @@ def run_batch(tests, label):
     with ThreadPoolExecutor(JOBS) as pool:
         results = list(pool.map(has_passed, (test for test in tests if "alone" not in test.needs)))
     results += map(has_passed, (test for test in tests if "alone" in test.needs))
-    return 0 if all(results) else 1
+    return 0 if all(results) else TESTS_FAILED
 
 
 def main():
@@ -136,7 +138,7 @@ def main():
     parser.add_argument("--batch", action="store_true", help="run the tests of these tiers and names")
     parser.add_argument("--label", help="a suffix for the names in the report of a batch")
     parser.add_argument("--list", action="store_true", help="print the names of all tests")
-    parser.add_argument("--measure", action="store_true", help="use the default election timeout, and keep the data on the disk")
+    parser.add_argument("--measure", action="store_true", help="use the default election timeout and the disk; repeats stay")
     parser.add_argument("words", nargs=argparse.REMAINDER, help=argparse.SUPPRESS)
     options = parser.parse_args()
     tests = read_table()

@@ -24,7 +24,7 @@ from lib.cluster import Cluster, Keys, trusting, wait_for
 from lib.etcd_api import Gateway, Grpc, expect_error
 from lib.load import Load
 from lib.secured import (MIB, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
-                         denied, elections_of, expect, expect_denial, handshakes, head, openssl, read, read_answer,
+                         denied, expect, expect_denial, handshakes, head, openssl, read, read_answer,
                          read_to_end, replace, run, security_of, stop, token_names, wait_live, wait_logged, wait_metric)
 from lib.terminal import NodeTerminal
 
@@ -1050,10 +1050,6 @@ class Writer(threading.Thread):
         assert not [key for key, value in self.acked.items() if stored.get(key) != value], "acknowledged writes are lost"
 
 
-class Election(Exception):
-    """Requests have failed, but a busy machine may have caused that by an election."""
-
-
 class Writers:
     """Small values go through every node, and values of 1 MiB through a follower. No request may fail."""
 
@@ -1064,7 +1060,6 @@ class Writers:
         self.all.append(Writer(follower, "large", True))
 
     def __enter__(self):
-        self.elections = elections_of(self.cluster.nodes)
         for writer in self.all:
             writer.start()
         self.wait_progress()
@@ -1085,17 +1080,7 @@ class Writers:
         for writer in self.all:
             writer.check()
         failures = "\n".join(failure for writer in self.all for failure in writer.failures[:5])
-        if failures:
-            raise (Election if elections_of(self.cluster.nodes) != self.elections else AssertionError)(failures)
-
-
-def without_election(scenario, *arguments):
-    for _ in range(2):
-        try:
-            return scenario(*arguments)
-        except Election as error:
-            print(f"{scenario.__name__} is repeated because of an election:\n{error}", flush=True)
-    return scenario(*arguments)
+        assert not failures, failures
 
 
 def set_lines(node, *lines):
@@ -1176,19 +1161,19 @@ def close(count, options):
 
 
 def rotation():
-    without_election(rotate, 3, [])
+    rotate(3, [])
 
 
 def rotation_with_shards():
-    without_election(rotate, 4, ["--shards", "2"])
+    rotate(4, ["--shards", "2"])
 
 
 def closing():
-    without_election(close, 3, [])
+    close(3, [])
 
 
 def closing_with_shards():
-    without_election(close, 4, ["--shards", "2"])
+    close(4, ["--shards", "2"])
 
 
 def rotation_with_a_crash():

@@ -121,7 +121,7 @@ def leader_full(cluster, images):
 
     def is_led_by_another():
         nonlocal refused, number
-        answer = other.put(f"small{number % 100}", "x")
+        answer = other.put(f"small{number % 100}", "x", repeats=False)
         refused += answer.status not in (200, 201)
         number += 1
         return other.status()["leader"] not in (leader.address, None)

@@ -24,7 +24,7 @@ def read_table():
             columns, _, command = line.partition(" : ")
             name, tier, timing, *needs = columns.split()
             program, *arguments = command.split() or [f"{name}.py"]
-            if name in tests or tier not in ("1", "2", "-") or timing not in ("long", "default", "strict"):
-                raise SystemExit(f"tests.txt: {name} is listed twice, or has an unknown tier or timing")
+            if name in tests or tier not in ("1", "2", "-") or timing not in ("long", "default", "strict") or " :" in columns:
+                raise SystemExit(f"tests.txt: {name} is listed twice, has an unknown tier or timing, or lacks a blank after its colon")
             tests[name] = Test(name, tier, timing, needs, [os.path.join(DIRECTORY, program), *arguments])
     return tests
