@@ -10,7 +10,7 @@ import tarfile
 import tempfile
 import time
 
-from lib.cluster import BUILD, base_directory, wait_for
+from lib.cluster import BUILD, base_directory, free_ports, wait_for
 
 # The browser connects only to the nodes.
 OPTIONS = ("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
@@ -46,12 +46,12 @@ class Browser:
     def __enter__(self):
         chromium, driver = map(shutil.which, ("chromium", "chromedriver"))
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
-        self.process = subprocess.Popen([driver, "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+        self.port, = free_ports(1)      # Without IPv6, chromedriver does not print a port that it has chosen itself.
+        self.process = subprocess.Popen([driver, f"--port={self.port}"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
                                         text=True)
         self.path = "/session"
         try:
-            line = next(line for line in self.process.stdout if "successfully on port" in line)
-            self.port = int(line.split()[-1].strip("."))
+            assert any("started successfully" in line for line in self.process.stdout), "chromedriver has exited"
             arguments = [*OPTIONS, f"--user-data-dir={self.dir}", *["--no-sandbox"] * (os.geteuid() == 0)]
             options = {"goog:chromeOptions": {"binary": chromium, "args": arguments}, "acceptInsecureCerts": True,
                        "goog:loggingPrefs": {"browser": "SEVERE"}, "timeouts": {"script": 120000}}
