@@ -17,7 +17,6 @@ from lib.cluster import IS_STRICT, wait_for
 from lib.limits import at_most
 from lib.namespaces import Network, enter
 from lib.older_apis import DIALECTS, Member, Store, await_view, have_leader
-from lib.secured import wait_live
 
 KEYS = 30
 
@@ -101,7 +100,7 @@ def add_and_delete(store, client):
     store.nodes.append(newcomer)    # is ended with the others
     newcomer.start()
     if IS_STRICT:
-        wait_live(newcomer)
+        wait_for(lambda: "event=listening" in newcomer.log_text(), 30, "the new node to listen", newcomer)
     status, answer = change_view(first, "PUT", newcomer.address)
     if status == 404:               # on a slow machine it has entered by itself before it was asked about
         assert answer["error"] == "Socket address already exists in the view", answer
