@@ -46,6 +46,8 @@ class Table:
     def __init__(self, cluster, kind):
         self.cluster, self.nodes, self.kind, self.part = cluster, cluster.nodes, kind, "fill"
         self.rows, self.random = {}, random.Random(1)
+        for node in self.nodes:
+            node.patience = 30
 
     def each(self, function, items):
         """Calls function(node, item) for all items, concurrently and with the nodes in turn."""
