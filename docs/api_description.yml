@@ -3,7 +3,7 @@ info:
   title: Trilith
   version: 0.1.0
   description: |
-    A durable, replicated key/value database. docs/api.md is the reference manual for this API, and
+    A durable, replicated key/value database. docs/api.md and docs/admin-api.md are the reference manual for this API, and
     docs/older-apis.md for /keys, /key-value-store* and /kvs. Every
     response has the headers Trilith-Revision, Trilith-Causal-Token, Trilith-Node and Cache-Control: no-store.
     Every resource that supports GET also supports HEAD, except /v1/kv, /v1/watch and leases.
@@ -1573,7 +1573,7 @@ paths:
                         time: {type: string, format: date-time}
                         time_ms: {type: integer, format: int64}
                         node: {type: string, description: The member that recorded the event}
-                        kind: {type: string, description: docs/api.md lists the kinds}
+                        kind: {type: string, description: docs/admin-api.md lists the kinds}
                         level: {type: string, enum: [info, warning, error]}
                         group: {type: integer, nullable: true}
                         text: {type: string}

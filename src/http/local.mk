@@ -45,7 +45,7 @@ libhttp_a_SOURCES += src/http/protocol/chunks.c src/http/protocol/chunks.h \
     src/http/protocol/socket.c src/http/protocol/strangers.c src/http/protocol/tls.c
 libhttp_a_CPPFLAGS = $(AM_CPPFLAGS) $(H2O_CFLAGS) $(UV_CFLAGS) $(JANSSON_CFLAGS) $(NGHTTP2_CFLAGS) \
     $(PROTOBUF_C_CFLAGS)
-EXTRA_DIST += docs/api.md docs/api_description.yml $(ui_files)
+EXTRA_DIST += $(ui_files)
 
 # protoc-c generates the structs of etcd's messages.
 nodist_libhttp_a_SOURCES = src/http/etcd/etcd.pb-c.c

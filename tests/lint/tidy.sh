@@ -127,9 +127,9 @@ errors=$(
 # A crash point is documented, and the simulator fails unless it dies there.
 points=$(grep -rhoE 'CRASH_POINT\("[a-z-]+"\)' src | sed 's/.*("\(.*\)").*/\1/' | sort -u)
 for point in $points; do
-    grep -q "^| \`$point\` |" docs/correctness.md ||
+    grep -q "^| \`$point\` |" docs/testing/crash-points.md ||
         errors="$errors
-docs/correctness.md: crash point $point is not listed"
+docs/testing/crash-points.md: crash point $point is not listed"
     grep -q "X(at_$(echo "$point" | tr - _))" tests/sim/sim.h ||
         errors="$errors
 tests/sim/sim.h: crash point $point has no counter"

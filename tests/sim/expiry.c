@@ -1,6 +1,6 @@
 /* expiry.c - the checks of the lease clock, in real time (clocks.c). They see the stamps of the
- * committed log and the turns of the nodes, but never a node's lease clock. The numbers are those
- * of the invariants in docs/correctness.md.
+ * committed log and the turns of the nodes, but never a node's lease clock. These invariants of
+ * docs/testing/simulator.md are checked:
  *
  *   97  Nothing expires less than its TTL after the request that set or renewed it was sent.
  *   98  Between two stamps the lease time rises by no more than the led time. That is the real time

@@ -1,4 +1,4 @@
-# The whole-node simulator (docs/correctness.md). Its stores stand on simulated disks; generations,
+# The whole-node simulator (docs/testing/simulator.md). Its stores stand on simulated disks; generations,
 # views and the rows as apply sees them are the server's own.
 check_LIBRARIES += libsim.a
 libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clocks.c \

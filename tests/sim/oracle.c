@@ -1,7 +1,7 @@
 /* oracle.c - the safety checks. Each group has a ghost log, the simulator's own record of the
  * committed entries. An entry is added when the first node has a commit index that covers it; at
  * that moment a quorum must have it on disk. Everything else is compared with the ghost log, and
- * with the sequential model that applies it. The invariants are numbered as in docs/correctness.md.
+ * with the sequential model that applies it. docs/testing/simulator.md describes the invariants.
  */
 
 #include "sim_internal.h"

@@ -1,5 +1,5 @@
 /* sim.h - the deterministic simulator of a whole cluster: nodes, disks, network, clients, faults
- * and checks, in virtual time (docs/correctness.md).
+ * and checks, in virtual time (docs/testing/simulator.md).
  *
  * Role:       Runs one seed. The first phase, the storm, injects faults and checks only safety.
  * Then

@@ -15,7 +15,7 @@
  * LD_PRELOAD=$PWD/tests/system/sync_shim.so TL_SHIM_HANGS=1 make system NAME=export
  *
  * TL_SHIM_PLANT=40 opens tables, =41 the log with a flag of LMDB that must never be set: planted
- * bugs (docs/correctness.md) in the program as it ships.
+ * bugs (docs/testing/planted-bugs.md) in the program as it ships.
  */
 
 #include <dlfcn.h>

@@ -2,9 +2,9 @@
  *
  * Role:       CRASH_POINT(name) marks a place between two durable steps. Tests kill the process
  *             there, or detach a simulated disk, and check that the next start recovers.
- *             docs/correctness.md lists the names. Every build contains the crash points, so that
- *             the tested code is the code that runs; the cost is one branch on a pointer, in paths
- *             that wait for a disk.
+ *             docs/testing/crash-points.md lists the names. Every build contains the crash points,
+ *             so that the tested code is the code that runs; the cost is one branch on a pointer,
+ *             in paths that wait for a disk.
  * Thread:     any; the hook is set before threads start.
  */
 
