@@ -11,7 +11,7 @@ A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios 
   secured[@BUILD]   three nodes with a secret: TLS on both ports, and a stored token
   grpc[@BUILD]      three nodes, asked like etcd: by the same gRPC client
   etcd[@PROGRAM]    three nodes, asked by gRPC
-  redis[@PROGRAM]   one server that flushes each write before it answers (appendfsync always)
+  redis[@PROGRAM]   one server that flushes each write before it responds (appendfsync always)
 Without sides: trilith, single, grpc, and etcd and redis if they are installed.
 
 A load is put or get and a number of connections to the leader: put64, get64, put1. All servers run all the time, and one
@@ -175,9 +175,9 @@ class Redis(Other):
         self.port = free_ports(1)[0]
         self.run([self.program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.dir, "--save", "",
                   "--appendonly", "yes", "--appendfsync", "always", *self.options])
-        wait_for(self.answers, 10, "Redis")
+        wait_for(self.responds, 10, "Redis")
 
-    def answers(self):
+    def responds(self):
         with socket.socket() as s:
             return s.connect_ex(("127.0.0.1", self.port)) == 0
 
@@ -216,7 +216,7 @@ def alternate(generators):
 
 def ask(sides, *arguments):
     """One run of a generator for each side, in slices if there are several. Returns for each side what its generator
-    prints, and its CPU time for one answer, deferred work included."""
+    prints, and its CPU time for one response, deferred work included."""
     commands = [[program("trilith-bench"), "--targets", s.leader(), "--family", s.family, *s.options, *arguments]
                 for s in sides]
     before = [cpu_us(side.pids()) for side in sides]

@@ -27,7 +27,7 @@ def fault(node, *words):
 
 def judge_fakes(voters, outgoing=(), learners=(), peer=None, status=None):
     """Runs can-stop for node 0, which leads five nodes. `peer` and `status` change what is known about node 1."""
-    def answer(node, _, path, __):
+    def respond(node, _, path, __):
         number = nodes.index(node)
         group = {"has_quorum": True, "term": 1, "commit": 28, "voters": [nodes[i].address for i in voters],
                  "outgoing": [nodes[i].address for i in outgoing], "learners": [nodes[i].address for i in learners]}
@@ -42,7 +42,7 @@ def judge_fakes(voters, outgoing=(), learners=(), peer=None, status=None):
         return document
 
     nodes = []
-    nodes += [Fake(answer) for _ in range(5)]
+    nodes += [Fake(respond) for _ in range(5)]
     try:
         return trilith(nodes[:1], *can_stop(nodes[0]))
     finally:
@@ -70,7 +70,7 @@ def commands_match_endpoints_to_members_by_id(cluster):
     names = {node.address: f"node{i}.invalid:8080" for i, node in enumerate(cluster.nodes)}
 
     def proxy(node):
-        def answer(_, method, path, body):
+        def respond(_, method, path, body):
             for address, name in names.items():
                 body = body.replace(name.encode(), address.encode())
             response = node.request(method, path, body or None)
@@ -78,7 +78,7 @@ def commands_match_endpoints_to_members_by_id(cluster):
             for address, name in names.items():
                 text = text.replace(address, name)
             return response.status, json.loads(text)
-        return Fake(answer)
+        return Fake(respond)
 
     proxies = [proxy(node) for node in cluster.nodes]
     wait_output(proxies, ["status"], 0, *names.values(), "Can lose 1 more node.", absent=["unreachable"])

@@ -24,11 +24,11 @@ import urllib.parse
 import jsonschema
 import yaml
 
-from lib.cluster import ROOT, Answer, Cluster, Node, free_ports, wait_for
+from lib.cluster import ROOT, Response, Cluster, Node, free_ports, wait_for
 
 OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.yaml"
 METHODS = ("get", "head", "put", "post", "delete")
-# Of every answer; the description says so once, for all. The others are those of HTTP.
+# Of every response; the description says so once, for all. The others are those of HTTP.
 POSITION_HEADERS = {"trilith-revision", "trilith-causal-token", "trilith-node"}        # a denial has none of these
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
 OPTIONAL_HEADERS = {"trilith-leader", "trilith-format-version"}         # the description mentions these once, for all responses
@@ -537,7 +537,7 @@ def faults(one, newborn, small):
         "post /v1/faults/pause": fault("pause", "ms", [0], -1),
         "post /v1/faults/slow-disk": fault("slow-disk", "ms", [1, 0], 5001),
         "post /v1/faults/full-disk": fault("full-disk", "on", [True, False], "on"),
-        # That the process dies without an answer is in faults.py.
+        # That the process dies without a response is in faults.py.
         "post /v1/faults/fail-process": [ask(400, "/v1/faults/fail-process", {}, newborn),
                                          ask(404, "/v1/faults/fail-process?node=nowhere:1", at=newborn),
                                          ask(403, "/v1/faults/fail-process", at=one)],
@@ -570,8 +570,8 @@ NAMES_BELOW = (("admin/faults.c", "faults", "/v1/faults/"),
 def routes():
     """What the file has to describe: paths, and whether something follows them."""
     names = {}
-    for room in ("admin", "kv", "status"):
-        with open(os.path.join(ROOT, "src", "http", room, f"{room}.h")) as header:
+    for folder in ("admin", "kv", "status"):
+        with open(os.path.join(ROOT, "src", "http", folder, f"{folder}.h")) as header:
             names.update(re.findall(r'#define (\w+_PREFIX) "(.*)"', header.read()))
     for path, is_prefix, *_ in c_table("router/router.c", "routes"):
         yield names.get(path, path), is_prefix == "true"
@@ -693,7 +693,7 @@ class Description:
         for inner in value if isinstance(value, list) else ():
             self.see_fields(schema.get("items", {}), inner)
 
-    # What is wrong with a request that has succeeded, or with an answer.
+    # What is wrong with a request that has succeeded, or with a response.
 
     def check_request(self, operation, request):
         query = urllib.parse.parse_qs(urllib.parse.urlsplit(request.path).query, keep_blank_values=True)
@@ -718,39 +718,39 @@ class Description:
             if media_type in parse and not is_valid(content["schema"], parse[media_type](request.body)):
                 yield "its body is none by the file"
 
-    def check_answer(self, response, answer):
-        headers = {name.lower(): header for name, header in response.get("headers", {}).items()}
-        is_hidden = answer.status in (401, 403, 421) and "Trilith-Node" not in answer.headers
+    def check_response(self, described, response):
+        headers = {name.lower(): header for name, header in described.get("headers", {}).items()}
+        is_hidden = response.status in (401, 403, 421) and "Trilith-Node" not in response.headers
         required = COMMON_HEADERS - POSITION_HEADERS if is_hidden else set(COMMON_HEADERS)
         required |= {name for name, header in headers.items() if header.get("required")}
-        for name in required - {name.lower() for name in answer.headers}:
-            yield f"the answer has no header {name}"
-        for name, value in answer.headers.items():
+        for name in required - {name.lower() for name in response.headers}:
+            yield f"the response has no header {name}"
+        for name, value in response.headers.items():
             name = name.lower()
             header = headers.get(name)
             if header is None:
                 if name not in COMMON_HEADERS | OPTIONAL_HEADERS | HTTP_HEADERS:
                     yield f"the file has no header {name}"
                 continue
-            self.seen.add((id(response), name))
+            self.seen.add((id(described), name))
             if not is_valid(header["schema"], int(value) if header["schema"]["type"] == "integer" else value):
                 yield f"the header {name} is {value}"
-        contents = response.get("content", {})
+        contents = described.get("content", {})
         if not contents:
-            if answer.body:
-                yield f"the file has no body, the answer has {answer.body[:200]}"
+            if response.body:
+                yield f"the file has no body, the response has {response.body[:200]}"
             return
-        media_type = answer.headers.get_content_type()
-        is_value = response is self.document["components"]["responses"]["Value"]      # A value keeps its own type.
+        media_type = response.headers.get_content_type()
+        is_value = described is self.document["components"]["responses"]["Value"]      # A value keeps its own type.
         content = contents.get("application/octet-stream" if is_value else media_type)
         if content is None:
             yield f"the file has no {media_type}"
             return
         is_json = media_type == "application/json" and media_type in contents
         if media_type == "application/x-ndjson":
-            values = map(json.loads, answer.body.splitlines())
+            values = map(json.loads, response.body.splitlines())
         else:
-            values = [json.loads(answer.body) if is_json else answer.body.decode(errors="replace")]
+            values = [json.loads(response.body) if is_json else response.body.decode(errors="replace")]
         for value in values:
             for error in jsonschema.Draft4Validator(content["schema"]).iter_errors(value):
                 yield f"/{'/'.join(map(str, error.absolute_path))}: {error.message[:300]}"
@@ -767,7 +767,7 @@ def read_watch(node, request):
         lines = [response.readline()]
         while response.status == 200 and int(json.loads(lines[-1])["position"].split("@")[0].split(".")[0]) < int(response.headers["Trilith-Revision"]):
             lines.append(response.readline())
-        return Answer(response.status, response.headers, b"".join(lines))
+        return Response(response.status, response.headers, b"".join(lines))
 
 
 def send(node, method, request):
@@ -775,11 +775,11 @@ def send(node, method, request):
     deadline = time.monotonic() + 20
     while True:
         if request.path.startswith("/v1/watch") and request.status == "200":
-            answer = read_watch(node, request)
+            response = read_watch(node, request)
         else:
-            answer = node.request(method.upper(), request.path, request.body, request.headers, repeats=False)
-        if answer.status != 503 or request.status == "503" or time.monotonic() > deadline:
-            return answer
+            response = node.request(method.upper(), request.path, request.body, request.headers, repeats=False)
+        if response.status != 503 or request.status == "503" or time.monotonic() > deadline:
+            return response
         time.sleep(0.1)
 
 
@@ -788,18 +788,18 @@ def try_operation(description, name, request, node):
     method, template = name.split()
     path = urllib.parse.urlsplit(request.path).path
     assert re.fullmatch(re.sub(r"{\w+}", ".+", template), path), (name, request)
-    answer = send(node, method, request)
-    status = str(answer.status)
+    response = send(node, method, request)
+    status = str(response.status)
     operation = description.operations[name]
     found = []
     if status != request.status:
-        found.append(f"{status} in place of {request.status}: {answer.body[:200]}")
+        found.append(f"{status} in place of {request.status}: {response.body[:200]}")
     elif status not in operation["responses"]:
         found.append("the file has no such status")
     else:
         if status < "300":
             found += description.check_request(operation, request)
-        found += description.check_answer(operation["responses"][status], answer)
+        found += description.check_response(operation["responses"][status], response)
     shown = f"{name} {request.status} ({request.path[:60]} {str(request.body)[:60]} {request.headers})"
     description.problems += [f"{shown}: {text}" for text in found]
     return status
@@ -859,10 +859,10 @@ def check_methods(description, table, node):
     paths = {name.split()[1]: first_request(requests).path for name, requests in table.items()}
     for template, path in paths.items():
         methods = {name.split()[0] for name in description.operations if name.split()[1] == template}
-        answer = node.request("PATCH", path)
-        allowed = set((answer.headers["Allow"] or "").lower().split(", "))
-        if answer.status != 405 or not methods <= allowed or not allowed - methods <= {"head"}:
-            description.problems.append(f"{template}: the file has {methods}, the server {answer.status} {allowed}")
+        response = node.request("PATCH", path)
+        allowed = set((response.headers["Allow"] or "").lower().split(", "))
+        if response.status != 405 or not methods <= allowed or not allowed - methods <= {"head"}:
+            description.problems.append(f"{template}: the file has {methods}, the server {response.status} {allowed}")
 
 
 def check_routes(description):
@@ -881,7 +881,7 @@ def check_parts(description):
         reasons = {pattern for pattern in FIELDS_NOT_SEEN if fnmatch.fnmatchcase(name, pattern)}
         used |= reasons
         if key not in description.seen and not reasons:
-            description.problems.append(f"{name}: the file has it, no answer or request did")
+            description.problems.append(f"{name}: the file has it, no response or request did")
     for pattern in set(FIELDS_NOT_SEEN) - used:
         description.problems.append(f"FIELDS_NOT_SEEN has {pattern}, the file lacks it")
 
@@ -897,7 +897,7 @@ class OwnNode(Node):
 
 
 class Nodes(Cluster):
-    """Nine nodes, because some answers need a node in a special state. The last two are a sharded cluster."""
+    """Nine nodes, because some responses need a node in a special state. The last two are a sharded cluster."""
 
     def make_nodes(self, count):
         *ports, absent = free_ports(count + 1)
@@ -907,7 +907,7 @@ class Nodes(Cluster):
             node.view = ",".join(n.address for n in sharded)
             node.env = {"TRILITH_REPLICAS": "1"}
         for node in (joining, newborn):
-            node.view = f"{node.address},127.0.0.2:{absent},127.0.0.3:{absent}"  # where no node answers
+            node.view = f"{node.address},127.0.0.2:{absent},127.0.0.3:{absent}"  # where no node responds
         small.env = {"TRILITH_IDEMPOTENCY_RECORDS": "1", "TRILITH_LOG_RETAIN": "0", "TRILITH_LIST_FORMAT": "string"}
         slow.env = {"TRILITH_REQUEST_TIMEOUT": "200ms"}
         newborn.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}      # some requests wait this long for a cluster
@@ -928,14 +928,14 @@ class Nodes(Cluster):
 
 
 def wait_serving(node):
-    """Until a node without a cluster answers."""
+    """Until a node without a cluster responds."""
     def is_serving():
         try:
             return node.request("GET", "/livez").status == 200
         except OSError:
             return False
 
-    wait_for(is_serving, 20, f"{node.address} to answer", node)
+    wait_for(is_serving, 20, f"{node.address} to respond", node)
 
 
 def isolate(cluster):

@@ -406,7 +406,7 @@ def status_says_what_leaders_know(_):
     """The node that is asked counts a voter that it is connected to; the leader knows better. A member
     without groups has a row as well."""
     for output in ("table", "json"):
-        def answer(node, _, path, __):
+        def respond(node, _, path, __):
             if path == "/v1/status":
                 if node is nodes[2]:
                     return {"stage": "bootstrap", "waits_for": "waiting for its seat", "groups": []}
@@ -418,7 +418,7 @@ def status_says_what_leaders_know(_):
                     "groups": groups, "can_lose": 1}
 
         nodes = []
-        nodes += [Fake(answer) for _ in range(3)]
+        nodes += [Fake(respond) for _ in range(3)]
         code, out, err = ask_fakes(nodes, "-o", output, "status")
         assert code == 0, (code, out, err)
         if output == "json":
@@ -443,7 +443,7 @@ def status_tells_a_node_that_is_down_from_one_out_of_reach(_):
 def status_before_there_is_a_cluster(_):
     with Cluster(3, start=False) as other:
         node = other.nodes[0].start()
-        wait_for(lambda: run_trilith([node], "--timeout", "1", "status").stdout, 20, "a node at birth")
+        wait_for(lambda: run_trilith([node], "--timeout", "1", "status").stdout, 20, "a bootstrapping node")
         r = run_trilith([node], "-o", "table", "status", text=True)
         lines = r.stdout.splitlines()
         assert lines[1].split() == [node.address, "bootstrap"] and "waiting for" in lines[2], r.stdout
@@ -454,16 +454,16 @@ def what_was_not_executed_is_said_at_once(_):
     """A node refuses a write for want of a quorum after it has waited for one. That is not repeated until the time is up."""
     def refuse(*_):
         time.sleep(0.5)
-        return 503, {"error": {"code": "no_quorum", "message": "no voter answers", "outcome": "not_executed"}}
+        return 503, {"error": {"code": "no_quorum", "message": "no voter responds", "outcome": "not_executed"}}
 
     node = Fake(refuse)
     code, _, err = ask_fakes([node], "incr", "stones")
-    assert (code, len(node.asked)) == (5, 1) and "no voter answers" in err and "not executed" in err, (code, err, node.asked)
+    assert (code, len(node.asked)) == (5, 1) and "no voter responds" in err and "not executed" in err, (code, err, node.asked)
 
 
-def lost_answer_moves_leadership_once(_):
+def lost_response_moves_leadership_once(_):
     """A request that is repeated names the node that was to lead when it was first sent."""
-    def answer(node, _, path, body):
+    def respond(node, _, path, body):
         asked = json.loads(body)
         if "dry_run" in path:
             return {"changed": True, "from": "a:1", "leader": "b:1", "refused": None, "reason": None}
@@ -473,7 +473,7 @@ def lost_answer_moves_leadership_once(_):
             return None
         return {"changed": False, "from": leads, "leader": leads, "refused": None, "reason": None}
 
-    node = Fake(answer)
+    node = Fake(respond)
     node.posts = []
     code, out, err = ask_fakes([node], "-o", "table", "leader", "transfer", "--group", "1")
     assert (code, out) == (0, "Group 1: b:1 leads already.\n"), (code, out, err)
@@ -487,13 +487,13 @@ def lost_answer_moves_leadership_once(_):
 
 
 def a_scan_has_one_head_over_all_its_pages(_):
-    """A node may answer with fewer rows than the limit."""
-    def answer(_node, _method, path, _body):
+    """A node may respond with fewer rows than the limit."""
+    def respond(_node, _method, path, _body):
         number = int(path.partition("after=k")[2][:3] or 0)
         row = {"key": f"k{number + 1:03}", "value": "v" * (number % 9 + 1), "revision": number, "version": 1}
         return {"items": [row], "count": 1, **({"next": row["key"]} if number < 299 else {})}
 
-    code, out, err = ask_fakes([Fake(answer)], "-o", "table", "scan", "k")
+    code, out, err = ask_fakes([Fake(respond)], "-o", "table", "scan", "k")
     lines = out.splitlines()
     assert (code, err, len(lines), out.count("KEY")) == (0, "", 301, 1), (code, out, err)
     assert lines[0].split() == ["KEY", "REVISION", "VERSION", "VALUE"] and lines[300].split()[0] == "k300", out
@@ -779,7 +779,7 @@ def main():
                      command_line, status_says_what_leaders_know,
                      status_tells_a_node_that_is_down_from_one_out_of_reach,
                      status_before_there_is_a_cluster, what_was_not_executed_is_said_at_once,
-                     lost_answer_moves_leadership_once,
+                     lost_response_moves_leadership_once,
                      a_scan_has_one_head_over_all_its_pages, second_process,
                      a_start_waits_for_its_port_and_directory,
                      a_start_that_fails_names_what_helps, a_port_that_is_taken_during_the_start_leaves_nothing,

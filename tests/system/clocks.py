@@ -75,8 +75,8 @@ class Client(threading.Thread):
         super().__init__(daemon=True)
         self.cluster, self.number, self.end = cluster, number, end
         self.random = random.Random(seed * 100 + number)
-        self.done = []             # (key, token, headers, answer of the first that had one or None)
-        self.token = 0             # the largest that an answer brought
+        self.done = []             # (key, token, headers, response of the first that had one or None)
+        self.token = 0             # the largest that a response brought
         self.replayed = self.executed = self.reads = 0
         self.wrong = []
 
@@ -85,24 +85,24 @@ class Client(threading.Thread):
         if self.random.random() < 0.7 and self.token:
             headers = {**dict(headers), "Trilith-Causal-Token": str(self.token)}
         try:
-            answer = node.request(method, path, body=body, headers=dict(headers), timeout=5)
+            response = node.request(method, path, body=body, headers=dict(headers), timeout=5)
         except (OSError, http.client.HTTPException):
             return None
-        if answer.status == 400:
-            self.wrong.append(f"{method} {path} with token {self.token}: {answer}")
-        self.token = max(self.token, int(answer.headers.get("Trilith-Causal-Token", 0)))
-        return answer
+        if response.status == 400:
+            self.wrong.append(f"{method} {path} with token {self.token}: {response}")
+        self.token = max(self.token, int(response.headers.get("Trilith-Causal-Token", 0)))
+        return response
 
     def write(self, index):
         key, token, name, first = self.done[index]
-        answer = self.ask("POST", f"/v1/kv/list/{key}?op=append", token, {"Idempotency-Key": name})
-        if answer is None or answer.status in (429, 503, 504):
+        response = self.ask("POST", f"/v1/kv/list/{key}?op=append", token, {"Idempotency-Key": name})
+        if response is None or response.status in (429, 503, 504):
             return
-        if answer.status not in (200, 201):
-            self.wrong.append(f"{name}: {answer}")
+        if response.status not in (200, 201):
+            self.wrong.append(f"{name}: {response}")
             return
-        is_replayed = answer.headers.get("Trilith-Replayed") == "true"
-        said = answer.status, answer.headers["ETag"], answer.body
+        is_replayed = response.headers.get("Trilith-Replayed") == "true"
+        said = response.status, response.headers["ETag"], response.body
         if first is None:
             self.done[index] = key, token, name, said
         elif said != first or not is_replayed:
@@ -114,8 +114,8 @@ class Client(threading.Thread):
         while now() < self.end:
             dice = self.random.random()
             if dice < 0.2:
-                answer = self.ask("GET", f"/v1/kv/list/{self.random.randrange(KEYS)}?consistency=causal")
-                self.reads += answer is not None and answer.status in (200, 404)
+                response = self.ask("GET", f"/v1/kv/list/{self.random.randrange(KEYS)}?consistency=causal")
+                self.reads += response is not None and response.status in (200, 404)
             elif dice < 0.6 and self.done:
                 self.write(self.random.randrange(len(self.done)))
             else:
@@ -161,10 +161,10 @@ def fresh_write(node, name):
 
 
 def keyed_write_when_led(node, name):
-    answers = []
-    wait_for(lambda: answers.append(node.put("probe", "x", headers={"Idempotency-Key": name}))
-             or answers[-1].status != 503, 10, "a leader")
-    return answers[-1]
+    responses = []
+    wait_for(lambda: responses.append(node.put("probe", "x", headers={"Idempotency-Key": name}))
+             or responses[-1].status != 503, 10, "a leader")
+    return responses[-1]
 
 
 def terms_of(cluster):
@@ -172,18 +172,18 @@ def terms_of(cluster):
 
 
 def write_until_done(node, key, value):
-    answers = []
-    wait_for(lambda: answers.append(node.put(key, value)) or answers[-1].status in (200, 201), 10, "a write")
-    return answers[-1]
+    responses = []
+    wait_for(lambda: responses.append(node.put(key, value)) or responses[-1].status in (200, 201), 10, "a write")
+    return responses[-1]
 
 
 def append_once(node, n):
-    """The same request each time, until it has an answer."""
-    answers = []
-    wait_for(lambda: answers.append(node.request("POST", f"/v1/kv/once{n}?op=append", body="x",
+    """The same request each time, until it has a response."""
+    responses = []
+    wait_for(lambda: responses.append(node.request("POST", f"/v1/kv/once{n}?op=append", body="x",
                                                  headers={"Idempotency-Key": f"once-{n}"}))
-             or answers[-1].status in (200, 201), 10, "a write")
-    return answers[-1]
+             or responses[-1].status in (200, 201), 10, "a write")
+    return responses[-1]
 
 
 def run_seed(seed, shim):
@@ -212,13 +212,13 @@ def run_seed(seed, shim):
         wait_for(lambda: fresh_write(cluster.nodes[seed % 3], f"probe-{seed}"), 30, "a keyed write")
         texts = {}
         for key in range(KEYS):
-            answer = read(cluster.nodes[0], f"list/{key}")
-            texts[key] = answer.body.decode() if answer.status == 200 else ""
+            response = read(cluster.nodes[0], f"list/{key}")
+            texts[key] = response.body.decode() if response.status == 200 else ""
         for client in clients:
             client.check(texts)
         cluster.wait_equal()
         wrong = [w for c in clients for w in c.wrong]
-        assert not wrong, f"{len(wrong)} answers are wrong:\n" + "\n".join(wrong[:10])
+        assert not wrong, f"{len(wrong)} responses are wrong:\n" + "\n".join(wrong[:10])
         executed, replayed, reads = (sum(getattr(c, name) for c in clients)
                                      for name in ("executed", "replayed", "reads"))
         term = cluster.data_group(cluster.leader())["term"]
@@ -228,10 +228,10 @@ def run_seed(seed, shim):
 
 
 def read(node, key):
-    """The answer of a node that may have to wait for a leader first."""
-    answers = []
-    wait_for(lambda: answers.append(node.get(key)) or answers[-1].status in (200, 404), 60, "a read")
-    return answers[-1]
+    """The response of a node that may have to wait for a leader first."""
+    responses = []
+    wait_for(lambda: responses.append(node.get(key)) or responses[-1].status in (200, 404), 60, "a read")
+    return responses[-1]
 
 
 def slow_leader(shim):
@@ -253,17 +253,17 @@ def slow_leader(shim):
         for n in range(10):
             assert append_once(leader, n).status in (200, 201)
         clocks[0].set(0)
-        for n in range(10):   # others need room, so that what may go does
+        for n in range(10):   # others need space, so that what may go does
             leader.put("other", "y", headers={"Idempotency-Key": f"other-{n}"})
         for n in range(10):
             again = append_once(leader, n)
             assert again.headers.get("Trilith-Replayed") == "true", again
             assert read(leader, f"once{n}").body == b"x"
-    print("clocks: a leader that was an hour slow and is set right: repeats are answered, not executed")
+    print("clocks: a leader that was an hour slow and is set right: repeats get the stored response and are not executed")
 
 
 def full_table(shim):
-    """Eight hours ahead at birth, then right: 429 says for how long, and that is true."""
+    """Eight hours ahead at bootstrap, then right: 429 says for how long, and that is true."""
     with Cluster(3, options=["--idempotency-records", "20"], start=False) as cluster:
         clocks = set_up(cluster, shim)
         for clock in clocks:
@@ -276,9 +276,9 @@ def full_table(shim):
         refused = []
 
         def fill(n=iter(range(10 ** 6))):
-            answer = cluster.nodes[0].put("k", "v", headers={"Idempotency-Key": f"fill-{next(n)}"})
-            if answer.status == 429:
-                refused.append(answer)
+            response = cluster.nodes[0].put("k", "v", headers={"Idempotency-Key": f"fill-{next(n)}"})
+            if response.status == 429:
+                refused.append(response)
             return bool(refused)
 
         terms = terms_of(cluster)
@@ -289,14 +289,14 @@ def full_table(shim):
             assert 1 <= seconds <= 70, seconds
             nap(seconds + 1)
             terms_before, terms = terms, terms_of(cluster)
-            answer = keyed_write_when_led(cluster.nodes[0], f"late-{len(refused)}")
-            if answer.status != 429:
+            response = keyed_write_when_led(cluster.nodes[0], f"late-{len(refused)}")
+            if response.status != 429:
                 break
             # Log time stops while there is no leader, which the header cannot predict.
-            assert terms_of(cluster) != terms_before, f"refused for {seconds} s, and still {answer}"
-            refused.append(answer)
-        assert answer.status in (200, 201), answer
-    print(f"clocks: a full table under clocks that were set back: Retry-After {seconds} s, and then there was room")
+            assert terms_of(cluster) != terms_before, f"refused for {seconds} s, and still {response}"
+            refused.append(response)
+        assert response.status in (200, 201), response
+    print(f"clocks: a full table under clocks that were set back: Retry-After {seconds} s, and then the request was accepted")
 
 
 def slow_node(shim):
@@ -312,15 +312,15 @@ def slow_node(shim):
         leader = cluster.leader()
         for n in range(100):
             token = write_until_done(leader, "a", str(n)).headers["Trilith-Causal-Token"]
-            answer = slow.request("GET", "/v1/kv/a?consistency=causal", headers={"Trilith-Causal-Token": token})
-            assert answer.status in (200, 503), answer
+            response = slow.request("GET", "/v1/kv/a?consistency=causal", headers={"Trilith-Causal-Token": token})
+            assert response.status in (200, 503), response
         ahead = str(int(token) + 10 ** 9)
         for node in cluster.nodes:
             for method, body in (("GET", None), ("PUT", "v")):
                 got = []
                 wait_for(lambda: got.append(node.request(
                     method, "/v1/kv/a?consistency=causal" if method == "GET" else "/v1/kv/a", body=body,
-                    headers={"Trilith-Causal-Token": ahead})) or got[-1].status != 503, 10, "an answer")
+                    headers={"Trilith-Causal-Token": ahead})) or got[-1].status != 503, 10, "a response")
                 assert got[-1].status == 400 and got[-1].json()["error"]["code"] == "causal_token_ahead", got[-1]
     print("clocks: a node that is 60 s slow takes all tokens of the cluster, and no node one that is 1,000 s ahead")
 

@@ -39,7 +39,7 @@ class Client:
         self.connections = [http.client.HTTPConnection(n.host, n.port, timeout=60) for n in cluster.nodes]
 
     def request(self, node, method, path, body=None, headers=None):
-        """The status, and what the JSON of the answer holds. A write whose leader has lost its place is repeated."""
+        """The status, and what the JSON of the response holds. A write whose leader has lost its place is repeated."""
         connection = self.connections[node % len(self.connections)]
         for _ in range(ATTEMPTS_MAX):
             connection.request(method, path, None if body is None else json.dumps(body), headers or {})
@@ -101,8 +101,8 @@ def session(cluster, client):
     assert client.request(a, "GET", shard + "shard-id-members/2")[0] == 404
     assert client.request(b, "PUT", shard + "reshard", {"shard-count": 1})[0] == 200
     assert client.request(b, "PUT", shard + "reshard", {"shard-count": 2})[0] == 400
-    answer = client.request(c, "PUT", shard + "add-member/1", {"socket-address": addresses[0]})
-    assert answer == (404, {"message": "Node already in shard 1"}), answer
+    response = client.request(c, "PUT", shard + "add-member/1", {"socket-address": addresses[0]})
+    assert response == (404, {"message": "Node already in shard 1"}), response
 
 
 def without_quorum():
@@ -159,7 +159,7 @@ def load(cluster, rounds, seconds):
     pids = [node.process.pid for node in cluster.nodes]
 
     def bench(family, *arguments):
-        """Answers in a second, and the CPU time that all nodes take for one."""
+        """Responses in a second, and the CPU time that all nodes take for one."""
         command = [program("trilith-bench"), "-t", ",".join(n.address for n in cluster.nodes), "-k", str(KEYS),
                    "--family", family, *arguments]
         for _ in range(10):         # On a busy machine a short run may end before its first response.

@@ -22,26 +22,26 @@ KEYS = 30
 
 
 class Client:
-    """Carries the metadata from answer to answer, and knows what it has written."""
+    """Carries the metadata from response to response, and knows what it has written."""
 
     def __init__(self):
         self.metadata, self.written = "", {}
 
     def put(self, node, key, value):
-        status, answer = node.ask("PUT", f"/key-value-store/{key}",
+        status, response = node.ask("PUT", f"/key-value-store/{key}",
                                   {"value": value, "causal-metadata": self.metadata})
         expected = (200, "Updated successfully", True) if key in self.written else (201, "Added successfully", False)
-        assert (status, answer.get("message"), answer.get("replaced")) == expected, (key, status, answer)
-        assert int(answer["causal-metadata"]) > int(self.metadata or 0), (self.metadata, answer)
-        self.metadata, self.written[key] = answer["causal-metadata"], value
+        assert (status, response.get("message"), response.get("replaced")) == expected, (key, status, response)
+        assert int(response["causal-metadata"]) > int(self.metadata or 0), (self.metadata, response)
+        self.metadata, self.written[key] = response["causal-metadata"], value
 
     def sees_all(self, node):
         """Whether the node has everything; a value that is not the one last written is an error."""
         for key, value in self.written.items():
-            status, answer = node.ask("GET", f"/key-value-store/{key}", {"causal-metadata": self.metadata})
+            status, response = node.ask("GET", f"/key-value-store/{key}", {"causal-metadata": self.metadata})
             if status != 200:
                 return False
-            assert answer["value"] == value, (node.address, key, answer)
+            assert response["value"] == value, (node.address, key, response)
         return True
 
 
@@ -82,41 +82,41 @@ def cut_off(store, client, away):
 
 
 def change_view(node, method, address):
-    """Asks again only while nothing answers at the address, or no leader is there."""
-    answers = []
+    """Asks again only while nothing responds at the address, or no leader is there."""
+    responses = []
 
-    def is_answered():
-        answers[:] = [node.ask(method, "/key-value-store-view", {"socket-address": address}, timeout=70)]
-        return IS_STRICT or answers[0][0] != 503
+    def has_response():
+        responses[:] = [node.ask(method, "/key-value-store-view", {"socket-address": address}, timeout=70)]
+        return IS_STRICT or responses[0][0] != 503
 
-    wait_for(is_answered, 60, f"{method} of {address}")
-    return answers[0]
+    wait_for(has_response, 60, f"{method} of {address}")
+    return responses[0]
 
 
 def add_and_delete(store, client):
-    first, newcomer = store.nodes[0], Member(store, 3)
+    first, joiner = store.nodes[0], Member(store, 3)
     view = store.view
-    store.view += f",{newcomer.address}"
-    store.nodes.append(newcomer)    # is ended with the others
-    newcomer.start()
+    store.view += f",{joiner.address}"
+    store.nodes.append(joiner)    # is ended with the others
+    joiner.start()
     if IS_STRICT:
-        wait_for(lambda: "event=listening" in newcomer.log_text(), 30, "the new node to listen", newcomer)
-    status, answer = change_view(first, "PUT", newcomer.address)
+        wait_for(lambda: "event=listening" in joiner.log_text(), 30, "the new node to listen", joiner)
+    status, response = change_view(first, "PUT", joiner.address)
     if status == 404:               # on a slow machine it has entered by itself before it was asked about
-        assert answer["error"] == "Socket address already exists in the view", answer
+        assert response["error"] == "Socket address already exists in the view", response
         await_view(store, store.nodes, store.nodes)
     else:
-        assert (status, answer) == (201, {"message": "Replica added successfully to the view"}), (status, answer)
+        assert (status, response) == (201, {"message": "Replica added successfully to the view"}), (status, response)
         assert [n.view() for n in store.nodes] == [store.view] * 4, [n.view() for n in store.nodes]
-    assert client.sees_all(newcomer)
-    status, answer = change_view(first, "DELETE", newcomer.address)
-    assert (status, answer) == (200, {"message": "Replica deleted successfully from the view"}), (status, answer)
-    store.drop(newcomer)
+    assert client.sees_all(joiner)
+    status, response = change_view(first, "DELETE", joiner.address)
+    assert (status, response) == (200, {"message": "Replica deleted successfully from the view"}), (status, response)
+    store.drop(joiner)
     store.view = view
     assert [n.view() for n in store.nodes] == [view] * 3, [n.view() for n in store.nodes]
-    assert newcomer.wait() == 3
-    status, answer = change_view(first, "DELETE", newcomer.address)
-    assert (status, answer["error"]) == (404, "Socket address does not exist in the view"), (status, answer)
+    assert joiner.wait() == 3
+    status, response = change_view(first, "DELETE", joiner.address)
+    assert (status, response["error"]) == (404, "Socket address does not exist in the view"), (status, response)
 
 
 def started(store):
@@ -130,11 +130,11 @@ def started(store):
 
 
 def check_lists(node, dialect):
-    _, answer = node.ask("GET", "/key-value-store-shard/shard-ids")
-    assert answer["shard-ids"] == ([1] if dialect == "array" else "1"), answer
-    _, answer = node.ask("GET", "/key-value-store-shard/shard-id-members/1")
-    members = answer["shard-id-members"]
-    assert (members if dialect == "array" else members.split(",")) == node.cluster.view.split(","), answer
+    _, response = node.ask("GET", "/key-value-store-shard/shard-ids")
+    assert response["shard-ids"] == ([1] if dialect == "array" else "1"), response
+    _, response = node.ask("GET", "/key-value-store-shard/shard-id-members/1")
+    members = response["shard-id-members"]
+    assert (members if dialect == "array" else members.split(",")) == node.cluster.view.split(","), response
 
 
 def main():

@@ -40,20 +40,20 @@ def error(text):
 
 
 def put(node, key, value, payload):
-    """Returns the payload of the answer, which is not below the one before. Each tablet has its own log time."""
-    status, answer = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=payload)
-    later = answer.get("causal_payload", "")
-    assert later.isdigit() and int(later) >= int(payload or 0), (payload, answer)
+    """Returns the payload of the response, which is not below the one before. Each tablet has its own log time."""
+    status, response = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=payload)
+    later = response.get("causal_payload", "")
+    assert later.isdigit() and int(later) >= int(payload or 0), (payload, response)
     expected = {**SUCCESS, "partition_id": 0, "causal_payload": later, "timestamp": later[:-6],
-                "replaced": answer["replaced"]}
-    assert answer == expected and status == (200 if answer["replaced"] else 201), (status, answer)
+                "replaced": response["replaced"]}
+    assert response == expected and status == (200 if response["replaced"] else 201), (status, response)
     return later
 
 
 def expect_value(node, key, value, payload):
-    status, answer = node.ask("GET", "/kvs", key=key, causal_payload=payload)
+    status, response = node.ask("GET", "/kvs", key=key, causal_payload=payload)
     expected = {**SUCCESS, "value": value, "partition_id": 0, "causal_payload": payload, "timestamp": payload[:-6]}
-    assert (status, answer) == (200, expected), (key, payload, status, answer)
+    assert (status, response) == (200, expected), (key, payload, status, response)
 
 
 def put_keys(nodes, payload=""):
@@ -68,8 +68,8 @@ def expect_partition(nodes, members, keys_count):
     for node in nodes:
         assert node.ask("GET", "/kvs/get_partition_id") == (200, {**SUCCESS, "partition_id": 0})
         assert node.ask("GET", "/kvs/get_all_partition_ids") == (200, {**SUCCESS, "partition_id_list": [0]})
-        answer = node.ask("GET", "/kvs/get_partition_members", partition_id=0)
-        assert answer == (200, {**SUCCESS, "partition_members": [n.address for n in members]}), answer
+        response = node.ask("GET", "/kvs/get_partition_members", partition_id=0)
+        assert response == (200, {**SUCCESS, "partition_members": [n.address for n in members]}), response
         assert node.ask("GET", "/kvs/get_number_of_keys") == (200, {"count": keys_count})
 
 

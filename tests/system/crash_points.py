@@ -248,50 +248,50 @@ def make_leader(run, node):
         body = json.dumps({"group": group, "address": node.address})
 
         def leads():
-            answer = node.request("POST", "/v1/cluster/leader", body=body, headers=TRANSFER)
-            return answer.status == 200
+            response = node.request("POST", "/v1/cluster/leader", body=body, headers=TRANSFER)
+            return response.status == 200
 
         wait_for(leads, 20, f"{node.address} to lead group {group}", node)
 
 
-def change(run, newcomer, at_leader=None, at_follower=None, at_newcomer=None):
+def change(run, joiner, at_leader=None, at_follower=None, at_joiner=None):
     """Adds a member, or removes the last one that was added, while a node is killed at each of these points.
     Returns the new member or None, and the points that were not reached."""
     cluster = run.cluster
-    leader, follower = [n for n in cluster.nodes if n is not newcomer][:2]
+    leader, follower = [n for n in cluster.nodes if n is not joiner][:2]
     for node, role, point in ((follower, "follower", at_follower), (leader, "leader", at_leader)):
         if point is not None:
             node.kill(signal.SIGTERM)     # flushed: nothing is applied again when it starts
             run.arm(node, role, point)
             cluster.wait_ready([node])
     make_leader(run, leader)
-    if newcomer is None:
-        newcomer = cluster.add(join=cluster.nodes[2])
-        if at_newcomer is None:
-            newcomer.start()
+    if joiner is None:
+        joiner = cluster.add(join=cluster.nodes[2])
+        if at_joiner is None:
+            joiner.start()
         else:
-            run.arm(newcomer, "newcomer", at_newcomer)
+            run.arm(joiner, "joiner", at_joiner)
         missed = run.revive_during(lambda: cluster.wait_members(cluster.nodes))
     else:
-        cluster.drop(newcomer)
-        missed = run.revive_during(lambda: remove(cluster, newcomer))
-        wait_for(lambda: not newcomer.running, 30, f"{newcomer.address} to end")
-        assert newcomer.process.returncode == 3, newcomer.process.returncode
-        newcomer.empty()                  # the next one may get its port
-        cluster.removed.remove(newcomer)
-        newcomer = None
+        cluster.drop(joiner)
+        missed = run.revive_during(lambda: remove(cluster, joiner))
+        wait_for(lambda: not joiner.running, 30, f"{joiner.address} to end")
+        assert joiner.process.returncode == 3, joiner.process.returncode
+        joiner.empty()                  # the next one may get its port
+        cluster.removed.remove(joiner)
+        joiner = None
     run.settle()
-    return newcomer, missed
+    return joiner, missed
 
 
-def die_changing(run, newcomer, points):
+def die_changing(run, joiner, points):
     """A node can pass a point less often than there are configurations: one commit may write several of them, a snapshot
     may replace them, and another node may become the leader. The change is then undone and repeated."""
     for _ in range(TRIES):
-        newcomer, missed = change(run, newcomer, *points)
+        joiner, missed = change(run, joiner, *points)
         if not missed:
-            return newcomer
-        newcomer, _ = change(run, newcomer)
+            return joiner
+        joiner, _ = change(run, joiner)
     raise AssertionError(f"no change reached {missed}")
 
 
@@ -300,8 +300,8 @@ def remove(cluster, node):
     def is_removed():
         for other in cluster.nodes:
             try:
-                answer = other.request("DELETE", "/v1/cluster/members/" + node.address)
-                if answer.status in (200, 404):
+                response = other.request("DELETE", "/v1/cluster/members/" + node.address)
+                if response.status in (200, 404):
                     return True
             except (OSError, http.client.HTTPException):
                 pass
@@ -363,9 +363,9 @@ def ask_to_reshard(cluster, count):
     def is_done():
         for node in cluster.nodes:
             try:
-                answer = node.request("PUT", "/key-value-store-shard/reshard", timeout=70,
+                response = node.request("PUT", "/key-value-store-shard/reshard", timeout=70,
                                       body=json.dumps({"shard-count": count}), headers=TRANSFER)
-                if answer.status == 200:
+                if response.status == 200:
                     return True
             except (OSError, http.client.HTTPException):
                 pass
@@ -402,9 +402,9 @@ def main():
                 install(run, point, is_new=True)
             for point in AT_START:
                 install(run, "stage-chunk", is_new=False, at_start=point)
-            newcomer = None
+            joiner = None
             for points in AT_CHANGES:
-                newcomer = die_changing(run, newcomer, points)
+                joiner = die_changing(run, joiner, points)
     hits, acked = run.hits, load.acked
     with Cluster(4, options=["--shards", "2"]) as cluster, Load(cluster, clients=2, seed=args.seed) as load:
         run = Run(cluster, load)

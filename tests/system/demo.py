@@ -45,8 +45,8 @@ def from_a_pipe(directory):
     """Beside another demo, which has the first ports, and another program, which has one of the next."""
     with socket.create_server(("127.0.0.1", 8182)) as other:
         with demo() as process:
-            answers, messages = process.communicate("put 'stone' [1, 2]\nget 'stone'\n", timeout=120)
-        assert process.returncode == 0 and answers == "success\n[1, 2]\n", (process.returncode, answers, messages)
+            responses, messages = process.communicate("put 'stone' [1, 2]\nget 'stone'\n", timeout=120)
+        assert process.returncode == 0 and responses == "success\n[1, 2]\n", (process.returncode, responses, messages)
         assert all(f"  http://127.0.0.1:{port}\n" in messages for port in (8281, 8282, 8283)), messages
         assert "Dashboard: http://127.0.0.1:8281/ui/\n" in messages, messages
         other.setblocking(False)

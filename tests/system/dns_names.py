@@ -66,10 +66,10 @@ class NameServer:
             question, asker = self.socket.recvfrom(512)
             self.questions += 1
             if not self.is_dead:
-                self.socket.sendto(self.answer(question), asker)
+                self.socket.sendto(self.respond(question), asker)
 
     @staticmethod
-    def answer(question):
+    def respond(question):
         end = question.index(b"\0", 12) + 5
         kind = struct.unpack(">H", question[end - 4:end - 2])[0]
         is_known = DOMAIN.encode().split(b".")[0] in question[12:end]

@@ -209,16 +209,16 @@ def can_run(setting, page, command):
 
 
 def normal(text):
-    """JSON as an answer has to be, but for its numbers."""
+    """JSON as a response has to be, but for its numbers."""
     return re.sub(r"\d+", "N", json.dumps(json.loads(text)))
 
 
 def check_fence(body, wanted):
     done = subprocess.run(["bash", "-ec", 'curl() { command curl -sf "$@"; }\n' + body], stdout=subprocess.PIPE, text=True)
-    is_right = done.returncode == 0 and (not wanted or normal(done.stdout) == normal(wanted))
-    if not is_right:
+    is_valid = done.returncode == 0 and (not wanted or normal(done.stdout) == normal(wanted))
+    if not is_valid:
         print(f"{body}--- the page has\n{wanted}--- found, with exit code {done.returncode}\n{done.stdout}")
-    return is_right
+    return is_valid
 
 
 def without_last_entries(lines):
@@ -240,22 +240,22 @@ def check_block(setting, body, wanted):
 
 
 def check_page(page):
-    """Returns for each of its commands whether its answer is right."""
+    """Returns for each of its commands whether its response is right."""
     with open(os.path.join(ROOT, page)) as file:
         text = file.read()
     results = []
     pieces = FENCE.split(text)          # text, then the three groups of a fence, and so on
     with Setting() as setting:
-        for between, kind, body, answer in itertools.zip_longest(*(pieces[i::4] for i in range(4))):
+        for between, kind, body, response in itertools.zip_longest(*(pieces[i::4] for i in range(4))):
             for part in transcripts.parse(between):
                 if isinstance(part, str):
                     read_line(setting, page, part)
                 elif can_run(setting, page, part[0]):
                     results.append(transcripts.check(*part, normal=comparison_for(part[0])))
             if kind == "sh" and setting.block_port:
-                results.append(check_block(setting, body, answer))
+                results.append(check_block(setting, body, response))
             if kind == "" and can_run(setting, page, body):
-                results.append(check_fence(body, answer))
+                results.append(check_fence(body, response))
         if setting.block_port:
             sys.exit(f"{page}: no unindented `sh` block follows the directive `block`")
     if not results and any(not words.startswith("elsewhere") for words in DIRECTIVE.findall(text)):
@@ -281,7 +281,7 @@ def main():
         finally:
             os.chdir("/")
             run("umount", DATA)
-    print(f"documents: {sum(results)} of {len(results)} commands of the pages give the answers that they show")
+    print(f"documents: {sum(results)} of {len(results)} commands of the pages print the output that they show")
     sys.exit(0 if all(results) else 1)
 
 

@@ -22,7 +22,7 @@ from lib.etcd_api import (CALLS, EXHAUSTED, INVALID, NOT_EXECUTED, OUT_OF_RANGE,
                           varint)
 from lib.http2 import (CANCEL, CLIENT_MEMORY, DATA, END_STREAM, HELD, LARGEST, RST_STREAM, VALUE, check_growth, fields_of, finish, frame,
                        single, u32)
-from lib.secured import MIB, connect, expect, head, read_answer, run, stop
+from lib.secured import MIB, connect, expect, head, read_response, run, stop
 
 REQUEST_BYTES = 1536 * 1024
 WATCHES = "trilith_watches"
@@ -144,7 +144,7 @@ def bad_json():
             assert "header" in client.post("range", lenient)
         with connect(node) as sock:
             sock.sendall(head("POST", "/v3/kv/put", f"Content-Length: {8 * MIB}"))
-            expect(read_answer(sock.makefile("rb")), 413)      # This refusal precedes the routing, so it is not in etcd's form.
+            expect(read_response(sock.makefile("rb")), 413)      # This refusal precedes the routing, so it is not in etcd's form.
         for method, path in (("POST", "/v3/"), ("POST", "/v3/kv/none"), ("POST", "/v3beta/watch/"), ("GET", "/v3/kv/range")):
             response = node.request(method, path)
             assert (response.status, response.json()["code"]) == (501, UNIMPLEMENTED), response

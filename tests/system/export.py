@@ -91,8 +91,8 @@ def fill(node):
         if key.startswith(b"row/"):
             lines.append({"op": "put", "key": key.decode(), "value": value.decode(), "content_type": content_type})
             continue
-        answer = node.put(quote(key, safe=""), value, {"Content-Type": content_type} if content_type else None)
-        assert answer.status == 201, answer
+        response = node.put(quote(key, safe=""), value, {"Content-Type": content_type} if content_type else None)
+        assert response.status == 201, response
     for i in range(0, len(lines), 128):
         assert node.request("POST", "/v1/txn", json.dumps({"then": lines[i:i + 128]})).status == 200
     assert node.request("POST", "/keys/animals", '{"type":"PUT","value":["cat"]}',
@@ -112,9 +112,9 @@ def check_values(node):
     for key, (content_type, value) in values().items():
         if key == b"large/bytes" or (key.startswith(b"row/") and not key.endswith(b"00")):
             continue                            # the former are others each time: the files are compared
-        answer = node.get(quote(key, safe=""))
-        assert (answer.status, answer.body) == (200, value), (key, answer)
-        assert answer.headers["Content-Type"] == (content_type or "application/octet-stream"), (key, answer.headers)
+        response = node.get(quote(key, safe=""))
+        assert (response.status, response.body) == (200, value), (key, response)
+        assert response.headers["Content-Type"] == (content_type or "application/octet-stream"), (key, response.headers)
     assert node.request("GET", "/keys/animals").json() == ["cat"]
     assert node.request("GET", "/key-value-store/quarry").json()["value"] == {"a": [1]}
     assert node.request("GET", "/kvs?key=longest").json()["value"].encode() == KVS_LONGEST
@@ -333,7 +333,7 @@ def lost_during_move():
         assert {json.loads(line)["key"] for line in lines[:-1]} == set().union(*(keys[group] for group in kept)), kept
 
 
-def outage(answer):
+def outage(fallback):
     """Returns a node that refuses the second request for keys twice, after the wait that makes libtrilith give up."""
     def respond(node, method, path, body):
         if path.startswith(("/v1/kv", "/v1/txn")):
@@ -341,7 +341,7 @@ def outage(answer):
             if node.requests_count in (2, 3):
                 time.sleep(0.45)
                 return 503, {"error": {"code": "no_quorum", "message": "no quorum", "outcome": "not_executed"}}
-        return answer(node, method, path, body)
+        return fallback(node, method, path, body)
     return Fake(respond)
 
 
@@ -431,8 +431,8 @@ def other_stores(cluster):
     assert b"entry 2: the key is longer" in done.stderr and b"flags are not imported: 1" in done.stderr, done
     del consul[b"k" * 481]
     for key, value in {**rows, **consul}.items():
-        answer = cluster.nodes[0].get(quote(key))
-        assert (answer.status, answer.body) == (200, value), key
+        response = cluster.nodes[0].get(quote(key))
+        assert (response.status, response.body) == (200, value), key
 
 
 def small_limit():

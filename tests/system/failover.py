@@ -62,8 +62,8 @@ def stop_leader(cluster):
     # The very first things the old leader says: a linearizable read is the new value or an error.
     reads = 0
     while reads < 200:
-        answer = leader.get("stopped")
-        assert answer.status == 503 or answer.body == b"new", answer
+        response = leader.get("stopped")
+        assert response.status == 503 or response.body == b"new", response
         reads += 1
     time.sleep(1.5)
     print(f"failover: SIGSTOP of the leader: new leader after {elapsed * 1000:.0f} ms; after SIGCONT "

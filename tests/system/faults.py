@@ -47,16 +47,16 @@ def partition(cluster):
     assert sorted(old.request("GET", "/v1/status").json()["faults"]["broken_links"]) == broken
     assert old.metrics()["trilith_broken_links"] == 2
     # What the old leader is asked now it cannot commit.
-    answer = old.put("split", "minority")
-    assert answer.status in (503, 504), answer
+    response = old.put("split", "minority")
+    assert response.status in (503, 504), response
     wait_for(lambda: any(leads(cluster, n) for n in rest), 30, "another leader")
     wait_for(lambda: not leads(cluster, old), 30, "the old leader to step down")
     cluster.wait_ready(rest)                      # every group has a leader there
     minority = terms(cluster, [old])
     for i in range(3):
         wait_for(lambda: rest[i % 2].put("split", f"majority {i}").status == 200, 30, "a write of the majority")
-        answer = old.put("split", f"minority {i}")
-        assert answer.status in (503, 504), answer
+        response = old.put("split", f"minority {i}")
+        assert response.status in (503, 504), response
         assert b"majority" not in old.request("GET", "/v1/debug/kv").body
     assert terms(cluster, [old]) == minority, "the term of a minority does not climb"
     majority = terms(cluster, rest)
@@ -94,7 +94,7 @@ def refused(cluster):
 
 
 def disks(cluster):
-    """Slow flushes show in the latency of writes; where no node has room new data is refused, and deletions too."""
+    """Slow flushes show in the latency of writes; where no node has free space new data is refused, and deletions too."""
     for node in cluster.nodes:
         assert "100 ms longer" in fault(node, "slowDisk", "100")
     begin = time.monotonic()
@@ -120,7 +120,7 @@ def disks(cluster):
     assert cluster.nodes[0].get("slow").body == b"1"
     for node in cluster.nodes:
         fault(node, "fullDisk", "off")
-    wait_for(lambda: cluster.nodes[0].put("full", "2").status in (200, 201), 20, "a write with room")
+    wait_for(lambda: cluster.nodes[0].put("full", "2").status in (200, 201), 20, "a write with free space")
     print("faults: slow and full disks")
 
 

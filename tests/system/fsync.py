@@ -30,10 +30,10 @@ def one_held(leader, shim):
 def two_held(leader, shims):
     """With the flushes of two nodes held up, a write waits until they go on."""
     done = threading.Event()
-    answers = []
+    responses = []
 
     def write():
-        answers.append(leader.put("held", "x"))
+        responses.append(leader.put("held", "x"))
         done.set()
 
     for shim in shims:
@@ -44,8 +44,8 @@ def two_held(leader, shims):
     for shim in shims:
         shim.set("hold", 0)
     thread.join()
-    assert waited, f"a write had an answer without a flush on a majority: {answers}"
-    assert answers[0].status in (200, 201, 503, 504), answers
+    assert waited, f"a write had a response without a flush on a majority: {responses}"
+    assert responses[0].status in (200, 201, 503, 504), responses
 
 
 def main():

@@ -31,7 +31,7 @@ class OpenLoop:
         self.number = 0
         self.begin = time.monotonic() + 0.05
         self.stop_now = threading.Event()
-        self.writes = []              # (when it was due, seconds to its answer)
+        self.writes = []              # (when it was due, seconds to its response)
         self.errors = []              # what no client may see
         self.late = []                # writes without a result in time
         self.refusals = 0
@@ -75,8 +75,8 @@ class OpenLoop:
                     "127.0.0.1", node.port, timeout=8)
             try:
                 connection.request("PUT", f"/v1/kv/open/{number % 100}", body=str(number))
-                answer = connection.getresponse()
-                body = answer.read()
+                response = connection.getresponse()
+                body = response.read()
             except TimeoutError as problem:
                 connections.pop(node.port).close()
                 self.late.append(f"write {number}: {problem!r}")
@@ -84,12 +84,12 @@ class OpenLoop:
             except (OSError, http.client.HTTPException) as problem:
                 connections.pop(node.port).close()
                 return repr(problem)
-            if answer.status in (200, 201):
+            if response.status in (200, 201):
                 return None
-            if answer.status not in (429, 503, 504):
-                return f"{answer.status} {body!r}"
+            if response.status not in (429, 503, 504):
+                return f"{response.status} {body!r}"
             if json.loads(body)["error"]["outcome"] != "not_executed":
-                self.late.append(f"write {number}: {answer.status} {body!r}")
+                self.late.append(f"write {number}: {response.status} {body!r}")
                 return None
             self.refusals += 1
             at += 1
@@ -122,18 +122,18 @@ def transfer(node, group=1, address=None, dry_run=False):
 
 
 def transferred(node, **what):
-    """The answer of a transfer that was done. While a disk is busy, the next leader does not get the rest of the log in
+    """The response of a transfer that was done. While a disk is busy, the next leader does not get the rest of the log in
     time; the leader stays then, and the transfer is repeated."""
-    answers = []
+    responses = []
 
     def is_done():
-        answers.append(transfer(node, **what))
-        return answers[-1].status == 200
+        responses.append(transfer(node, **what))
+        return responses[-1].status == 200
 
     wait_for(is_done, 30, "a transfer")
-    at_most("transfers that were not done in time", len(answers) - 1, 0)
-    assert answers[-1].json()["changed"] or 504 in [a.status for a in answers], answers
-    return answers[-1]
+    at_most("transfers that were not done in time", len(responses) - 1, 0)
+    assert responses[-1].json()["changed"] or 504 in [a.status for a in responses], responses
+    return responses[-1]
 
 
 def requests(cluster, _):
@@ -274,19 +274,19 @@ def drained(cluster, _):
 
     def put(i):
         connection.request("PUT", "/v1/kv/drained", body=str(i))
-        answer = connection.getresponse()
-        return answer, answer.read()
+        response = connection.getresponse()
+        return response, response.read()
 
     assert put(0)[0].status in (200, 201)
     node.process.send_signal(signal.SIGTERM)
     for i in range(1, 10000):
-        answer, body = put(i)
-        is_done = answer.status in (200, 201)
-        if not is_done or answer.headers["Connection"] == "close":
+        response, body = put(i)
+        is_done = response.status in (200, 201)
+        if not is_done or response.headers["Connection"] == "close":
             break
-    assert answer.headers["Connection"] == "close", (answer.status, body)
+    assert response.headers["Connection"] == "close", (response.status, body)
     if not is_done:
-        assert answer.status == 503 and answer.headers["Retry-After"], (answer.status, body)
+        assert response.status == 503 and response.headers["Retry-After"], (response.status, body)
         assert json.loads(body)["error"] == {"code": "stopping", "message": "this node is stopping",
                                              "outcome": "not_executed"}, body
     connection.close()
@@ -297,7 +297,7 @@ def drained(cluster, _):
     assert node.wait() == 0
     node.start()
     cluster.wait_ready()
-    last = "the last answer" if is_done else "503 not_executed for the next one"
+    last = "the last response" if is_done else "503 not_executed for the next one"
     print(f"handover: SIGTERM on an open connection: {done} writes done, and {last} said to go")
 
 

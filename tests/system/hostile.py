@@ -4,7 +4,7 @@
 hostile.py [--seconds N] [--only ATTACK[,ATTACK...]] [--seed S]
 
 uploads     bodies of 1 MiB whose last byte never comes
-answers     a hundred requests for 1 MB each on every connection, and nothing is read
+responses     a hundred requests for 1 MB each on every connection, and nothing is read
 escapes     pages, transactions and values in JSON that are six times as large as the stored value, and nothing is read
 gone        thousands of requests on a connection that is reset at once
 heads       more connections than a node accepts, each with a request whose head does not end
@@ -57,7 +57,7 @@ CLIENT_MEMORY = 32 * MIB         # of each node: the attacks are several times a
 MALLOC_KEEPS = 64 * MIB          # freed memory below the trim threshold, and the load's own rows and log
 PEER_QUEUES = 3 * 32 * MIB       # fetched rows that wait to be sent to the three other nodes of a cluster with shards
 FILES = 640                      # descriptors of a node: 384 connections of clients
-SERVED = 50                      # requests of others that are answered during each attack
+SERVED = 50                      # requests of others that are served during each attack
 P99_TIMES_MAX = 5                # of others, against the control run, on a quiet machine
 TURN_MS_MAX = 20                 # CPU time of the longest turn, on a quiet machine
 LONG_TURN_MS = 200               # CPU time that no turn reaches on any machine
@@ -125,7 +125,7 @@ def uploads(stop, ports):
           + bytes(MIB - 1))
 
 
-def answers(stop, ports):
+def responses(stop, ports):
     crowd(stop, ports, 600, b"GET /v1/kv/large HTTP/1.1\r\nHost: t\r\n\r\n" * 100)
 
 
@@ -181,11 +181,11 @@ def ambiguous(stop, ports):
         with connect(ports[i % len(ports)]) as s:
             s.settimeout(30)
             s.sendall(text.encode("latin-1"))
-            answer = b""
+            response = b""
             while part := s.recv(4096):
-                answer += part
-        assert answer.startswith(f"HTTP/1.1 {status} ".encode()), (text, answer)
-        assert b"smuggled" not in answer, (text, answer)
+                response += part
+        assert response.startswith(f"HTTP/1.1 {status} ".encode()), (text, response)
+        assert b"smuggled" not in response, (text, response)
 
 
 OPENING = PREFACE + frame(SETTINGS)
@@ -245,7 +245,7 @@ def frames(stop, ports):
     crowd(stop, ports, 100, window_changes(PUT_KEY), *cheap_frames())
 
 
-ATTACKS = (uploads, answers, escapes, gone, heads, ambiguous, bodies, frames)
+ATTACKS = (uploads, responses, escapes, gone, heads, ambiguous, bodies, frames)
 
 
 # ---- the others ----
@@ -261,8 +261,8 @@ class Neighbour(Caller):
         while not self.stop_now.is_set():
             method = "PUT" if self.random.random() < 0.5 else "GET"
             began = time.monotonic()
-            answer = self.request(method, f"/v1/kv/neighbour{self.number}", "v" if method == "PUT" else None, {})
-            if answer.status in (200, 201, 404):
+            response = self.request(method, f"/v1/kv/neighbour{self.number}", "v" if method == "PUT" else None, {})
+            if response.status in (200, 201, 404):
                 self.times.append(time.monotonic() - began)
 
 
@@ -288,7 +288,7 @@ class Memory(threading.Thread):
 
 
 def measure(cluster, seconds, seed):
-    """The 99th percentile of what others wait, of at least SERVED answers."""
+    """The 99th percentile of what others wait, of at least SERVED responses."""
     neighbours = [Neighbour(cluster, i, seed) for i in range(4)]
     for neighbour in neighbours:
         neighbour.start()
@@ -341,9 +341,9 @@ def attack(function, cluster, other, args):
         count, p99 = measure_beside(function, cluster, cluster, args)
     growth = memory.growth()
     ended = [node.address for node in cluster.nodes if not node.running]
-    given_up = sum(node.metrics()["trilith_http_connections_aborted_total"] for node in cluster.nodes)
-    print(f"hostile: {name}: {count} answers to others, p99 {1000 * p99:.1f} ms, control {1000 * control:.1f} ms; memory "
-          f"grew by {growth / MIB:.0f} MiB; {given_up:.0f} connections given up so far", flush=True)
+    aborted = sum(node.metrics()["trilith_http_connections_aborted_total"] for node in cluster.nodes)
+    print(f"hostile: {name}: {count} responses to others, p99 {1000 * p99:.1f} ms, control {1000 * control:.1f} ms; memory "
+          f"grew by {growth / MIB:.0f} MiB; {aborted:.0f} connections given up so far", flush=True)
     assert not ended, f"{name}: {ended} ended"
     assert growth <= CLIENT_MEMORY + MALLOC_KEEPS, f"{name}: memory grew by {growth / MIB:.0f} MiB"
     at_most(f"{name}: p99 of other clients, against the control run", p99 / control, P99_TIMES_MAX)

@@ -61,14 +61,14 @@ class Writers:
     def write(self, kind):
         while not self.is_over:
             document = {"metadata": {"name": f"{self.prefix}-{next(self.numbers)}"}, "data": {"value": "AAAA" * 256}}
-            answer = self.plane.request("POST", f"{CORE}/{kind}", document)
-            if answer.status == 201:
-                self.created[kind].update(versions([answer.json()]))
+            response = self.plane.request("POST", f"{CORE}/{kind}", document)
+            if response.status == 201:
+                self.created[kind].update(versions([response.json()]))
                 self.times.append(time.monotonic())
             else:
                 # 409 would mean that the store has executed a write which it reported as not executed.
-                assert answer.status == 429 or answer.status >= 500, answer
-                self.failures.append(answer)
+                assert response.status == 429 or response.status >= 500, response
+                self.failures.append(response)
 
     def wait_progress(self, count=50):
         wanted = {kind: len(created) + count for kind, created in self.created.items()}

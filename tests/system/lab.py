@@ -77,8 +77,8 @@ def partition(lab, leader, *groups):
     wait_for(lambda: majority[0].put("stone", "basalt").status in (200, 201), 30, "the majority to go on")
     began = time.monotonic()
     for node in rest:
-        answer = node.put("stone", "slate")
-        assert answer.status == 503 and answer.json()["error"]["outcome"] == "not_executed", answer
+        response = node.put("stone", "slate")
+        assert response.status == 503 and response.json()["error"]["outcome"] == "not_executed", response
     at_most("no quorum: until a write is refused", (time.monotonic() - began) / len(rest), 1.5, " s")
     assert [lab.term(n) for n in rest] == terms, "the term of the small side has climbed"
     before = lab.term(majority[0]), majority[0].status()["leader"]

@@ -120,8 +120,8 @@ class Trilith(Cluster):
         return nodes
 
     def put(self, node, key, value, timeout=20):
-        answer = node.put(key, value, timeout=timeout)
-        return answer.status in (200, 201), answer.status
+        response = node.put(key, value, timeout=timeout)
+        return response.status in (200, 201), response.status
 
     def term(self):
         return max(self.data_group(n)["term"] for n in self.nodes if n.running)
@@ -214,8 +214,8 @@ class EtcdNode:
         connection = http.client.HTTPConnection(self.host, 2379, timeout=timeout)
         try:
             connection.request("POST", path, json.dumps(body))
-            answer = connection.getresponse()
-            return answer.status, json.loads(answer.read() or b"{}")
+            response = connection.getresponse()
+            return response.status, json.loads(response.read() or b"{}")
         finally:
             connection.close()
 
@@ -327,7 +327,7 @@ def catch_up_once(system, mbit, victim_leads, delay):
     victim = leader if victim_leads else followers[1 + spare]
     last = system.last(leader)
     lagging.start()
-    wait_for(lambda: answers(system, lagging), 10, "the follower to answer")
+    wait_for(lambda: responds(system, lagging), 10, "the follower to respond")
     time.sleep(delay)
     missing = min(max(last - system.last(lagging), 0), MISSED_VALUES) * MISSED_VALUE_BYTES
     term = system.term()
@@ -341,7 +341,7 @@ def catch_up_once(system, mbit, victim_leads, delay):
     return missing, took, elections
 
 
-def answers(system, node):
+def responds(system, node):
     try:
         system.last(node)
         return True

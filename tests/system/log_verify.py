@@ -179,10 +179,10 @@ def a_flipped_byte_is_named(cluster):
 
 
 def a_differing_node_is_named():
-    """Nodes that answer as if one had other entries from an index on: no real cluster gets there."""
+    """Nodes that respond as if one had other entries from an index on: no real cluster gets there."""
     first, last, differs_from = 1000, 9000, 4321
 
-    def answer(node, _, path, __):
+    def respond(node, _, path, __):
         url = urllib.parse.urlparse(path)
         own_last = last + node.extra
         head = {"group": 1, "first": first, "last": own_last, "commit": own_last}
@@ -197,7 +197,7 @@ def a_differing_node_is_named():
         return {"/v1/status": {}, "/v1/cluster": {"members": [{"address": n.address} for n in nodes]},
                 "/v1/log/verify": {**head, "count": own_last - first + 1, "hash": hash_of(own_last), "ok": True}}[url.path]
 
-    nodes = [Fake(answer) for _ in range(3)]
+    nodes = [Fake(respond) for _ in range(3)]
     addresses = [n.address for n in nodes]
     for number, node in enumerate(nodes):
         node.is_wrong, node.extra, node.delay = number == 1, number, 0
@@ -208,7 +208,7 @@ def a_differing_node_is_named():
     assert [n["differs_from"] for n in result["nodes"]] == [None, differs_from, None], result
     assert not result["agree"] and (result["common_first"], result["common_last"]) == (first, last), result
     assert sum(len(n.asked) for n in nodes) < 100, "found by bisection"
-    for node in nodes:                    # a long log: no answer for most of the time there is
+    for node in nodes:                    # a long log: no response for most of the time there is
         node.delay = 2
     code, out, err = trilith("-e", ",".join(addresses), "--timeout", "3", "-o", "json", "log", "verify")
     assert code == 0 and json.loads(out)["last"] == last, (code, out, err)

@@ -30,7 +30,7 @@ TXN_CPU_MS_MAX = 7.168           # higher, because one log entry is not divided 
 
 
 class Connection:
-    """Sends one request again and again, and throws the answers away."""
+    """Sends one request again and again, and throws the responses away."""
 
     def __init__(self, port, request):
         self.socket = socket.create_connection(("127.0.0.1", port))
@@ -50,15 +50,15 @@ class Connection:
         except BlockingIOError:
             pass
 
-    def receive(self, room):
-        """The status of an answer that has arrived whole, or None."""
+    def receive(self, buffer):
+        """The status of a response that has arrived whole, or None."""
         try:
-            count = self.socket.recv_into(room)
+            count = self.socket.recv_into(buffer)
         except BlockingIOError:
             return None
         assert count > 0, "the connection was closed"
         if self.left is None:
-            self.head += bytes(room[:count])
+            self.head += bytes(buffer[:count])
             end = self.head.find(b"\r\n\r\n")
             if end < 0:
                 return None
@@ -75,7 +75,7 @@ class Connection:
 
 def drive(connections, seconds):
     """Returns the number of responses with each status. A busy machine gets a further minute for the first response."""
-    room = bytearray(MB)
+    buffer = bytearray(MB)
     statuses = {}
     with selectors.DefaultSelector() as selector:
         for c in connections:
@@ -86,7 +86,7 @@ def drive(connections, seconds):
                 c, before = key.data, key.events
                 if c.to_send:
                     c.send()
-                elif (status := c.receive(room)) is not None:
+                elif (status := c.receive(buffer)) is not None:
                     statuses[status] = statuses.get(status, 0) + 1
                     c.begin()
                 if c.events() != before:
@@ -159,10 +159,10 @@ def main():
     parser.add_argument("--connections", type=int, default=250, help="of the load txn")
     parser.add_argument("--only")
     args = parser.parse_args()
-    with Cluster(3, ["--client-memory", "1GiB"]) as cluster:  # the answers of txn are more than the default
+    with Cluster(3, ["--client-memory", "1GiB"]) as cluster:  # the responses of txn are more than the default
         for i in range(3):
-            answer = cluster.nodes[0].put(f"large{i}", b"v" * MB, {"Content-Type": "text/plain"})
-            assert answer.status == 201, answer
+            response = cluster.nodes[0].put(f"large{i}", b"v" * MB, {"Content-Type": "text/plain"})
+            assert response.status == 201, response
         for name, load in (("txn", txn), ("put", put), ("get", get), ("mixed", mixed)):
             if args.only in (None, name):
                 run(cluster, name, load, args)

@@ -98,27 +98,27 @@ def assert_waits(cluster, emptied):
 
 
 def change(cluster, method, path, body=None, timeout=60):
-    """Repeats the request until the answer is definite: the leader may change meanwhile."""
-    answer = []
+    """Repeats the request until the response is definite: the leader may change meanwhile."""
+    response = []
 
     def asked():
         for node in cluster.nodes:
             try:
-                answer[:] = [node.request(method, "/v1/cluster/members" + path, body=body, repeats=False)]
+                response[:] = [node.request(method, "/v1/cluster/members" + path, body=body, repeats=False)]
             except OSError:
                 continue
-            if answer[0].status not in (429, 503, 504):
+            if response[0].status not in (429, 503, 504):
                 return True
         return False
 
     wait_for(asked, timeout, f"{method} {path}")
-    return answer[0]
+    return response[0]
 
 
 def remove(cluster, node, killer):
     with killer.lock:
-        answer = change(cluster, "DELETE", "/" + node.address)
-        assert answer.status in (200, 202, 404), answer  # 404: by a request whose answer was lost
+        response = change(cluster, "DELETE", "/" + node.address)
+        assert response.status in (200, 202, 404), response  # 404: by a request whose response was lost
     rest = [n for n in cluster.nodes if n is not node]
     with killer.lock:
         cluster.drop(node)

@@ -28,16 +28,16 @@ def read_table():
 
 def write(node, request, *content_type_and_body):
     *content_type, body = content_type_and_body
-    answer = node.request(*request.split(), body=urllib.parse.unquote_to_bytes(body),
+    response = node.request(*request.split(), body=urllib.parse.unquote_to_bytes(body),
                           headers={"Content-Type": content_type[0]} if content_type else {})
-    assert answer.status in (200, 201, 204), (request, body, answer)
+    assert response.status in (200, 201, 204), (request, body, response)
 
 
-def check(answer, status, body="", content_type=None):
-    """Whether the answer is the one of the cell."""
+def check(response, status, body="", content_type=None):
+    """Whether the response is the one of the cell."""
     wanted = urllib.parse.unquote_to_bytes(body)
-    is_right = wanted in answer.body if body.startswith('"value":') else wanted == answer.body
-    return is_right and answer.status == status and content_type in (None, answer.headers["Content-Type"])
+    is_valid = wanted in response.body if body.startswith('"value":') else wanted == response.body
+    return is_valid and response.status == status and content_type in (None, response.headers["Content-Type"])
 
 
 def main():
@@ -49,10 +49,10 @@ def main():
             write(node, *written)
             assert len(cells) == len(heads), written
             for (_, (request,)), (status, spans) in zip(heads, cells):
-                answer = node.request(*request.split())
-                if not check(answer, status, *spans):
-                    wrong.append(f"{written}, {request}: the page has {status} {spans}, the node {answer.headers['Content-Type']} "
-                                 f"{answer}")
+                response = node.request(*request.split())
+                if not check(response, status, *spans):
+                    wrong.append(f"{written}, {request}: the page has {status} {spans}, the node {response.headers['Content-Type']} "
+                                 f"{response}")
     for text in wrong:
         print(text)
     print(f"one_key_space: {len(rows)} ways to write, {len(heads)} to read, {len(wrong)} cells are wrong")

@@ -115,8 +115,8 @@ class Group(Programs):
 
     def ask_store(self, call, **request):
         node = next(node for node in self.cluster.nodes if node.running)
-        answer = node.request("POST", f"/v3/{call}", json.dumps(request))
-        return {} if answer.status == 503 else expect(answer, 200).json()
+        response = node.request("POST", f"/v3/{call}", json.dumps(request))
+        return {} if response.status == 503 else expect(response, 200).json()
 
     def leader_row(self):
         rows = []

@@ -63,13 +63,13 @@ class LargeClient(Client):
         is_delete = self.random.random() < 0.15
         if is_delete:
             self.deletes[i].add(number)
-        answer = self.request("DELETE" if is_delete else "PUT", "/v1/kv/" + self.key(i),
+        response = self.request("DELETE" if is_delete else "PUT", "/v1/kv/" + self.key(i),
                               None if is_delete else large_body(number), {})
-        if answer.status in (200, 201) or (is_delete and answer.status == 404):
+        if response.status in (200, 201) or (is_delete and response.status == 404):
             self.acked[i] = number
             self.acknowledged()
-        elif answer.status is not None and answer.status not in (429, 503, 504):
-            self.wrong.append(f"{self.key(i)} number {number}: {answer}")
+        elif response.status is not None and response.status not in (429, 503, 504):
+            self.wrong.append(f"{self.key(i)} number {number}: {response}")
 
     def operate(self):
         self.change()
@@ -77,16 +77,16 @@ class LargeClient(Client):
 
     def check(self, node):
         for i in range(LARGE_KEYS):
-            answer = node.get(self.key(i))
-            if answer.status == 404:
-                is_right = self.acked[i] == 0 or max(self.deletes[i], default=0) >= self.acked[i]
+            response = node.get(self.key(i))
+            if response.status == 404:
+                is_valid = self.acked[i] == 0 or max(self.deletes[i], default=0) >= self.acked[i]
                 found = "absent"
             else:
-                text = answer.body.decode()
+                text = response.body.decode()
                 found = text.split(" ", 1)[0]
-                is_right = (self.acked[i] <= int(found) <= self.tried[i]
+                is_valid = (self.acked[i] <= int(found) <= self.tried[i]
                             and int(found) not in self.deletes[i] and text == large_body(int(found)))
-            if not is_right:
+            if not is_valid:
                 self.wrong.append(f"{self.key(i)}: {found}, acked {self.acked[i]}, tried {self.tried[i]}, "
                                   f"deletes {sorted(self.deletes[i])[-5:]}")
         return self.wrong
@@ -131,7 +131,7 @@ class Load(linear.Load):
     def wait_held(self):
         for client in self.clients + self.sharers:
             if not client.idle.wait(30):
-                raise AssertionError(f"client {client.number} has had no answer for 30 s")
+                raise AssertionError(f"client {client.number} has had no response for 30 s")
 
     def check_held(self):
         """When a quorum runs: what is there is what was acknowledged."""
@@ -184,7 +184,7 @@ def plan_of(life, cuts, kinds):
     def step(kind):
         return kind, [chooser.random() for _ in range(8)]
 
-    steps = [step("birth") for _ in range(chooser.choice((1, 2, 2, 3)))]
+    steps = [step("bootstrap") for _ in range(chooser.choice((1, 2, 2, 3)))]
     count = len(steps)
     while count < cuts:
         kind = chooser.choices(kinds, [KINDS[kind][0] for kind in kinds])[0]
@@ -196,7 +196,7 @@ def plan_of(life, cuts, kinds):
 class Life:
     def __init__(self, cluster, load):
         self.cluster, self.load = cluster, load
-        self.counts = dict.fromkeys((*KINDS, "birth"), 0)
+        self.counts = dict.fromkeys((*KINDS, "bootstrap"), 0)
         self.transfers_cut = self.nodes_cut = self.last = 0
         self.is_last_acked = False
 
@@ -217,12 +217,12 @@ class Life:
             return [leader, follower] if pick < 0.5 else rest[:2]
         return [leader] if pick < 0.5 else [follower]
 
-    def birth(self, at):
+    def bootstrap(self, at):
         """Any of them, at any moment of the first start."""
         nodes = self.cluster.nodes
         time.sleep(at[0] * 0.7)
         chosen = [n for n, a in zip(nodes, at[1:]) if a < 0.5] or nodes
-        self.cut("birth", chosen)
+        self.cut("bootstrap", chosen)
         time.sleep(at[5] * 0.1)
         self.cluster.start_all(chosen)
 
@@ -258,13 +258,13 @@ class Life:
         self.load.hold()
         self.load.wait_held()
         self.last += 1
-        answer = leader.put("last", str(self.last))
-        self.is_last_acked = answer.status in (200, 201)
+        response = leader.put("last", str(self.last))
+        self.is_last_acked = response.status in (200, 201)
 
     def check_last(self):
-        answer = self.cluster.leader(30).get("last")
-        if self.is_last_acked and answer.body != str(self.last).encode():
-            raise Loss(f"the last write before the cut, acknowledged: {self.last}, found {answer}")
+        response = self.cluster.leader(30).get("last")
+        if self.is_last_acked and response.body != str(self.last).encode():
+            raise Loss(f"the last write before the cut, acknowledged: {self.last}, found {response}")
 
     def snapshot(self, at):
         """Stops a follower until the log lacks entries that it needs; then cuts the power of a node while the
@@ -327,9 +327,9 @@ class Life:
 
     def run(self, plan):
         self.cluster.start_all(self.cluster.nodes)
-        births = [at for kind, at in plan if kind == "birth"]
-        for at in births:
-            self.birth(at)
+        bootstraps = [at for kind, at in plan if kind == "bootstrap"]
+        for at in bootstraps:
+            self.bootstrap(at)
         self.cluster.wait_started()
         with self.load:
             for kind, at in plan:
@@ -338,7 +338,7 @@ class Life:
                     self.snapshot(at)
                 elif kind == "member":
                     self.member(at)
-                elif kind != "birth":
+                elif kind != "bootstrap":
                     self.plain(kind, at)
             self.finish()
 
@@ -366,8 +366,8 @@ class Remover:
     def is_done(self):
         for node in self.cluster.nodes:
             try:
-                answer = node.request("DELETE", "/v1/cluster/members/" + self.gone.address, timeout=5)
-                if answer.status in (200, 404):
+                response = node.request("DELETE", "/v1/cluster/members/" + self.gone.address, timeout=5)
+                if response.status in (200, 404):
                     return True
             except (OSError, http.client.HTTPException):
                 pass
@@ -482,8 +482,8 @@ def in_cache_only(directory):
         third.kill()
         assert leader.put("before", "1").status == 201
         shim.set("lose", 1)
-        answers = []
-        writer = threading.Thread(target=lambda: answers.append(leader.put("key", "1")))
+        responses = []
+        writer = threading.Thread(target=lambda: responses.append(leader.put("key", "1")))
         writer.start()
         assert follower.wait(10) == -signal.SIGKILL, follower.process.returncode
         shim.set("lose", 0)
@@ -492,7 +492,7 @@ def in_cache_only(directory):
         writer.join()                            # with an entry that is in the follower's cache only
         commits = shim.get("commits") - before
         cluster.cut([leader, follower])
-        assert answers and answers[0].status == 201, answers
+        assert responses and responses[0].status == 201, responses
         cluster.nodes.remove(leader)             # its disk is lost
         cluster.removed.append(leader)
         cluster.start_all([follower, third])

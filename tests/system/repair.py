@@ -63,10 +63,10 @@ class Prober(Caller):
         self.rows, self.keys, self.wrong = rows, sorted(rows), []
         self.probes = (self.get, self.get_absent, self.scan, self.create)
 
-    def expect(self, method, path, is_right, body=None, headers=None):
+    def expect(self, method, path, is_valid, body=None, headers=None):
         response = self.request(method, path, body, headers or {})
         self.operations += 1
-        if response.status not in UNAVAILABLE and not is_right(response):
+        if response.status not in UNAVAILABLE and not is_valid(response):
             self.wrong.append(f"{method} {path}: {response}")
 
     def level(self):
@@ -85,7 +85,7 @@ class Prober(Caller):
         wanted = [(k, self.rows[k]) for k in keys[::step]]
         path = f"/v1/kv?start={keys[0]}&end={keys[-1]}0&consistency={self.level()}{'&reverse=true' * (step < 0)}"
 
-        def is_right(response):
+        def is_valid(response):
             """A page may end early when its time is up; `next` is then its last key."""
             page = response.json()
             found = [(i["key"], i["value"]) for i in page["items"]]
@@ -93,7 +93,7 @@ class Prober(Caller):
                 return found == wanted
             return found and found == wanted[:len(found)] and page["next"] == found[-1][0]
 
-        self.expect("GET", path, lambda r: r.status == 200 and is_right(r))
+        self.expect("GET", path, lambda r: r.status == 200 and is_valid(r))
 
     def create(self, key):
         self.expect("PUT", f"/v1/kv/{key}", lambda r: r.status == 412, "wrong", {"If-None-Match": "*"})

@@ -40,7 +40,7 @@ from lib.older_apis import DIALECTS, SUCCESS, Store, await_view, waits
 WRITES = 600
 SHARES = {2: (226, 374), 3: (151, 249)}     # of the keys, in each of so many shards
 PATH = "/key-value-store-shard"
-TIMEOUT = 70                                # a change that takes longer than a minute is answered before
+TIMEOUT = 70                                # a change that takes longer than a minute is served before
 VALUE_BYTES = 256
 CHANGES = 7                                 # that are measured; each takes only a few seconds
 
@@ -50,7 +50,7 @@ CHANGES = 7                                 # that are measured; each takes only
 def start_one_by_one(store):
     for node in store.nodes:
         node.start()
-        wait_for(lambda: node.ask("GET", f"{PATH}/node-shard-id")[0] is not None, 20, "an answer", node)
+        wait_for(lambda: node.ask("GET", f"{PATH}/node-shard-id")[0] is not None, 20, "a response", node)
     began = time.monotonic()
     store.wait_ready()
     at_most("six nodes with two shards: from the last start until all are ready", time.monotonic() - began, 5, " s")
@@ -90,7 +90,7 @@ class Shards:
                 (node.address, shard)
 
     def listed(self, value):
-        """A list of an answer, in either form."""
+        """A list of a response, in either form."""
         assert isinstance(value, str if self.dialect == "string" else list), value
         return value.split(",") if self.dialect == "string" else value
 
@@ -117,15 +117,15 @@ class Shards:
         assert set(counts) == set(self.ids) and all(least <= n <= most for n in counts.values()), counts
         for node in self.store.nodes:
             for shard in self.ids:
-                _, answer = node.ask("GET", f"{PATH}/shard-id-key-count/{shard}")
-                assert answer["shard-id-key-count"] == counts[shard], (node.address, shard, answer, counts)
+                _, response = node.ask("GET", f"{PATH}/shard-id-key-count/{shard}")
+                assert response["shard-id-key-count"] == counts[shard], (node.address, shard, response, counts)
 
 
 def change(node, path, body, status, message):
-    """Returns how long the answer took."""
+    """Returns how long the response took."""
     began = time.monotonic()
-    answer = node.ask("PUT", f"{PATH}/{path}", body, timeout=TIMEOUT)
-    assert answer == (status, {"message": message}), (node.address, path, body, answer)
+    response = node.ask("PUT", f"{PATH}/{path}", body, timeout=TIMEOUT)
+    assert response == (status, {"message": message}), (node.address, path, body, response)
     return time.monotonic() - began
 
 
@@ -186,8 +186,8 @@ def replace_dead(store, dialect):
     """Shards of four nodes and two: one of the two is dead."""
     smaller = min(Shards(store, dialect, 2).members.values(), key=len)
     leaving, dead, asked = smaller
-    status, answer = asked.ask("DELETE", "/key-value-store-view", {"socket-address": leaving.address}, timeout=TIMEOUT)
-    assert (status, answer) == (200, {"message": "Replica deleted successfully from the view"}), (status, answer)
+    status, response = asked.ask("DELETE", "/key-value-store-view", {"socket-address": leaving.address}, timeout=TIMEOUT)
+    assert (status, response) == (200, {"message": "Replica deleted successfully from the view"}), (status, response)
     assert leaving.wait() == 3
     store.drop(leaving)
     assert Shards(store, dialect, 2).sizes() == [2, 4]
@@ -222,12 +222,12 @@ def use_shards(network, dialect, variables):
 # ---- /kvs ----
 
 def update_view(asked, kind, node, partitions_count):
-    """Returns how long the answer took."""
+    """Returns how long the response took."""
     began = time.monotonic()
-    status, answer = asked.ask("PUT", "/kvs/view_update", ip_port=node.address, type=kind)
+    status, response = asked.ask("PUT", "/kvs/view_update", ip_port=node.address, type=kind)
     if kind == "add":
-        assert answer.pop("partition_id", None) == node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"], answer
-    assert (status, answer) == (200, {**SUCCESS, "number_of_partitions": partitions_count}), (node.address, answer)
+        assert response.pop("partition_id", None) == node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"], response
+    assert (status, response) == (200, {**SUCCESS, "number_of_partitions": partitions_count}), (node.address, response)
     return time.monotonic() - began
 
 
@@ -275,7 +275,7 @@ def add_and_remove(network):
         for i, key in enumerate(store.values):
             store.expect(store.nodes[i % 4], key)
     print(f"resharding: K=2: nodes added within {max(added):.1f} s and removed within {max(removed):.1f} s, "
-          f"{shards.KVS_KEYS} keys after each answer", flush=True)
+          f"{shards.KVS_KEYS} keys after each response", flush=True)
 
 
 def remove_dead(network):
@@ -294,7 +294,7 @@ def remove_dead(network):
 # ---- under load ----
 
 class Resharder(Caller):
-    """Asks, through whichever node answers, for three shards and for two in turn."""
+    """Asks, through whichever node responds, for three shards and for two in turn."""
 
     def __init__(self, cluster, seed):
         super().__init__(cluster, 0, seed)
@@ -309,10 +309,10 @@ class Resharder(Caller):
                 times.append(time.monotonic() - began)
 
     def is_done(self, count):
-        answer = self.request("PUT", f"{PATH}/reshard", json.dumps({"shard-count": count}), {})
-        if answer.status not in (None, 200, 503, 504):
-            self.wrong.append(f"reshard to {count}: {answer}")
-        return answer.status == 200
+        response = self.request("PUT", f"{PATH}/reshard", json.dumps({"shard-count": count}), {})
+        if response.status not in (None, 200, 503, 504):
+            self.wrong.append(f"reshard to {count}: {response}")
+        return response.status == 200
 
 
 def find_holders(cluster):
@@ -363,8 +363,8 @@ def wait_tidy(cluster):
 
 
 def settle(cluster, count):
-    answer = cluster.nodes[0].request("PUT", f"{PATH}/reshard", json.dumps({"shard-count": count}), timeout=TIMEOUT)
-    assert answer.status == 200, answer
+    response = cluster.nodes[0].request("PUT", f"{PATH}/reshard", json.dumps({"shard-count": count}), timeout=TIMEOUT)
+    assert response.status == 200, response
 
 
 def storm(seed, kills):

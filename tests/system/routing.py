@@ -82,12 +82,12 @@ class Proxy:
         class Handler(http.server.BaseHTTPRequestHandler):
             def serve(self):
                 body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
-                answer = node.request(self.command, self.path, body or None)
-                self.send_response(answer.status)
+                response = node.request(self.command, self.path, body or None)
+                self.send_response(response.status)
                 self.send_header("Trilith-Leader", leader.address)
-                body = answer.body
+                body = response.body
                 if self.path == "/v1/tablets":
-                    document = answer.json()
+                    document = response.json()
                     document["tablets"] = [{**tablet, "leader": leader.address} for tablet in document["tablets"]]
                     body = json.dumps(document).encode()
                 self.send_header("Content-Length", str(len(body)))

@@ -24,7 +24,7 @@ from lib.cluster import Cluster, Keys, trusting, wait_for
 from lib.etcd_api import Gateway, Grpc, expect_error
 from lib.load import Load
 from lib.secured import (MIB, SECRET_REFUSALS, TIMEOUT, Certificate, Session, add_token, ask, bearer, connect,
-                         denied, expect, expect_denial, handshakes, head, openssl, read, read_answer,
+                         denied, expect, expect_denial, handshakes, head, openssl, read, read_response,
                          read_to_end, replace, run, security_of, stop, token_names, wait_live, wait_logged, wait_metric)
 from lib.terminal import NodeTerminal
 
@@ -50,13 +50,13 @@ def requests_for(key):
 
 
 def check_access(session, is_allowed, *request):
-    answer = session.request(*request)
+    response = session.request(*request)
     if is_allowed:
-        assert 200 <= answer.status < 300, (request, answer)
+        assert 200 <= response.status < 300, (request, response)
     else:
-        assert answer.status == 403, (request, answer)
-        expect_denial(answer, 403, "forbidden")
-    return answer
+        assert response.status == 403, (request, response)
+        expect_denial(response, 403, "forbidden")
+    return response
 
 
 def check_keys(root, session):
@@ -180,8 +180,8 @@ def check_credentials(node, token):
         for lines in wrong:
             for target in targets:
                 session.sock.sendall(head("GET", "/v1/status", f"authorization:  bearer  {token} ") + head(*target, *lines))
-                expect(read_answer(session.stream), 200)
-                expect_denial(read_answer(session.stream), 401, "unauthenticated")
+                expect(read_response(session.stream), 200)
+                expect_denial(read_response(session.stream), 401, "unauthenticated")
         for path in ("/livez", "/readyz", "/ui/"):
             assert "Trilith-Node" not in expect(session.request("GET", path), 200).headers
     assert node.metrics()[denied("unauthenticated")] == before + len(wrong) * len(targets)
@@ -557,7 +557,7 @@ def check_single_bytes(cluster, node, authorization):
 def check_streams(cluster, node, authorization):
     with Session(node, cluster.tls) as session:
         session.sock.sendall(b"".join(head("POST", "/v1/kv/n?op=incr", authorization, "Content-Length: 0") for _ in range(200)))
-        assert [read_answer(session.stream).json()["value"] for _ in range(200)] == list(range(1, 201))
+        assert [read_response(session.stream).json()["value"] for _ in range(200)] == list(range(1, 201))
 
     value = os.urandom(MIB)
     for size in (16383, 16384, 16385, 65536, MIB):
@@ -565,9 +565,9 @@ def check_streams(cluster, node, authorization):
     with Session(node, cluster.tls) as session:
         session.sock.sendall(head("PUT", "/v1/kv/chunked", authorization + "  ", "Transfer-Encoding: chunked",
                                   "Expect: 100-continue"))
-        expect(read_answer(session.stream), 100)
+        expect(read_response(session.stream), 100)
         session.sock.sendall(b"%x\r\n%s\r\n0\r\n\r\n" % (MIB, value))
-        expect(read_answer(session.stream), 201)
+        expect(read_response(session.stream), 201)
 
     # The client's buffer is small and it reads late, so the server has to keep encrypted bytes.
     sock = socket.socket()
@@ -579,7 +579,7 @@ def check_streams(cluster, node, authorization):
         with sock.makefile("rb") as stream:
             for _ in range(2):
                 assert node.get("large").body == value
-                assert read_answer(stream).body == value
+                assert read_response(stream).body == value
             assert stream.read() == b""
 
     for lines, status in (([authorization], b"200"), ([], b"401")):
@@ -787,9 +787,9 @@ def client_certificates():
         rejected = (client("/CN=app", forged), client("/CN=app", None), client("/CN=app", days=-1),
                     client("/CN=app", usage="serverAuth"), client("/CN=app/CN=app"), client("/O=app"))
         for context in (cluster.tls, *rejected, client("/CN=App"), client("/CN=text"), client("/CN=root")):
-            answer = ask(node, {}, "GET", "/v1/status", tls=context)
-            expect_denial(answer, 401, "unauthenticated")
-            assert (b"certificate is not accepted" in answer.body) == (context in rejected), answer
+            response = ask(node, {}, "GET", "/v1/status", tls=context)
+            expect_denial(response, 401, "unauthenticated")
+            assert (b"certificate is not accepted" in response.body) == (context in rejected), response
             expect(ask(node, bearer(bearer_token), "GET", "/v1/tokens", tls=context), 200)
         wait_logged(node, "event=audit_certificate_refused .*name=root")
         lines = re.findall(r'event=audit_certificate_refused .*?client=127\.0\.0\.1:\d+ (.*)', node.log_text())
@@ -969,9 +969,9 @@ def open_node():
             expect(ask(node, {"Host": host}, "GET", "/v1/status"), 200)
         for host in ("evil.example", "evil.example.:80", "localhost.evil.example", "10.0.0.1.evil.example", "a.notlocal",
                      "x.db.example.com"):
-            answer = ask(node, {"Host": host}, "GET", "/v1/kv/a")
-            expect_denial(answer, 421, "unknown_host")
-            assert b"--alias" in answer.body
+            response = ask(node, {"Host": host}, "GET", "/v1/kv/a")
+            expect_denial(response, 421, "unknown_host")
+            assert b"--alias" in response.body
         assert node.metrics()[denied("unknown_host")] == 6
         for path in ("/livez", "/readyz", "/metrics"):
             expect(ask(node, {"Host": "evil.example"}, "GET", path), 200)

@@ -449,12 +449,12 @@ def test_company_algorithms(scratch):
 
 def test_outdated_connections(_):
     """Real nodes replace such connections too quickly to be seen."""
-    def answer(node, _, path, __):
+    def respond(node, _, path, __):
         member = {"address": node.address, "store_id": "1"}
         security = {"open": False, "secrets": ["a" * 32], "uses": "a" * 32, "outdated_connections": 2}
         return {"members": [member], "groups": []} if path == "/v1/cluster" else {**member, "security": security}
 
-    node = Fake(answer)
+    node = Fake(respond)
     expect(5, f"Secrets of {node.address}: uses aaaaaaaa, accepts aaaaaaaa, 2 outdated connections.", *at(node), "status")
     node.close()
 

@@ -20,7 +20,7 @@ from lib.cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_fo
 from lib.limits import at_most
 from lib.load import Load
 from lib.secured import (MIB, SECRET_REFUSALS, TIMEOUT, Certificate, Session, ask, connect, curve, denied,
-                         elections_of, expect, expect_denial, handshakes, head, read, read_answer, read_to_end, replace, run,
+                         elections_of, expect, expect_denial, handshakes, head, read, read_response, read_to_end, replace, run,
                          stop, wait_live, wait_logged, wait_metric)
 
 PEER_PORT_OFFSET = 10000
@@ -66,7 +66,7 @@ def reply_with_key(node, identity, key, data):
 # ---- strangers ----
 
 def check_hand_made(node, other):
-    """The node answers no frame without the secret. The last step shows that it would answer the same frame with it."""
+    """The node replies to no frame without the secret. The last step shows that it would reply to the same frame with it."""
     keys, frames, port = node.cluster.keys, example_frames(), node.port + PEER_PORT_OFFSET
     hello = frames["hello"]
     assert len(frames) > 5
@@ -357,7 +357,7 @@ def garbage():
         assert node.metrics()[BAD_RECORDS] == 2 * len(after)
         with Session(node, cluster.tls) as session:
             session.sock.sendall(b"\0garbage\r\n\r\n")
-            expect(read_answer(session.stream), 400)
+            expect(read_response(session.stream), 400)
         expect(node.get("cut"), 404)
         stop(node)
 
@@ -490,16 +490,16 @@ def large_bodies():
                     with Session(node, cluster.tls) as session:
                         session.sock.sendall(earlier + head("PUT", "/v1/kv/a", length, *lines))
                         if earlier:
-                            expect(read_answer(session.stream), 200)
-                        answer = read_answer(session.stream)
-                        if earlier and answer.status == 100:  # h2o reads a pipelined head before the node can judge it.
-                            answer = read_answer(session.stream)
-                        expect_denial(answer, 401, "unauthenticated")
+                            expect(read_response(session.stream), 200)
+                        response = read_response(session.stream)
+                        if earlier and response.status == 100:  # h2o reads a pipelined head before the node can judge it.
+                            response = read_response(session.stream)
+                        expect_denial(response, 401, "unauthenticated")
                         assert session.stream.read() == b""
                     count += 1
             with Session(node, None) as session:
                 session.sock.sendall(head("PUT", "/v1/kv/a", length, root))
-                expect_denial(read_answer(session.stream), 403, "tls_required")
+                expect_denial(read_response(session.stream), 403, "tls_required")
         assert node.metrics()[denied("unauthenticated")] == count
 
         # An admitted request does not vouch for the next one, and a small body does not cost the connection.
@@ -507,7 +507,7 @@ def large_bodies():
             expect_denial(session.request("PUT", "/v1/kv/a", bytes(16384)), 401, "unauthenticated")
             expect(session.request("PUT", "/v1/kv/a", bytes(MIB), cluster.headers), 201)
             session.sock.sendall(head("PUT", "/v1/kv/a", f"Content-Length: {MIB}") + bytes(1000))
-            expect_denial(read_answer(session.stream), 401, "unauthenticated")
+            expect_denial(read_response(session.stream), 401, "unauthenticated")
         stop(node)
 
 

@@ -45,8 +45,8 @@ def without_partition(store, partition):
         store.network.pull(node.i)
     for method, fields in (("GET", {}), ("PUT", {"value": "lost"})):
         began = time.monotonic()
-        status, answer = elsewhere.ask_once(method, "/kvs", key=key, **fields)
-        assert status in (503, 504), (method, status, answer)
+        status, response = elsewhere.ask_once(method, "/kvs", key=key, **fields)
+        assert status in (503, 504), (method, status, response)
         at_most(f"both nodes of a partition cut off: {method} elsewhere, until its error", time.monotonic() - began, 1,
                 " s")
     store.network.plug(away[0].i)
@@ -56,7 +56,7 @@ def without_partition(store, partition):
     at_most("one node of a partition connected again: until its keys are read", took, 5, " s")
     store.network.plug(away[1].i)
     store.wait_ready()
-    store.put(elsewhere, key, "again")  # whatever became of the one without an answer
+    store.put(elsewhere, key, "again")  # whatever became of the one without a response
     return took
 
 

@@ -22,7 +22,7 @@ SEED = 20240607
 
 
 def shell(cluster, lines, node=None, expect=0, **options):
-    """Carries the lines out through a pipe; returns the lines of the answers and the messages."""
+    """Carries the lines out through a pipe; returns the lines of the responses and the messages."""
     ended = run_trilith([node or cluster.nodes[0]], "shell", input="".join(f"{line}\n" for line in lines).encode(),
                         timeout=300, **options)
     messages = ended.stderr.decode()
@@ -130,10 +130,10 @@ def identity(literal):
 def test_values(cluster, seed, count):
     literals = Literals(seed)
     values = [literals.any() for _ in range(count)] + Literals.FLOATS + Literals.INTEGERS
-    answers, _ = shell(cluster, [line for i, value in enumerate(values)
+    responses, _ = shell(cluster, [line for i, value in enumerate(values)
                                  for line in (f"put 'value{i}' {value}", f"get 'value{i}'")])
-    assert len(answers) == 2 * len(values), len(answers)
-    for value, put, got in zip(values, answers[::2], answers[1::2]):
+    assert len(responses) == 2 * len(values), len(responses)
+    for value, put, got in zip(values, responses[::2], responses[1::2]):
         assert put == "success", (value, put)
         check_literal(got, value)
     print(f"{len(values)} values came back")
@@ -148,13 +148,13 @@ def test_keys(cluster, seed, count):
         if len(repr(ast.literal_eval(key)).encode(errors="replace")) < 400:
             keys.setdefault(identity(key), key)
     keys = list(keys.values())
-    answers, _ = shell(cluster, [f"put {key} {i}" for i, key in enumerate(keys)])
-    assert answers == ["success"] * len(keys)
-    answers, _ = shell(cluster, [f"get {key}" for key in keys], node=cluster.nodes[1])
-    assert answers == [str(i) for i in range(len(keys))], [
-        (key, answer) for i, (key, answer) in enumerate(zip(keys, answers)) if answer != str(i)]
-    answers, _ = shell(cluster, ["scan"])
-    missing = {identity(key) for key in keys} - {identity(answer) for answer in answers}
+    responses, _ = shell(cluster, [f"put {key} {i}" for i, key in enumerate(keys)])
+    assert responses == ["success"] * len(keys)
+    responses, _ = shell(cluster, [f"get {key}" for key in keys], node=cluster.nodes[1])
+    assert responses == [str(i) for i in range(len(keys))], [
+        (key, response) for i, (key, response) in enumerate(zip(keys, responses)) if response != str(i)]
+    responses, _ = shell(cluster, ["scan"])
+    missing = {identity(key) for key in keys} - {identity(response) for response in responses}
     assert not missing, missing
     print(f"{len(keys)} keys are different ones")
 
@@ -174,35 +174,35 @@ def test_v1(cluster):
     node.put("text", "plain")
     node.put("binary", b"\xff\x00")
     node.put("json", '{"a": [1.50, null, "\\ud83d\\ude00"]}', {"Content-Type": "application/json"})
-    answers, _ = shell(cluster, ["get 'number'", "get 'list'", "get 'text'", "get 'binary'", "get 'json'"])
-    assert answers == ["42", "['cat', 'dog', 'eel']", "'plain'", "b'\\xff\\x00'",
-                       "{'a': [1.5, None, '\U0001f600']}"], answers
+    responses, _ = shell(cluster, ["get 'number'", "get 'list'", "get 'text'", "get 'binary'", "get 'json'"])
+    assert responses == ["42", "['cat', 'dog', 'eel']", "'plain'", "b'\\xff\\x00'",
+                       "{'a': [1.5, None, '\U0001f600']}"], responses
 
 
-def test_answers(cluster):
-    answers, messages = shell(cluster, [
+def test_responses(cluster):
+    responses, messages = shell(cluster, [
         "put 'k' 1", "get 'absent'", "get 'k' 'k'", "put 'k'", "", "get [1, oops]", "incr 'k' 2", "append 'l' 1",
         "append 'l' 'b'", "get 'l'", "delete 'l'", "delete 'l'", "nonsense"], expect=2)
-    assert answers == ["success", "KEY_DOES_NOT_EXIST", "Invalid command.", "Invalid command.", "3", "success",
-                       "success", "[1, 'b']", "success", "KEY_DOES_NOT_EXIST", "Invalid command."], answers
+    assert responses == ["success", "KEY_DOES_NOT_EXIST", "Invalid command.", "Invalid command.", "3", "success",
+                       "success", "[1, 'b']", "success", "KEY_DOES_NOT_EXIST", "Invalid command."], responses
     assert "\n  get [1, oops]\n          ^\n" in messages, messages
     shell(cluster, ["get 'absent'", "get 'k'"], expect=3)
     large = "é" * (512 * 1024)
-    answers, _ = shell(cluster, [f"put 'large' '{large}'", "get 'large'"])
-    assert answers == ["success", f"'{large}'"]
-    answers, messages = shell(cluster, [f"put 'large' '{large}+'", f"put 'large' '{large * 3}'",
+    responses, _ = shell(cluster, [f"put 'large' '{large}'", "get 'large'"])
+    assert responses == ["success", f"'{large}'"]
+    responses, messages = shell(cluster, [f"put 'large' '{large}+'", f"put 'large' '{large * 3}'",
                                         f"put '{'k' * 481}' 1", "get 'k'"], expect=2)
-    assert answers == ["3"] and "value_too_large" in messages and messages.count("more than") == 2, messages
+    assert responses == ["3"] and "value_too_large" in messages and messages.count("more than") == 2, messages
     shell(cluster, ["get 'k'", "exit", "get 'absent'"])
 
 
 def test_bare_words(cluster):
-    answers, _ = shell(cluster, [
+    responses, _ = shell(cluster, [
         "put foo bar", "get 'foo'", "put bare/ip 10.0.0.1", "get bare/ip", "put bare/json {\"a\": [true, false, null]}",
         "get bare/json", "put true 1", "get True", "put bare/dash -V", "get bare/dash", "put -- bare/dashes --help",
         "get bare/dashes", "scan bare/ --limit 2 --reverse", "delete --prefix bare/"])
-    assert answers == ["success", "'bar'", "success", "'10.0.0.1'", "success", "{'a': [True, False, None]}", "success", "1",
-                       "success", "'-V'", "success", "'--help'", "'bare/json'", "'bare/ip'", "Deleted 4 keys."], answers
+    assert responses == ["success", "'bar'", "success", "'10.0.0.1'", "success", "{'a': [True, False, None]}", "success", "1",
+                       "success", "'-V'", "success", "'--help'", "'bare/json'", "'bare/ip'", "Deleted 4 keys."], responses
     for line in ("put foo --help", "put foo a b", "put foo 1 --type a/b", "get foo -e a:1", "status -e a:1", "get foo --output json",
                  "failLink", "shell", "demo", "import -", "txn", "exit now", "status -=", "scan --reverse=1", "inspect 'a\\0'"):
         assert shell(cluster, [line, "get foo"], expect=2)[0] == ["Invalid command.", "'bar'"], line
@@ -239,10 +239,10 @@ def test_every_verb(cluster):
         file.writelines(f"{line}\nget foo\n" for line in lines)
         file.seek(0)
         done = run_trilith(cluster.nodes[:1], "shell", stdin=file, text=True)
-    *answers, rest = done.stdout.split("'bar'\n")
-    assert (done.returncode, len(answers), rest) == (0, len(lines), ""), done
-    for (line, wanted), answer in zip(lines.items(), answers):
-        assert wanted in answer, (line, answer)
+    *responses, rest = done.stdout.split("'bar'\n")
+    assert (done.returncode, len(responses), rest) == (0, len(lines), ""), done
+    for (line, wanted), response in zip(lines.items(), responses):
+        assert wanted in response, (line, response)
     shell(cluster, [f"inspect {base}/absent", "get foo"], expect=3)
 
 
@@ -290,8 +290,8 @@ def test_failures(cluster, count, kills):
         while killer.error is None and (sent < count or killer.kills < kills):
             process.stdin.write(f"put 'put{sent}' {sent}\nappend 'tokens{sent % 7}' '{sent};'\n")
             process.stdin.flush()
-            answers = process.stdout.readline(), process.stdout.readline()
-            assert answers == ("success\n", "success\n"), (sent, answers, messages)
+            responses = process.stdout.readline(), process.stdout.readline()
+            assert responses == ("success\n", "success\n"), (sent, responses, messages)
             sent += 1
     process.stdin.close()
     assert process.wait(60) == 0
@@ -300,9 +300,9 @@ def test_failures(cluster, count, kills):
     process.stderr.close()
     if killer.error is not None:
         raise killer.error
-    answers, _ = shell(cluster, [f"get 'put{i}'" for i in range(sent)] + [f"get 'tokens{i}'" for i in range(7)])
-    assert answers[:sent] == [str(i) for i in range(sent)]
-    for i, tokens in enumerate(answers[sent:]):
+    responses, _ = shell(cluster, [f"get 'put{i}'" for i in range(sent)] + [f"get 'tokens{i}'" for i in range(7)])
+    assert responses[:sent] == [str(i) for i in range(sent)]
+    for i, tokens in enumerate(responses[sent:]):
         assert ast.literal_eval(tokens) == "".join(f"{k};" for k in range(i, sent, 7)), (i, tokens)
     assert any("from now on" in message for message in messages), messages
     print(f"{sent} puts and as many appends, each once, over the end of {killer.kills} leaders")
@@ -317,7 +317,7 @@ def test_terminal(cluster):
     words = "-e", cluster.nodes[0].address, "shell"
     terminal = Terminal(history, *words)
     terminal.expect("trilith> ")
-    # What is drawn depends on the terminal, what is answered does not.
+    # What is drawn depends on the terminal, what is served does not.
     terminal.complete("ge\t'termi\t\n", r"'seen'\r\n")
     terminal.expect("trilith> ")
     terminal.type("put [1, 'ß1'] 'straße'\n")  # whatever the locale
@@ -357,7 +357,7 @@ def test_terminal(cluster):
 
 
 def test_control_characters(cluster):
-    """A terminal would obey those of a stored key or value. Each answer ends its line there."""
+    """A terminal would obey those of a stored key or value. Each response ends its line there."""
     node = cluster.nodes[0]
     key, value = "odd\u009b2J", "a\x1b[31m\x7f\u009b2Jz"
     assert node.put(urllib.parse.quote(key), value.encode()).status == 201
@@ -387,7 +387,7 @@ def main():
     options = parser.parse_args()
     print(f"seed {options.seed}")
     with Cluster(3) as cluster:
-        test_answers(cluster)
+        test_responses(cluster)
         test_bare_words(cluster)
         test_options(cluster)
         test_every_verb(cluster)

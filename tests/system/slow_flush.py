@@ -48,7 +48,7 @@ class Memory(threading.Thread):
 
 
 class Filler(Caller):
-    """Puts large values over a few keys, whatever the answers, no faster than PERIOD_S allows."""
+    """Puts large values over a few keys, whatever the responses, no faster than PERIOD_S allows."""
 
     def run(self):
         value = os.urandom(VALUE_BYTES)
@@ -58,8 +58,8 @@ class Filler(Caller):
             next_at = max(next_at + PERIOD_S, time.monotonic() - 1)
             time.sleep(max(0, next_at - time.monotonic()))
             key = self.random.randrange(KEYS)
-            answer = self.request("PUT", f"/v1/kv/large/{key}", value, {})
-            self.done += answer.status in (200, 201)
+            response = self.request("PUT", f"/v1/kv/large/{key}", value, {})
+            self.done += response.status in (200, 201)
 
 
 def slow(role, seconds):

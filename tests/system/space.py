@@ -36,29 +36,29 @@ VALUE = os.urandom(MIB // 2)
 def fill(cluster, code, limit):
     """Writes new values until it is refused; returns how many there are."""
     for number in range(limit):
-        answer = cluster.nodes[number % len(cluster.nodes)].put(f"big{number}", VALUE)
-        if answer.status == 507:
-            error = answer.json()["error"]
+        response = cluster.nodes[number % len(cluster.nodes)].put(f"big{number}", VALUE)
+        if response.status == 507:
+            error = response.json()["error"]
             assert error["code"] == code, error
             assert error["outcome"] == "not_executed", error
             return number, error
-        assert answer.status in (200, 201), answer
+        assert response.status in (200, 201), response
     raise AssertionError(f"{limit} values were taken")
 
 
 def expect_refused(cluster, code):
     for node in cluster.nodes:
-        answer = node.put("new", VALUE)
-        assert answer.status == 507 and answer.json()["error"]["code"] == code, answer
+        response = node.put("new", VALUE)
+        assert response.status == 507 and response.json()["error"]["code"] == code, response
         assert node.get("big0").body == VALUE
         body = '{"then":[{"op":"delete","key":"absent"}]}'
-        answer = node.request("POST", "/v1/txn", body=body)
-        assert answer.status == 200, answer
+        response = node.request("POST", "/v1/txn", body=body)
+        assert response.status == 200, response
 
 
-def expect_no_room(node, code):
-    """Expects that the node reports that it has no room."""
-    wait_for(node.ready, 10, "a node without room to be ready", node)
+def expect_no_space(node, code):
+    """Expects that the node reports that it has no free space."""
+    wait_for(node.ready, 10, "a node without free space to be ready", node)
     assert b"no free space for new data" in node.request("GET", "/readyz").body
     verbose = node.request("GET", "/readyz?verbose").json()
     assert verbose["ready"] and verbose["space"] == code and "can_lose" in verbose, verbose
@@ -70,12 +70,12 @@ def await_writes(cluster):
     wait_for(lambda: all(n.put("again", "x").status in (200, 201) for n in cluster.nodes), 30, "writes to go on")
 
 
-def room_of(node):
+def space_of(node):
     return node.request("GET", "/v1/status").json()["disk"]["space"]
 
 
-def rooms_by(node):
-    """The room of each member as this node knows it."""
+def space_known_by(node):
+    """The free space of each member as this node knows it."""
     return {m["address"]: m["space"] for m in node.request("GET", "/v1/cluster").json()["members"]}
 
 
@@ -89,9 +89,9 @@ def map_limit():
         assert "--map-size" in error["message"], error
         assert count > 100, count
         wait_for(lambda: all(b"no free space" in n.request("GET", "/readyz").body for n in cluster.nodes), 15,
-                 "all to have no room")
+                 "all to have no free space")
         for node in cluster.nodes:
-            expect_no_room(node, "map_full")
+            expect_no_space(node, "map_full")
         expect_refused(cluster, "map_full")
         assert cluster.leader().metrics()["trilith_can_lose"] < 0
         text = status_text(cluster)
@@ -107,7 +107,7 @@ def map_limit():
         await_writes(cluster)
         cluster.wait_equal()
         assert all(n.running for n in cluster.nodes)
-    print(f"space: --map-size reached with {count} values: refused, read, deleted, started again, and room again")
+    print(f"space: --map-size reached with {count} values: refused, read, deleted, started again, and free space again")
 
 
 def leader_full(cluster, images):
@@ -121,27 +121,27 @@ def leader_full(cluster, images):
 
     def is_led_by_another():
         nonlocal refused, number
-        answer = other.put(f"small{number % 100}", "x", repeats=False)
-        refused += answer.status not in (200, 201)
+        response = other.put(f"small{number % 100}", "x", repeats=False)
+        refused += response.status not in (200, 201)
         number += 1
         return other.status()["leader"] not in (leader.address, None)
 
     wait_for(is_led_by_another, 30, "another leader")
     moved = time.monotonic() - began
-    wait_for(lambda: room_of(leader) == "disk_full", 10, "the former leader to notice")
-    expect_no_room(leader, "disk_full")
+    wait_for(lambda: space_of(leader) == "disk_full", 10, "the former leader to notice")
+    expect_no_space(leader, "disk_full")
     now = cluster.leader()
     wanted = {n.address: "disk_full" if n is leader else "ok" for n in cluster.nodes}
-    wait_for(lambda: rooms_by(now) == wanted, 10, "the leader to know of it")
+    wait_for(lambda: space_known_by(now) == wanted, 10, "the leader to know of it")
     assert now.request("GET", "/v1/cluster").json()["can_lose"] == 0
     body = f'{{"group":1,"address":"{leader.address}"}}'
     for node in (now, leader):
-        answer = node.request("POST", "/v1/cluster/leader", body=body)
-        assert answer.status == 409 and answer.json()["error"]["code"] == "no_space", answer
+        response = node.request("POST", "/v1/cluster/leader", body=body)
+        assert response.status == 409 and response.json()["error"]["code"] == "no_space", response
     text = status_text(cluster)
     assert f"{leader.address} has no free space for new data" in text, text
     image.release()
-    wait_for(lambda: now.request("GET", "/v1/cluster").json()["can_lose"] == 1, 10, "the cluster to report the room")
+    wait_for(lambda: now.request("GET", "/v1/cluster").json()["can_lose"] == 1, 10, "the cluster to report the free space")
     print(f"space: the leader's disk is nearly full: another one leads after {moved:.2f} s, {number} writes, "
           f"{refused} refused")
     at_most("the leader's disk is nearly full: until another leads", moved, 2, " s")
@@ -152,7 +152,7 @@ def all_full(cluster, images):
     for image in images:
         image.leave(100 * MIB)
     full = {n.address: "disk_full" for n in cluster.nodes}
-    wait_for(lambda: rooms_by(cluster.leader()) == full, 10, "the leader to know of all")
+    wait_for(lambda: space_known_by(cluster.leader()) == full, 10, "the leader to know of all")
     leader = cluster.leader()
     expect_refused(cluster, "disk_full")
     assert cluster.leader().metrics()["trilith_can_lose"] < 0
@@ -160,15 +160,15 @@ def all_full(cluster, images):
         assert cluster.nodes[number % 3].request("DELETE", f"/v1/kv/small{number}").status == 200
     moves = cluster.leader() is not leader
     for node in cluster.nodes:
-        expect_no_room(node, "disk_full")
+        expect_no_space(node, "disk_full")
     for image in images:
         image.release()
     began = time.monotonic()
     await_writes(cluster)
     took = time.monotonic() - began
-    print(f"space: all disks are nearly full: refused, read and deleted; writes go on {took:.2f} s after there is room")
-    at_most("all disks are nearly full: leadership moves to where there is no room either", moves, 0)
-    at_most("room again on all disks: until writes go on", took, 5, " s")
+    print(f"space: all disks are nearly full: refused, read and deleted; writes go on {took:.2f} s after there is free space")
+    at_most("all disks are nearly full: leadership moves to where there is no free space either", moves, 0)
+    at_most("free space again on all disks: until writes go on", took, 5, " s")
 
 
 def really_full(cluster, images):
@@ -250,7 +250,7 @@ def reuse():
         done = run_trilith(cluster.nodes, "defrag", text=True)
         assert done.returncode == 0, done
         wait_for(lambda: all(i.free() > b + 50 * MIB for i, b in zip(images, before)), 10, "the space to be returned")
-        wait_for(lambda: all(room_of(n) == "ok" for n in cluster.nodes), 10, "the nodes to notice the free space")
+        wait_for(lambda: all(space_of(n) == "ok" for n in cluster.nodes), 10, "the nodes to notice the free space")
         cluster.wait_equal()
         assert all(n.get(key).body == VALUE for n in cluster.nodes for key in ("big0", "big3", "new39"))
         print(f"space: {count} values fill the disks; after deletions writes are accepted again, and defrag raises the "

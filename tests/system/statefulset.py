@@ -88,8 +88,8 @@ class Kubelet(threading.Thread):
                 chmod {volume['secret']['defaultMode']:o} ..data/*; ln -s ..data/* ."""
             content = "".join(f"{key} {value}\n" for key, value in source["data"].items())
         else:
-            answer = self.plane.request("GET", f"{CORE}/persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}")
-            if answer.status == 404 or "deletionTimestamp" in (source := answer.json())["metadata"]:
+            response = self.plane.request("GET", f"{CORE}/persistentvolumeclaims/{volume['persistentVolumeClaim']['claimName']}")
+            if response.status == 404 or "deletionTimestamp" in (source := response.json())["metadata"]:
                 return None
             setup, content = "mkdir lost+found; chmod g+rwxs .", ""
         name = f"{self.network.name}-{source['metadata']['uid']}"
@@ -135,9 +135,9 @@ class Kubelet(threading.Thread):
         is_ready = succeeds("docker", "exec", name, "curl", "--fail", "--fail-early", "--noproxy", "*", "--max-time", "2", *urls)
         # With the uid, the change cannot reach a newer pod of the same name.
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
-        answer = self.plane.request("PATCH", f"{CORE}/pods/{pod['metadata']['name']}/status",
+        response = self.plane.request("PATCH", f"{CORE}/pods/{pod['metadata']['name']}/status",
                                     {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status})
-        assert answer.status in (200, 404, 409, 422), answer
+        assert response.status in (200, 404, 409, 422), response
 
 
 class Page:

@@ -82,14 +82,14 @@ class Tentative(Store):
 def write(node, key, value=None):
     """A write as clients of /key-value-store make it; None deletes. Returns the status and whether it is tentative."""
     method, body = ("DELETE", None) if value is None else ("PUT", json.dumps({"value": value}))
-    answer = node.request(method, f"/key-value-store/{key}", body=body)
-    return answer.status, answer.headers.get("Trilith-Durability") == "tentative"
+    response = node.request(method, f"/key-value-store/{key}", body=body)
+    return response.status, response.headers.get("Trilith-Durability") == "tentative"
 
 
 def read(node, key):
-    status, answer = node.ask("GET", f"/key-value-store/{key}")
-    assert status in (200, 404), (node.address, key, status, answer)
-    return answer.get("value")
+    status, response = node.ask("GET", f"/key-value-store/{key}")
+    assert status in (200, 404), (node.address, key, status, response)
+    return response.get("value")
 
 
 def left(node):
@@ -106,8 +106,8 @@ def expect(store, values):
     for node in store.nodes:
         for key, value in values.items():
             assert read(node, key) == value, (node.address, key, read(node, key), value)
-            answer = node.get(key)
-            assert (answer.json() if answer.status == 200 else None) == value, (node.address, key, answer)
+            response = node.get(key)
+            assert (response.json() if response.status == 200 else None) == value, (node.address, key, response)
 
 
 def dropped(node):
@@ -126,9 +126,9 @@ def two_of_three(network):
         began = time.monotonic()
         assert write(store.alone, "second", 2) == (201, True)
         known = time.monotonic() - began
-        answer = store.alone.request("GET", "/key-value-store/second")
-        assert (answer.status, answer.json()["value"]) == (200, 2), answer
-        assert int(answer.headers["Trilith-Age"]) <= 60, answer.headers
+        response = store.alone.request("GET", "/key-value-store/second")
+        assert (response.status, response.json()["value"]) == (200, 2), response
+        assert int(response.headers["Trilith-Age"]) <= 60, response.headers
         assert read(store.alone, "old") == 0
         assert store.alone.get("second").status == 503, "/v1 has no part in it"
         shown = run_trilith([store.alone], "-o", "table", "status", text=True).stdout
@@ -153,15 +153,15 @@ class Pair(Tentative):
 def one_of_two(network):
     with Pair(network, 2, "ip_port", {"K": "2"}) as store:
         first, other = store.alone, store.rest[0]
-        status, answer = other.ask("PUT", "/kvs", key="cat", value="before", causal_payload="")
-        assert status == 201, (status, answer)
+        status, response = other.ask("PUT", "/kvs", key="cat", value="before", causal_payload="")
+        assert status == 201, (status, response)
         time.sleep(0.5)
         store.cut()
-        payload, answers = answer["causal_payload"], []
+        payload, responses = response["causal_payload"], []
         # A node that led is a leader for a moment longer, and what it proposes then is not taken.
-        wait_for(lambda: answers.append(other.ask_once("PUT", "/kvs", key="cat", value="during", causal_payload=payload))
-                 or answers[-1] != UNAVAILABLE, 10, "a tentative write", other)
-        assert answers[-1][0] == 200, answers
+        wait_for(lambda: responses.append(other.ask_once("PUT", "/kvs", key="cat", value="during", causal_payload=payload))
+                 or responses[-1] != UNAVAILABLE, 10, "a tentative write", other)
+        assert responses[-1][0] == 200, responses
         store.heal()
         began = time.monotonic()
         wait_for(lambda: first.ask("GET", "/kvs", key="cat", causal_payload="")[1].get("value") == "during", 30,
@@ -204,7 +204,7 @@ def started_again(network):
         assert write(store.alone, "kept", 1) == (201, True)
         store.alone.kill()
         store.alone.start()
-        wait_for(lambda: store.alone.ask("GET", "/v1/status")[0] == 200, 20, "an answer", store.alone)
+        wait_for(lambda: store.alone.ask("GET", "/v1/status")[0] == 200, 20, "a response", store.alone)
         assert write(store.alone, "kept", 2)[0] == 503, "it cannot know how much it has missed"
         store.alone.kill()
         store.env = older_apis.STRICT             # what is left is sent without the option, too

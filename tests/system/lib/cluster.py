@@ -174,7 +174,7 @@ def trusting(*ca_files):
     return context
 
 
-class Answer:
+class Response:
     def __init__(self, status, headers, body):
         self.status, self.headers, self.body = status, headers, body
 
@@ -242,9 +242,9 @@ class Node:
         """Returns the response. A test that expects 503, or that forbids it, passes repeats=False."""
         end = time.monotonic() + self.patience * repeats
         while True:
-            answer = self.request_once(method, path, body, headers, timeout)
-            if answer.status != 503 or not answer.is_not_executed or time.monotonic() >= end:
-                return answer
+            response = self.request_once(method, path, body, headers, timeout)
+            if response.status != 503 or not response.is_not_executed or time.monotonic() >= end:
+                return response
             time.sleep(0.05)
 
     def connection(self, timeout):
@@ -257,7 +257,7 @@ class Node:
         try:
             connection.request(method, path, body=body, headers={**self.cluster.headers, **(headers or {})})
             r = connection.getresponse()
-            return Answer(r.status, r.headers, r.read())
+            return Response(r.status, r.headers, r.read())
         finally:
             connection.close()
 
@@ -318,21 +318,21 @@ class Node:
 
 
 class Fake:
-    """A node made of its answers, for what no real cluster does at will. answer(node, method, path, body)
-    returns what becomes JSON, a status with it, or None: the answer is lost."""
+    """A node made of its responses, for what no real cluster does at will. respond(node, method, path, body)
+    returns what becomes JSON, a status with it, or None: the response is lost."""
 
-    def __init__(self, answer):
+    def __init__(self, respond):
         node, self.asked = self, []
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def serve(self):
                 body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
                 node.asked.append((self.command, self.path, body))
-                answered = answer(node, self.command, self.path, body)
+                result = respond(node, self.command, self.path, body)
                 self.close_connection = True
-                if answered is None:
+                if result is None:
                     return
-                status, document = answered if isinstance(answered, tuple) else (200, answered)
+                status, document = result if isinstance(result, tuple) else (200, result)
                 self.send_response(status)
                 self.send_header("Trilith-Node", self.headers.get("Trilith-Intended-Node", node.address))
                 self.end_headers()
@@ -477,7 +477,7 @@ class Cluster:
             return all(s["leaders"] == [{"address": s["members"][0], "tablets": len(s["tablets"])}] for s in shards)
 
         def have_them():
-            time.sleep(0.2)     # the answers cost CPU time
+            time.sleep(0.2)     # the responses cost CPU time
             return all(map(has_them, self.nodes))
 
         wait_for(have_them, timeout, "the preferred leaders")

@@ -7,7 +7,7 @@ import re
 import threading
 import time
 
-from lib.cluster import Answer, free_ports, trusting
+from lib.cluster import Response, free_ports, trusting
 from lib.programs import Programs
 from lib.secured import TIMEOUT, Certificate, bearer, expect, openssl, replace
 
@@ -71,7 +71,7 @@ class ControlPlane(Programs):
         try:
             self.local.connection.request(method, path, document and json.dumps(document), {**bearer(TOKEN), "Content-Type": kind})
             response = self.local.connection.getresponse()
-            return Answer(response.status, response.headers, response.read())
+            return Response(response.status, response.headers, response.read())
         except BROKEN:
             self.local.connection.close()
             raise

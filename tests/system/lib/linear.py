@@ -35,7 +35,7 @@ class Operation:
     kind: str                   # get, put, delete
     key: str
     begun: float                # time.monotonic()
-    ended: float = NEVER        # never: no answer, or one that says nothing
+    ended: float = NEVER        # never: no response, or one that says nothing
     outcome: str = "unknown"    # done, unmet (412, or nothing to delete), refused (not executed), unknown
     value: str = None           # that a put writes, or a get found; None: nothing
     match: int = None           # a put's If-Match
@@ -52,7 +52,7 @@ class Operation:
 
     @property
     def looked(self):
-        """Whether the answer shows the key's state and the operation changed nothing."""
+        """Whether the response shows the key's state and the operation changed nothing."""
         return self.outcome == "unmet" or (self.kind == "get" and self.outcome == "done")
 
 
@@ -107,7 +107,7 @@ class Judge:
                 self.wrong.append(f"found at another revision than it was written: {o} {write}")
 
     def find_floors(self):
-        """The newest state that had been answered when each operation began."""
+        """The newest state that had been served when each operation began."""
         self.floors = {}
         ends = iter(sorted((o for o in self.operations if o.ended != NEVER), key=lambda o: o.ended))
         end, floor = next(ends, None), 0
@@ -181,30 +181,30 @@ class History:
         with self.lock:
             self.operations.append(operation)
 
-    def finish(self, operation, answer):
-        """Sets the outcome of the operation from its answer."""
+    def finish(self, operation, response):
+        """Sets the outcome of the operation from its response."""
         ended = time.monotonic()
-        if answer is NOT_SENT:
+        if response is NOT_SENT:
             operation.outcome = "refused"
-        elif answer.status in (200, 201, 404, 412):
+        elif response.status in (200, 201, 404, 412):
             operation.ended = ended
-            operation.state = int(answer.headers["Trilith-Revision"])
-            tag = answer.headers.get("ETag") if operation.kind != "delete" else None
+            operation.state = int(response.headers["Trilith-Revision"])
+            tag = response.headers.get("ETag") if operation.kind != "delete" else None
             operation.revision = int(tag.strip('"')) if tag else 0
             operation.outcome = "done"
-            if answer.status == 200 and operation.kind == "get":
-                operation.value = answer.body.decode()
-            elif answer.status == 200 and operation.kind == "delete":
-                operation.revision = answer.json()["revision"]
-            elif operation.kind != "get" and answer.status in (404, 412):
+            if response.status == 200 and operation.kind == "get":
+                operation.value = response.body.decode()
+            elif response.status == 200 and operation.kind == "delete":
+                operation.revision = response.json()["revision"]
+            elif operation.kind != "get" and response.status in (404, 412):
                 operation.outcome = "unmet"
-        elif answer.status is not None:
-            operation.outcome = outcome_of(answer)
+        elif response.status is not None:
+            operation.outcome = outcome_of(response)
 
 
-def outcome_of(answer):
+def outcome_of(response):
     try:
-        return "refused" if answer.json()["error"]["outcome"] == "not_executed" else "unknown"
+        return "refused" if response.json()["error"]["outcome"] == "not_executed" else "unknown"
     except (ValueError, KeyError, TypeError):
         return "unknown"
 
@@ -233,7 +233,7 @@ class Sharer(Caller):
         while not self.stop_now.wait(self.pause):
             self.operations += 1
             if self.random.random() < 0.3:
-                self.hang_up()      # continues at another node, which must know all that this one has answered
+                self.hang_up()      # continues at another node, which must know all that this one has served
             key = self.random.choice(KEYS)
             kind = self.random.choices(("get", "put", "swap", "delete"), (40, 25, 25, 10))[0]
             if kind != "swap":
@@ -269,7 +269,7 @@ class Load(load.Load):
         super().check(node)
         for node in self.cluster.nodes:
             for key in KEYS:
-                wait_for(lambda: self.is_read(node, key), 20, f"{node.address} to answer")
+                wait_for(lambda: self.is_read(node, key), 20, f"{node.address} to respond")
         wrong = self.judge()
         assert not wrong, "\n".join(wrong[:20])
 

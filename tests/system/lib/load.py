@@ -10,11 +10,11 @@ import random
 import threading
 import time
 
-from lib.cluster import Answer
+from lib.cluster import Response
 
 REGISTERS = 5
-NO_ANSWER = Answer(None, {}, b"")
-NOT_SENT = Answer(None, {}, b"")
+NO_RESPONSE = Response(None, {}, b"")
+NOT_SENT = Response(None, {}, b"")
 
 
 class Caller(threading.Thread):
@@ -29,7 +29,7 @@ class Caller(threading.Thread):
         self.connection = None
 
     def request(self, method, path, body, headers):
-        """The answer, NO_ANSWER, or NOT_SENT when nothing has left this machine."""
+        """The response, NO_RESPONSE, or NOT_SENT when nothing has left this machine."""
         try:
             if self.connection is None:
                 node = self.random.choice(list(self.cluster.nodes))
@@ -41,13 +41,13 @@ class Caller(threading.Thread):
         try:
             self.connection.request(method, path, body=body, headers={**self.cluster.headers, **headers})
             r = self.connection.getresponse()
-            answer = Answer(r.status, r.headers, r.read())
+            response = Response(r.status, r.headers, r.read())
             if r.status >= 500 or r.status == 429:
                 self.fail()
-            return answer
+            return response
         except (OSError, http.client.HTTPException):
             self.fail()
-            return NO_ANSWER
+            return NO_RESPONSE
 
     def fail(self):
         self.hang_up()
@@ -79,37 +79,37 @@ class Client(Caller):
     def put(self):
         i = self.random.randrange(REGISTERS)
         number = self.tried[i] = self.tried[i] + 1
-        answer = self.request("PUT", f"/v1/kv/register/{self.number}/{i}", str(number), {})
-        if answer.status in (200, 201):
+        response = self.request("PUT", f"/v1/kv/register/{self.number}/{i}", str(number), {})
+        if response.status in (200, 201):
             self.acked[i] = number
             self.acknowledged()
-        elif answer.status is not None and answer.status not in (429, 503, 504):
-            self.wrong.append(f"PUT register/{self.number}/{i}: {answer}")
+        elif response.status is not None and response.status not in (429, 503, 504):
+            self.wrong.append(f"PUT register/{self.number}/{i}: {response}")
 
     def append(self):
         token = f"<{self.number}.{len(self.tokens_tried)}>"
         self.tokens_tried.append(token)
         headers = {"Idempotency-Key": f"append-{self.number}-{len(self.tokens_tried)}"}
         while not self.stop_now.is_set():
-            answer = self.request("POST", f"/v1/kv/list/{self.number}?op=append", token, headers)
-            if answer.status in (200, 201):
+            response = self.request("POST", f"/v1/kv/list/{self.number}?op=append", token, headers)
+            if response.status in (200, 201):
                 self.tokens_acked.append(token)
                 self.acknowledged()
                 return
-            if answer.status is not None and answer.status not in (429, 503, 504):
-                self.wrong.append(f"append list/{self.number}: {answer}")
+            if response.status is not None and response.status not in (429, 503, 504):
+                self.wrong.append(f"append list/{self.number}: {response}")
                 return
 
     def get(self):
         """Reads a key that only this client writes: a linearizable read returns at least the last acknowledged value."""
         i = self.random.randrange(REGISTERS)
         least = self.acked[i]
-        answer = self.request("GET", f"/v1/kv/register/{self.number}/{i}", None, {})
-        if answer.status == 200:
-            if not least <= int(answer.body) <= self.tried[i]:
-                self.wrong.append(f"register/{self.number}/{i}: read {answer.body!r}, acked {least}, "
+        response = self.request("GET", f"/v1/kv/register/{self.number}/{i}", None, {})
+        if response.status == 200:
+            if not least <= int(response.body) <= self.tried[i]:
+                self.wrong.append(f"register/{self.number}/{i}: read {response.body!r}, acked {least}, "
                                   f"tried {self.tried[i]}")
-        elif answer.status == 404 and least > 0:
+        elif response.status == 404 and least > 0:
             self.wrong.append(f"register/{self.number}/{i}: absent, acked {least}")
 
     def run(self):
@@ -130,13 +130,13 @@ class Client(Caller):
     def check(self, node):
         """Compares the present values, read linearizably, with the acknowledged writes."""
         for i in range(REGISTERS):
-            answer = node.get(f"register/{self.number}/{i}")
-            value = int(answer.body) if answer.status == 200 else 0
+            response = node.get(f"register/{self.number}/{i}")
+            value = int(response.body) if response.status == 200 else 0
             if not self.acked[i] <= value <= self.tried[i]:
                 self.wrong.append(f"register/{self.number}/{i} at the end: {value}, acked "
                                   f"{self.acked[i]}, tried {self.tried[i]}")
-        answer = node.get(f"list/{self.number}")
-        text = answer.body.decode() if answer.status == 200 else ""
+        response = node.get(f"list/{self.number}")
+        text = response.body.decode() if response.status == 200 else ""
         for token in self.tokens_tried:
             count = text.count(token)
             if count > 1 or (token in self.tokens_acked and count != 1):
@@ -162,13 +162,13 @@ class Load:
         self.stop()
 
     def pause(self):
-        """Returns when every client has its answer and waits."""
+        """Returns when every client has its response and waits."""
         for client in self.clients:
             client.idle.clear()
             client.may_go.clear()
         for client in self.clients:
             if not client.idle.wait(30):
-                raise AssertionError("a client has had no answer for 30 s")
+                raise AssertionError("a client has had no response for 30 s")
 
     def resume(self):
         for client in self.clients:

@@ -40,28 +40,28 @@ class KvsMember(Node):
         return self
 
     def ask_once(self, method, path, headers=None, **fields):
-        """The status and the document of the answer. GET and DELETE have their fields in the URL, PUT in the body."""
+        """The status and the document of the response. GET and DELETE have their fields in the URL, PUT in the body."""
         form = urlencode(fields)
-        answer = (self.request(method, path, body=form, headers=headers, timeout=90, repeats=False) if method == "PUT"
+        response = (self.request(method, path, body=form, headers=headers, timeout=90, repeats=False) if method == "PUT"
                   else self.request(method, f"{path}?{form}", headers=headers, timeout=90, repeats=False))
-        return answer.status, answer.json()
+        return response.status, response.json()
 
     def ask(self, method, path, **fields):
         """Asks again while there is no leader, as may happen on a busy machine; a write has its effect once."""
         headers = {} if IS_STRICT else {"Idempotency-Key": uuid.uuid4().hex}
         for _ in range(ATTEMPTS_MAX):
-            answer = self.ask_once(method, path, headers, **fields)
-            if answer != UNAVAILABLE:
+            response = self.ask_once(method, path, headers, **fields)
+            if response != UNAVAILABLE:
                 break
-        return answer
+        return response
 
 
 def waits(node):
     try:
-        answer = node.request("GET", "/readyz")
+        response = node.request("GET", "/readyz")
     except OSError:
         return False
-    return answer.status == 503 and b"waiting to be added" in answer.body
+    return response.status == 503 and b"waiting to be added" in response.body
 
 
 class Store(Cluster):
@@ -99,12 +99,12 @@ class Member(Node):
         return self
 
     def ask(self, method, path, body=None, timeout=10):
-        """The status and the document of the answer; nothing from a node that does not answer."""
+        """The status and the document of the response; nothing from a node that does not respond."""
         try:
-            answer = self.request(method, path, body=None if body is None else json.dumps(body), timeout=timeout)
+            response = self.request(method, path, body=None if body is None else json.dumps(body), timeout=timeout)
         except (OSError, http.client.HTTPException):
             return None, {}
-        return answer.status, answer.json()
+        return response.status, response.json()
 
     def view(self):
         return self.ask("GET", "/key-value-store-view")[1].get("view")

@@ -12,7 +12,7 @@ import subprocess
 import tempfile
 import time
 
-from lib.cluster import Answer, wait_for
+from lib.cluster import Response, wait_for
 
 TIMEOUT = 60                            # Seconds after which a missing response counts as a hang.
 PATIENCE = 30                           # Seconds for which a request is repeated during an election.
@@ -59,12 +59,12 @@ def head(method, path, *lines):
     return "\r\n".join((f"{method} {path} HTTP/1.1", *host, *lines, "", "")).encode()
 
 
-def read_answer(stream):
+def read_response(stream):
     """Reads one response, which may be an interim one, from the file of a socket."""
     line = stream.readline()
     assert line.startswith(b"HTTP/1."), line
     headers = http.client.parse_headers(stream)
-    return Answer(int(line.split()[1]), headers, stream.read(int(headers.get("Content-Length", 0))))
+    return Response(int(line.split()[1]), headers, stream.read(int(headers.get("Content-Length", 0))))
 
 
 def read_to_end(sock):
@@ -99,10 +99,10 @@ class Session:
         end = time.monotonic() + PATIENCE
         while True:
             self.sock.sendall(head(method, path, *lines, f"Content-Length: {len(body)}") + body)
-            answer = read_answer(self.stream)
-            is_early = answer.status == 503 and b'"outcome":"not_executed"' in answer.body and b"starting" not in answer.body
+            response = read_response(self.stream)
+            is_early = response.status == 503 and b'"outcome":"not_executed"' in response.body and b"starting" not in response.body
             if not is_early or time.monotonic() > end:
-                return answer
+                return response
             time.sleep(0.05)
 
 
@@ -112,16 +112,16 @@ def ask(node, headers, method, path, body=b"", tls=True):
         return session.request(method, path, body)
 
 
-def expect(answer, status, code=None):
-    assert answer.status == status and (code is None or f'"{code}"'.encode() in answer.body), (answer, status, code)
-    return answer
+def expect(response, status, code=None):
+    assert response.status == status and (code is None or f'"{code}"'.encode() in response.body), (response, status, code)
+    return response
 
 
-def expect_denial(answer, status, code):
+def expect_denial(response, status, code):
     """A caller who is refused learns nothing about the cluster."""
-    assert expect(answer, status).json()["error"]["code"] == code, answer
-    assert not [name for name in answer.headers if name.lower().startswith("trilith-")], answer.headers.items()
-    assert answer.headers.get("WWW-Authenticate") == ("Bearer" if status == 401 else None), answer.headers.items()
+    assert expect(response, status).json()["error"]["code"] == code, response
+    assert not [name for name in response.headers if name.lower().startswith("trilith-")], response.headers.items()
+    assert response.headers.get("WWW-Authenticate") == ("Bearer" if status == 401 else None), response.headers.items()
 
 
 def add_token(node, name, **fields):

@@ -37,24 +37,24 @@ class Partitions(Store):
         return self
 
     def find_members(self, partition):
-        status, answer = self.nodes[0].ask("GET", "/kvs/get_partition_members", partition_id=partition)
-        assert status == 200, answer
-        members = [n for n in self.nodes if n.address in answer["partition_members"]]
-        assert len(members) == len(answer["partition_members"]) == self.replicas, answer
+        status, response = self.nodes[0].ask("GET", "/kvs/get_partition_members", partition_id=partition)
+        assert status == 200, response
+        members = [n for n in self.nodes if n.address in response["partition_members"]]
+        assert len(members) == len(response["partition_members"]) == self.replicas, response
         for node in members:
             assert node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"] == partition, (node.address, partition)
         return members
 
     def put(self, node, key, value):
         """Returns the key's partition."""
-        status, answer = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=self.payload)
-        assert (status, answer.get("replaced")) == ((200, 1) if key in self.values else (201, 0)), (key, status, answer)
-        self.payload, self.values[key] = answer["causal_payload"], value
-        return answer["partition_id"]
+        status, response = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=self.payload)
+        assert (status, response.get("replaced")) == ((200, 1) if key in self.values else (201, 0)), (key, status, response)
+        self.payload, self.values[key] = response["causal_payload"], value
+        return response["partition_id"]
 
     def expect(self, node, key):
-        status, answer = node.ask("GET", "/kvs", key=key, causal_payload=self.payload)
-        assert (status, answer.get("value")) == (200, self.values[key]), (node.address, key, status, answer)
+        status, response = node.ask("GET", "/kvs", key=key, causal_payload=self.payload)
+        assert (status, response.get("value")) == (200, self.values[key]), (node.address, key, status, response)
 
 
 class Load(linear.Load):
@@ -85,14 +85,14 @@ class Scanner(Caller):
     def scan(self, direction):
         found, after = [], ""
         while after is not None:
-            answer = self.request("GET", f"/v1/kv?keys_only&limit=50{direction}{after}", None, {})
-            if answer.status == 200:
-                page = answer.json()
+            response = self.request("GET", f"/v1/kv?keys_only&limit=50{direction}{after}", None, {})
+            if response.status == 200:
+                page = response.json()
                 found += [item["key"] for item in page["items"]]
                 after = page["next"] and f"&after={quote(page['next'])}"
                 self.hang_up()
-            elif answer.status not in (None, 503):
-                self.wrong.append(f"a page: {answer}")
+            elif response.status not in (None, 503):
+                self.wrong.append(f"a page: {response}")
         return found
 
 

@@ -37,11 +37,11 @@ class Terminal:
         self.shown = self.shown[found.end():]
         return found.group()
 
-    def complete(self, line, answer):
+    def complete(self, line, response):
         """Keys to complete a word with have to come in a moment, which a busy machine may not have: again, then."""
         for _ in range(20):
             self.type(line)
-            if re.fullmatch(answer, self.expect(answer + "|not closed|KEY_DOES_NOT_EXIST")):
+            if re.fullmatch(response, self.expect(response + "|not closed|KEY_DOES_NOT_EXIST")):
                 return
             self.expect("trilith> ")
         raise AssertionError(f"{line!r} was not completed")

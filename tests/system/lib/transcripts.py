@@ -28,7 +28,7 @@ VARYING = (
 
 
 def parse(text):
-    """The page as a list: lines of text, and [command, answer lines]."""
+    """The page as a list: lines of text, and [command, response lines]."""
     parts, command = [], None
     for line in text.splitlines():
         if line.startswith(INDENT + "$ "):
@@ -48,16 +48,16 @@ def run(command):
     process = subprocess.Popen(["bash", "-c", command], env={**os.environ, "TRILITH_BUILD": BUILD},
                                stdin=subprocess.DEVNULL, stdout=inside, stderr=inside)
     os.close(inside)
-    answer = b""
+    response = b""
     try:
         while part := os.read(terminal, 4096):
-            answer += part
+            response += part
     except OSError:                             # the last process has closed it
         pass
     os.close(terminal)
     process.wait()
     # Each terminal on the way puts a \r before a line's end. Any other one begins the line anew, as a progress bar does.
-    lines = CODES.sub("", answer.decode()).removesuffix("\n").split("\n") if answer else []
+    lines = CODES.sub("", response.decode()).removesuffix("\n").split("\n") if response else []
     return [line.rstrip("\r").rsplit("\r", 1)[-1].rstrip() for line in lines]
 
 
