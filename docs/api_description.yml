@@ -1591,6 +1591,7 @@ paths:
       description: |
         A key is in tablet 1 + floor(h * 24 / 2^64), where h is the low 64 bits of XXH3-128 of the key, or of
         its tag. The tag is the text between the first { and the next }, if that text is not empty.
+        The hash will never change, but a later release may assign hashes to tablets differently.
         docs/api.md has test vectors. Any node accepts any key, so a stale map only costs a hop.
       responses:
         '200':
