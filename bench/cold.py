@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Tables that are larger than memory: three nodes in cgroups, rows of 1,000 bytes, uniform keys, 64 connections. Needs root.
+"""Measures the performance of tables that are larger than memory. Needs root.
+
+Three nodes run in cgroups. Rows have 1,000 bytes, and 64 connections request uniformly distributed keys.
 
 Each part begins with a restart of all nodes, and with none of their files in the page cache.
   disk          fio: random reads of 4 KiB from the tables' files, with 16 in flight and with 1
@@ -7,7 +9,8 @@ Each part begins with a restart of all nodes, and with none of their files in th
   scan, backup  the time for all rows
   mixed         gets, puts and scans together; fails if there is an election. Runs only if --only names it.
 
-Run it from the build directory, or with builddir set. Without --data, the data is below TRILITH_TEST_DIR (the build directory).
+Run it from the build directory, or with builddir set. Without --data, the data is below TRILITH_TEST_DIR (the build
+directory).
 """
 
 import argparse
@@ -45,7 +48,8 @@ class ColdCluster(Cluster):
         super().__init__(3, [*shards, "--scrub-interval", "0s", "--skip-start-check"], start=False)
 
     def make_nodes(self, count):
-        """A data directory belongs to its address, so kept data determines the ports."""
+        """Creates the nodes. If data of an earlier run exists, they reuse its ports, because a data directory is tied
+        to its address."""
         arguments = self.arguments
         self.data = os.path.join(os.path.abspath(arguments.data or self.dir), f"rows-{arguments.rows}-shards-{arguments.shards}")
         self.marker = os.path.join(self.data, "filled")
@@ -85,7 +89,7 @@ class ColdCluster(Cluster):
                                          if name.startswith(metric + "{")}) for node in nodes), collections.Counter())
 
     def restart(self):
-        """Returns when every group has its first leader."""
+        """Restarts all nodes with a cold page cache, and waits until every Raft group has a leader."""
         def has_leaders():
             with contextlib.suppress(OSError):
                 groups = [node.request("GET", "/v1/status").json()["groups"] for node in self.nodes]
@@ -136,7 +140,8 @@ def repeat(cluster, paths, pause, is_running):
 
 
 def load(cluster, modes, seconds, with_scans=False):
-    """`modes` has the number of connections for each mode. Returns the figures as text."""
+    """Runs trilith-bench and returns the results as text. `modes` maps each mode, such as "get", to a number of
+    connections."""
     def is_running():
         return any(process.poll() is None for process in processes)
 
@@ -172,7 +177,8 @@ def load(cluster, modes, seconds, with_scans=False):
 
 
 def disk(cluster):
-    """The files are named relative to their parent, because fio's list of names has a limited length."""
+    """Measures random reads of the table files with fio. The paths are relative, because fio limits the length of its
+    list of files."""
     parent = os.path.dirname(cluster.nodes[0].dir)
     files = [os.path.relpath(path, parent) for node in cluster.nodes for path in table_files(node) if "/kv.0." not in path]
     rates = []
@@ -186,7 +192,7 @@ def disk(cluster):
 
 
 def scan(cluster):
-    """Parses only the end of each page, so that this client does not limit the rate."""
+    """Scans all rows. Only the end of each response is parsed, so that this client does not limit the rate."""
     rows, after = 0, ""
     while after is not None:
         response = cluster.nodes[0].request("GET", f"/v1/kv?limit=1000{after and '&after=' + after}", timeout=60)
@@ -197,7 +203,8 @@ def scan(cluster):
 
 
 def measure(cluster, part):
-    """Prints the figures of a part, and returns the number of elections that no transfer of leadership has caused."""
+    """Runs one part of the benchmark, prints its results, and returns the number of elections that no transfer of
+    leadership has caused."""
     seconds = cluster.arguments.seconds
     cluster.restart()
     if part != "mixed":

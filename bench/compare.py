@@ -1,22 +1,23 @@
 #!/usr/bin/env python3
-"""Stores side by side on this machine: one load generator, the same keys and values, in turns; medians and ratios.
+"""Runs the same load against several databases on this machine in turn, and prints medians and ratios.
 
 compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [--sliced] [SIDE ...]
 
-A side is KIND[@PATH][,OPTION...]; the options are those of its program. Ratios are to the first side.
-  trilith[@BUILD]   three nodes, puts in sessions; BUILD is the build directory of another version (this one)
+A side is a database to measure, written KIND[@PATH][,OPTION...]. The options are passed to its server. Ratios are to
+the first side.
+  trilith[@BUILD]   three nodes, puts in sessions; BUILD is the build directory of another version (default: this build)
   keyed[@BUILD]     the same, with a new Idempotency-Key for each put instead of sessions
   keyless[@BUILD]   the same, without Idempotency-Key
   single[@BUILD]    one node: HTTP and log without replication
   secured[@BUILD]   three nodes with a secret: TLS on both ports, and a stored token
-  grpc[@BUILD]      three nodes, asked like etcd: by the same gRPC client
-  etcd[@PROGRAM]    three nodes, asked by gRPC
+  grpc[@BUILD]      three nodes, accessed with the same gRPC client as etcd
+  etcd[@PROGRAM]    three nodes, accessed through gRPC
   redis[@PROGRAM]   one server that flushes each write before it responds (appendfsync always)
 Without sides: trilith, single, grpc, and etcd and redis if they are installed.
 
-A load is put or get and a number of connections to the leader: put64, get64, put1. All servers run all the time, and one
-is asked at a time. Reads are linearizable. "CPU" is the processor time of all processes of a
-side for one request, in us: it depends less on the rest of the machine than the rate does.
+A load is put or get and a number of connections to the leader: put64, get64, put1. All servers run all the time, and
+one side is under load at a time. Reads are linearizable. "CPU" is the processor time of all processes of a side for one
+request, in us: it depends less on the rest of the machine than the rate does.
 
 Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build directory).
 etcd: scripts/install-packages --all, or conda-forge's package etcd. Redis: apt-get install redis-server.
@@ -58,7 +59,7 @@ def installed(name, path):
 class Trilith:
     family = "kv"
 
-    options = ()          # options of the generator
+    options = ()          # additional options for trilith-bench
 
     def __init__(self, build, options, count=3, secured=False):
         self.cluster = Cluster(count, options, start=False, secured=secured)
@@ -87,7 +88,8 @@ class Trilith:
         return [node.process.pid for node in self.cluster.nodes if node.process]
 
     def settle(self):
-        """Tables are flushed seconds after the last write, which would else slow down the next side."""
+        """Waits until the nodes have flushed their tables, so that the flush does not slow down the next
+        measurement."""
         self.cluster.wait_flushed()
 
     def stop(self):
@@ -107,7 +109,8 @@ class Grpc(Trilith):
 
 
 class Other:
-    """Servers that are no nodes of Trilith; each has a directory of its own, and they end together."""
+    """The base class for etcd and Redis: server processes that each have their own directory and are stopped
+    together."""
 
     options = ()
 
@@ -123,7 +126,7 @@ class Other:
         return [p.pid for p in self.processes]
 
     def settle(self):
-        """They leave no work for later."""
+        """Does nothing, because etcd and Redis have no deferred work to wait for."""
 
     def stop(self):
         for p in self.processes:
@@ -190,7 +193,7 @@ KINDS = {"trilith": Trilith, "keyed": Keyed, "keyless": Keyless, "single": lambd
 
 
 def make_side(text):
-    """Makes what TEXT names; starts nothing."""
+    """Parses KIND[@PATH][,OPTION...] and returns the database to measure, without starting its servers."""
     what, *options = text.split(",")
     kind, _, path = what.partition("@")
     if kind not in KINDS:
@@ -199,8 +202,8 @@ def make_side(text):
 
 
 def alternate(generators):
-    """Lets one generator run at a time, until one has ended. The order is random, so that a periodic disturbance does
-    not always hit the same one."""
+    """Lets the load generators run one at a time until the first exits. The order is random, so that a periodic
+    disturbance does not always hit the same generator."""
     for generator in generators:
         generator.send_signal(signal.SIGSTOP)
     try:
@@ -215,8 +218,8 @@ def alternate(generators):
 
 
 def ask(sides, *arguments):
-    """One run of a generator for each side, in slices if there are several. Returns for each side what its generator
-    prints, and its CPU time for one response, deferred work included."""
+    """Runs trilith-bench against each database, in alternating time slices if there are several. Returns each
+    database's results and its CPU time per response, including deferred work."""
     commands = [[program("trilith-bench"), "--targets", s.leader(), "--family", s.family, *s.options, *arguments]
                 for s in sides]
     before = [cpu_us(side.pids()) for side in sides]
@@ -237,13 +240,13 @@ def ask(sides, *arguments):
 
 
 def print_load(load, results):
-    """results: of each side, by name, those of all rounds."""
+    """Prints the table for one load. `results` maps the name of each database to its results in all rounds."""
     print(f"\n| {load} | requests/s | ratio | p50 us | p99 us | CPU us | ratio | of each round |\n|---|---|---|---|---|---|---|---|")
     first = None
     for name, rounds in results.items():
         rate, p50, p99, cpu = (statistics.median(r[f] for r in rounds) for f in ("ops_per_s", "p50_us", "p99_us", "cpu_us"))
         first = first or rounds
-        # Round by round, since the machine's speed may change between rounds.
+        # Ratios are computed within each round, because the machine's speed may change between rounds.
         rates, cpus = (statistics.median(r[f] / base[f] for r, base in zip(rounds, first)) for f in ("ops_per_s", "cpu_us"))
         each = " ".join(f"{r['ops_per_s']:.0f}/{r['cpu_us']:.1f}" for r in rounds)
         print(f"| {name} | {rate:.0f} | {rates:.2f} | {p50:.0f} | {p99:.0f} | {cpu:.1f} | {cpus:.2f} | {each} |")
@@ -254,7 +257,7 @@ def end(*_):
 
 
 def main():
-    signal.signal(signal.SIGTERM, end)       # so that the servers end too
+    signal.signal(signal.SIGTERM, end)       # SIGTERM must also stop the servers that this script has started.
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("sides", nargs="*", metavar="SIDE")
     parser.add_argument("--rounds", type=int, default=5)
@@ -276,7 +279,7 @@ def main():
     sides = {}
     try:
         for name in names:
-            while name in sides:      # the same side twice says how much chance there is in the figures
+            while name in sides:      # A database may be listed twice, to show how much the results vary by chance.
                 name += "'"
             sides[name] = make_side(name.rstrip("'"))
             sides[name].start()

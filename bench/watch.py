@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Measures watches: the delay of an event, many watchers of one key, and the cost of idle watches.
 
-Each side has three nodes. One client writes to the leader, and the watches are on a follower. etcd is used through its JSON
-gateway, which costs more than its gRPC port. The delays include the time that this script needs to read the sockets.
+Each database runs on three nodes. One client writes to the leader, and the watches are on a follower. etcd is used
+through its JSON gateway, which costs more than its gRPC port. The delays include the time that this script needs to
+read the sockets.
 
 Run it from the build directory, or with builddir set.
 """
@@ -68,7 +69,8 @@ def open_watches(side, keys):
 
 
 def measure_delay(side, watchers, writes):
-    """Returns the ms from each request, and from its response, to the event at the last watcher, and the CPU time per event."""
+    """Returns the delays in ms from each write's request and response until the last watcher has the event, and the CPU
+    time per event."""
     watches = {watch.fileno(): watch for watch in open_watches(side, watchers * ["hot"])}
     writer = http.client.HTTPConnection(side.leader())
     writer.connect()
@@ -101,7 +103,7 @@ def resident_kb(pid):
 
 
 def measure_idle(side, count, seconds):
-    """Returns the follower's share of a core in percent, and its memory for each watch in KB."""
+    """Opens idle watches on a follower. Returns its CPU usage in percent of a core, and its memory per watch in KB."""
     _, pid = side.follower()
     before_kb = resident_kb(pid)
     watches = open_watches(side, (f"idle/{n}" for n in range(count)))

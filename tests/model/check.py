@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks commit.pml with spin: the protocol has no violation, and each broken variant has its own.
+"""Checks commit.pml with spin: the protocol has no violation, and each broken variant has the expected one.
 
 With names of instances or variants, it checks only those, and prints the failing run of a variant.
 """
@@ -17,7 +17,8 @@ SKIPPED = 77
 # Compiling takes most of the time, and clang needs a third less than gcc.
 COMPILER = "clang" if shutil.which("clang") else "gcc"
 
-# The parameters of each instance, which commit.pml explains. Sets of tablets are bits: 3 means tablets 0 and 1.
+# The parameters of each instance of the model, which commit.pml explains. Sets of tablets are bit masks: 3 means
+# tablets 0 and 1.
 SMALL = {
     "three-tablets": "TABLETS=3 USES_0=7 WRITES_0=5 PUTS=1",
     "read-only": "USES_0=3 WRITES_0=0 PUTS=2",
@@ -79,7 +80,7 @@ def run(directory, *command):
 def search(instance, variant):
     """Searches all states, and returns the first violation or None, the number of states, and the run of the violation."""
     macros = [f"-D{macro}" for macro in INSTANCES[instance].split()] + ([f"-DBUG_{variant}"] if variant else [])
-    # For a small instance, optimizing takes longer than searching.
+    # For a small model, compiling with optimization would take longer than the search itself.
     flags, hash_bits = (["-O2"], 24) if instance in LARGE else (["-O0"], 18)
     with tempfile.TemporaryDirectory(prefix="trilith-model-") as directory:
         shutil.copy(MODEL, directory)  # spin writes the failing run beside the model.
@@ -88,7 +89,7 @@ def search(instance, variant):
         run(directory, COMPILER, *flags, "-w", "-DSAFETY", "-DNOREDUCE", "-DNOFAIR", "-DMEMLIM=4096", "-o", "pan", "pan.c")
         output = run(directory, "./pan", "-n", f"-w{hash_bits}")
         violation = re.search(r"assertion violated \(+([a-z_]+)\|\|", output)
-        # pan exits with 0 also after an error, and if it has reached its limit of depth or memory.
+        # spin's verifier, pan, exits with 0 also after an error, and if it has reached its limit of depth or memory.
         if not violation and ("errors: 0\n" not in output or re.search("too small|not completed", output)):
             sys.exit(f"check: the search of {variant or instance} is incomplete:\n{output}")
         trail = run(directory, "spin", *macros, "-t", "-T", "commit.pml") if violation else ""
@@ -98,14 +99,14 @@ def search(instance, variant):
 
 
 def check_instance(name):
-    """Returns whether the protocol has no violation in an instance."""
+    """Returns whether spin finds no violation of the commit protocol in the named instance of the model."""
     violation, states, trail = search(name, None)
     print(f"{trail}{name}: {f'FAILED with {violation}' if violation else 'correct'} in {states:,} states", flush=True)
     return not violation
 
 
 def check_variant(name, is_verbose):
-    """Returns whether a broken variant has the expected violation."""
+    """Returns whether spin finds the expected violation in a deliberately broken variant of the protocol."""
     instance, expected, description = VARIANTS[name]
     violation, _, trail = search(instance, name)
     verdict = violation if violation == expected else f"FAILED: expected {expected}, found {violation or 'no violation'}"

@@ -23,10 +23,11 @@ def fault(node, *words):
     assert trilith([node], "fault", *words)[0] == 0
 
 
-# ---- states that a real cluster does not keep ----
+# ---- tests with fake nodes, for states that are too brief in a real cluster ----
 
 def judge_fakes(voters, outgoing=(), learners=(), peer=None, status=None):
-    """Runs can-stop for node 0, which leads five nodes. `peer` and `status` change what is known about node 1."""
+    """Runs `members can-stop` for node 0, the leader of five fake nodes. `peer` and `status` override what is reported
+    about node 1."""
     def respond(node, _, path, __):
         number = nodes.index(node)
         group = {"has_quorum": True, "term": 1, "commit": 28, "voters": [nodes[i].address for i in voters],
@@ -66,7 +67,8 @@ def can_stop_counts_only_complete_voters_in_both_halves():
 # ---- checks with and without shards ----
 
 def commands_match_endpoints_to_members_by_id(cluster):
-    """Proxies give the members names that do not resolve, as on the host of containers."""
+    """Checks that commands recognize members by id when their names do not resolve, as on the host of a container
+    network."""
     names = {node.address: f"node{i}.invalid:8080" for i, node in enumerate(cluster.nodes)}
 
     def proxy(node):
@@ -105,7 +107,7 @@ def refused_dry_run_fails(cluster):
         assert run_trilith(cluster.nodes, "-o", "json", *words, "--dry-run").returncode == 1, words
 
 
-# ---- without shards ----
+# ---- tests of a cluster without shards ----
 
 def status_fails_if_the_endpoint_is_cut_off(cluster):
     alone = cluster.followers()[0]
@@ -141,7 +143,8 @@ def can_stop_counts_broken_links_and_full_disks(cluster):
     fault(b, "fullDisk", "on")
     wait_output([a], can_stop(c), 4, f"{b.address} does not count: it has no free space")
     fault(a, "fullDisk", "on")
-    wait_output([a], can_stop(c), 0)           # writes are refused already, and a restart may be the remedy
+    # A node may be stopped although full disks block writes, because a restart may be the remedy.
+    wait_output([a], can_stop(c), 0)
     for node in a, b:
         fault(node, "fullDisk", "off")
 
@@ -153,7 +156,7 @@ def status_and_can_stop_fail_without_a_quorum(cluster):
     wait_output([a], can_stop(a), 5, "unknown, because no leader responds: 0 1\n")
 
 
-# ---- with shards ----
+# ---- tests of a sharded cluster ----
 
 def split_shards(cluster):
     shards = cluster.nodes[0].request("GET", "/v1/cluster").json()["shards"]
@@ -182,7 +185,7 @@ def can_stop_names_the_tablets_of_the_weak_shard(cluster):
     wait_output(first[:1], ["status"], 5, "Shard 2 has no quorum")
 
 
-# ---- several clusters ----
+# ---- tests with endpoints of several clusters ----
 
 def endpoints_of_different_clusters_are_refused():
     with Cluster(3, start=False) as cluster:
@@ -196,7 +199,7 @@ def endpoints_of_different_clusters_are_refused():
             code, output = trilith(nodes, *words, input="")
             assert code == 1 and "different clusters" in output and c.address in output, (words, code, output)
         key_commands_do_not_fail_over_into_another_cluster(nodes)
-        a.start()                                        # its --view now names all three
+        a.start()  # The node restarts with a --view that also names nodes of other clusters.
         wait_output([a], ["status"], 0, f"{a.address} warns: --view names nodes that are not members")
 
 

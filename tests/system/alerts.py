@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The alert rules of docs/alerts.yml and the PromQL of docs/operations/monitor.md, on the metrics of real nodes.
+"""Tests the alert rules of docs/alerts.yml and the PromQL of docs/operations/monitor.md on the metrics of real nodes.
 
 - Every metric that they and the other pages name exists.
 - `promtool check metrics` accepts the metrics of nodes with and without shards.
@@ -27,13 +27,14 @@ from lib.cluster import BUILD, ROOT, Cluster, trusting, wait_for
 from lib.secured import Certificate
 
 PAGE = os.path.join(ROOT, "docs", "operations", "monitor.md")
-METRIC = re.compile(r"(?<!`struct )\btrilith_[a-z0-9_]+\b(?!\(\))")  # not the types and functions of libtrilith
+# The pattern matches names of metrics, but not the types and functions of libtrilith.
+METRIC = re.compile(r"(?<!`struct )\btrilith_[a-z0-9_]+\b(?!\(\))")
 DASHBOARD = os.path.join(ROOT, "docs", "grafana.json")
 RISES = f"0+100x{STEPS}"
 ZERO, ONE = f"0x{STEPS}", f"1x{STEPS}"
 LOST_MAJORITY = {"TrilithNodeDown", "TrilithNotReady", "TrilithWithoutLeader", "TrilithCannotLoseNode"}
 
-# What raises each alert: series of the healthy cluster, and the values that they have instead.
+# For each alert, the patterns of the time series to change, and the values that must raise the alert.
 CAUSES = {
     "TrilithNodeDown": {r"^up\{": ZERO},
     "TrilithNotReady": {r"^trilith_ready\{": ZERO},
@@ -65,13 +66,15 @@ CAUSES = {
     "TrilithTentativeWritesDropped": {r"_tentative_writes_dropped_total\{": RISES},
     "TrilithAuthDisabled": {r"^trilith_auth_disabled\{": ONE},
     "TrilithReloadFails": {r"^trilith_reload_failed\{": ONE},
-    "TrilithCertificateExpires": {r"_certificate_expiry_timestamp_seconds\{": f"{13 * 86400}x{STEPS}"},  # time begins at 0
+    # promtool's clock starts at 0, so this certificate expires in 13 days.
+    "TrilithCertificateExpires": {r"_certificate_expiry_timestamp_seconds\{": f"{13 * 86400}x{STEPS}"},
     "TrilithPeersRefused": {r"_peer_connections_refused_total\{reason=\"secret\"": RISES},
 }
 
 
 def scrape(cluster):
-    """As Prometheus has it: the value of each series, with the labels job and instance."""
+    """Returns the value of each time series of the cluster, with the labels job and instance that Prometheus would
+    add."""
     series = {}
     for node in cluster.nodes:
         labels = f'instance="{node.address}",job="trilith"'
@@ -84,8 +87,8 @@ def scrape(cluster):
 
 
 def scrape_at_rest(cluster):
-    """Returns the series once all nodes are connected and have applied the last entries. A value that is about to change would
-    stay for hours in these tests."""
+    """Returns the metrics once all nodes are connected and have applied all entries. The tests repeat each sample for
+    hours of simulated time, so a transient value would raise an alert."""
     found = {}
 
     def is_at_rest():
@@ -103,15 +106,16 @@ def scrape_at_rest(cluster):
 
 
 def has_noticed(node):
-    """That the majority is gone: its parts notice one after the other."""
+    """Returns whether all relevant metrics of the node show the loss of the majority. They change at different
+    times."""
     found = node.metrics()
     return (found["trilith_ready"], found['trilith_shard_tablets_without_leader{shard="1"}']) == (0, 1) \
         and found["trilith_can_lose"] < 0
 
 
 def measure(directory):
-    """The series of a healthy cluster, and of the same one while it has lost its majority. The cluster is secured and has
-    zones and a certificate of its own, so that it has all metrics."""
+    """Returns the metrics of a cluster while it is healthy and after it has lost its majority. The cluster is secured
+    and has zones and a certificate of its own, so that it has all metrics."""
     authority = Certificate(directory, "trilith-ca")
     own = Certificate(directory, "node", authority)
     cluster = Cluster(3, ["--enable-fault-injection", "--tls-cert", own.file, "--tls-key", own.key_file], secured=True)
@@ -155,7 +159,7 @@ def fences(kind):
 
 
 def expect_results(promtool, directory, healthy, queries):
-    """As an alert, a query fires if it has a result."""
+    """Checks that each PromQL query has a result, by turning the query into an alert that must fire."""
     rules = os.path.join(directory, "queries.json")
     alerts = [{"alert": f"query {i}: {query}".replace('"', "'"), "expr": f"count({query}) > 0"} for i, query in enumerate(queries)]
     with open(rules, "w") as file:
@@ -166,13 +170,14 @@ def expect_results(promtool, directory, healthy, queries):
 
 
 def test_queries(promtool, directory, healthy):
-    """A query is a line."""
+    """Checks that each PromQL query in monitor.md has a result on a healthy cluster."""
     return expect_results(promtool, directory, healthy,
                           [line for line in fences("promql").splitlines() if line and not line.startswith("#")])
 
 
 def having_labels(query, labels):
-    """Returns a query for those results that have all of the labels. vector(1) matches the results that lack one."""
+    """Returns a PromQL query that keeps only the results with all of the labels. `unless on (label) vector(1)` drops
+    the results that lack a label."""
     return f"({query})" + "".join(f" unless on ({label}) vector(1)" for label in labels)
 
 
@@ -203,7 +208,8 @@ def test_configuration(promtool, directory):
     with open(path, "w") as file:
         file.write(fences("yaml"))
     shutil.copy(RULES, directory)
-    with open(os.path.join(directory, "trilith.token"), "w"):        # promtool checks that the files exist
+    # promtool checks that the files named in the configuration exist.
+    with open(os.path.join(directory, "trilith.token"), "w"):
         pass
     run(promtool, "check", "config", path)
 
@@ -219,9 +225,10 @@ def test_exposition(promtool):
 
 def test_names(series):
     known = {s.split("{")[0] for s in series}
-    known |= {re.sub("_bucket$", "", name) for name in known}         # the pages name histograms so
+    # The documents name histograms without the suffix _bucket.
+    known |= {re.sub("_bucket$", "", name) for name in known}
     with open(os.path.join(ROOT, "include", "trilith", "client.h")) as file:
-        known |= set(METRIC.findall(file.read()))                     # The library's names have the same prefix.
+        known |= set(METRIC.findall(file.read()))  # The identifiers of libtrilith begin with trilith_, as metrics do.
     for page in [RULES, DASHBOARD, *glob.glob(os.path.join(ROOT, "docs", "**", "*.md"), recursive=True)]:
         with open(page) as file:
             unknown = set(METRIC.findall(file.read())) - known

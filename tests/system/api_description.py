@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""docs/api_description.yml is valid OpenAPI 3.0, and describes the responses of running nodes.
+"""Checks that docs/api_description.yml is valid OpenAPI 3.0, and describes the responses of running nodes.
 
 The test causes each status of each operation in the file, using the table in operations() below. The status, the media
 type, the headers and all fields of every response have to be in the file; every field, header and parameter of the file
@@ -7,7 +7,7 @@ has to be seen at least once; every route of the server has to be in the file. S
 list what the test cannot cause, with the reason. Each operation is also sent without a token, without TLS, and with a
 foreign Host; the file has to list exactly the resulting denials.
 """
-# Debian's python3 and not the first one in PATH, which may lack these modules: scripts/install-packages has them.
+# This script runs with Debian's python3, for which scripts/install-packages installs these modules.
 
 import collections
 import copy
@@ -28,10 +28,11 @@ from lib.cluster import ROOT, Response, Cluster, Node, free_ports, wait_for
 
 OPENAPI_SCHEMA = "/usr/share/openapi-specification/schemas/v3.0/schema.yaml"
 METHODS = ("get", "head", "put", "post", "delete")
-# Of every response; the description says so once, for all. The others are those of HTTP.
-POSITION_HEADERS = {"trilith-revision", "trilith-causal-token", "trilith-node"}        # a denial has none of these
+# The OpenAPI file describes Trilith's common headers once, instead of listing them for each response.
+# A response that denies access lacks these headers.
+POSITION_HEADERS = {"trilith-revision", "trilith-causal-token", "trilith-node"}
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
-OPTIONAL_HEADERS = {"trilith-leader", "trilith-format-version"}         # the description mentions these once, for all responses
+OPTIONAL_HEADERS = {"trilith-leader", "trilith-format-version"}         # Any response may have these headers.
 HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server", "transfer-encoding"}
 
 FORM = "application/x-www-form-urlencoded"
@@ -41,8 +42,9 @@ TOKEN_CHANGES = "post /v1/tokens, post /v1/tokens/{name}/rotate, delete /v1/toke
 SCHEDULE_CHANGES = ", ".join(f"post /v1/schedule/{action}" for action in ("claim", "record", "release"))
 LINK_FAULTS = "post /v1/faults/fail-link, post /v1/faults/fix-link"
 OTHER_FAULTS = ", ".join(f"post /v1/faults/{name}" for name in ("pause", "slow-disk", "full-disk", "fail-process"))
-ETCD_ROUTES = ("/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")      # etcd defines them
-# (status, reason, operations)
+# These routes belong to etcd's API, so the OpenAPI file omits them.
+ETCD_ROUTES = ("/v3/", "/v3beta/", "/v3alpha/", "/health", "/version")
+# The documented HTTP statuses that the test cannot cause, as (status, reason, operations).
 STATUSES_NOT_TRIED = (
     ("404", "the node would have to be a member of a sharded cluster, and of no shard", "get /kvs/get_partition_id"),
     ("429", "thousands of requests would have to wait at the node at this moment",
@@ -77,7 +79,7 @@ STATUSES_NOT_TRIED = (
     ("507", "a cluster with shards would need a full disk; test_node_backup.c covers that", "post /v1/checkpoints, post /v1/snapshots/{id}"),
     ("202", "a removal would have to wait, as it does in moves.py", "put /v1/cluster/members/{address}"),
 )
-# A pattern of names, and the reason.
+# Patterns of documented fields that the test cannot make a node send, each with the reason.
 FIELDS_NOT_SEEN = {
     "Transfer.*": "a snapshot is on its way for some milliseconds",
     "get /v1/cluster 200.waiting_for.*": "a move would have to wait, as it does in moves.py",
@@ -101,21 +103,21 @@ Request = collections.namedtuple("Request", "status path body headers node")
 
 
 def ask(status, path, body=None, at=None, **headers):
-    """A request and the status that it has to get; `at` the node that is asked, or the first one."""
+    """Returns a request together with its expected status. `at` is the target node, by default the first node."""
     if isinstance(body, (dict, list)):
         body = json.dumps(body)
     return Request(str(status), path, body, {name.replace("_", "-"): value for name, value in headers.items()}, at)
 
 
 def operations(cluster, secured, isolated):
-    """Operation -> its requests, which are sent in this order; a function among them is called, and may
+    """Returns the list of requests to send for each API operation. A function in a list is called in its turn, and may
     return a request."""
     one, joining, newborn, small, full, slow, empty, sharded, _ = cluster.nodes
     js = "application/json"
     long_key, large = "k" * 481, "x" * (VALUE_BYTES_MAX + 1)
 
     def unable(path, body=None, **headers):
-        """What every write gets of nodes that cannot do it."""
+        """Returns requests that make a write fail with 409, 429, 503, 504 and 507."""
         return [ask(409, path, body, Idempotency_Key="of another request", **headers),
                 ask(429, path, body, small, Idempotency_Key="one too many", **headers),
                 ask(503, path, body, newborn, **headers),
@@ -123,7 +125,7 @@ def operations(cluster, secured, isolated):
                 ask(507, path, body, full, **headers)]
 
     def read(path):
-        """GET and HEAD of a key."""
+        """Returns requests that cause each status of a GET or HEAD of a key."""
         return [ask(200, path), ask(200, path + "?consistency=local"),
                 ask(200, path, Trilith_Consistency="causal", Trilith_Causal_Token="1"),
                 ask(400, path + "?consistency=strong"), ask(404, path + "/nothing"),
@@ -132,7 +134,7 @@ def operations(cluster, secured, isolated):
     lease = one.request("POST", "/v1/leases?ttl=1000").json()["lease"]
 
     def timed(path, body=None):
-        """The responses to a write with a lease."""
+        """Returns writes that must fail because their lease is invalid."""
         return [ask(404, path + "lease=1", body), ask(400, path + "lease=1", body, sharded)]
 
     revalidation = [ask(200, "/v1/kv/%FF4", If_None_Match='"1"'), ask(304, "/v1/kv/%FF4?consistency=local", If_None_Match="*"),
@@ -248,7 +250,7 @@ def operations(cluster, secured, isolated):
                         ask(503, "/readyz?verbose=", at=newborn), lambda: wait_unconfirmed(isolated),
                         ask(503, "/readyz?verbose=", at=isolated)],
         "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=newborn)],
-        **kvs(unable, joining, newborn, small),  # adds the node
+        **kvs(unable, joining, newborn, small),  # These requests add the joining node to the cluster.
         **maintenance(newborn, full),
         **snapshots(one, sharded, newborn),
         **schedule(sharded, newborn, full),
@@ -299,19 +301,20 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/cluster/members?dry_run=1", {"address": newborn.address}),
             ask(400, "/v1/cluster/members", {}), ask(409, "/v1/cluster/members", {"address": small.address}),
             ask(503, "/v1/cluster/members", {"address": one.address}, newborn),
-            ask(202, "/v1/cluster/members", {"address": newborn.address})],  # from now on it has a cluster
+            # This request comes last, because earlier requests need a node without a cluster.
+            ask(202, "/v1/cluster/members", {"address": newborn.address})],
     }
 
 
 def no_504(requests):
-    """Clients of the causal families know 503 alone."""
+    """Returns the requests with 503 expected in place of 504, which the older causal APIs never send."""
     return [request._replace(status="503") if request.status == "504" else request for request in requests]
 
 
 def key_value_store(unable, one, newborn, small):
     path, shard = "/key-value-store/granite", "/key-value-store-shard/"
     long_key, large = "/key-value-store/" + "k" * 51, '{"value":"%s"}' % ("x" * 3 * VALUE_BYTES_MAX)
-    binary = "/key-value-store/binary"    # of /v1, and no text
+    binary = "/key-value-store/binary"    # a key with a binary value, written through /v1
 
     return {
         "put /key-value-store/{key}": [
@@ -349,7 +352,8 @@ def key_value_store(unable, one, newborn, small):
 
 
 def key_value_store_view(one, joining, newborn, small):
-    """`joining` is a member, leaves, and comes again with an empty directory."""
+    """Returns the requests for /key-value-store-view. They remove the member `joining` and add it again with an empty
+    directory."""
     path = "/key-value-store-view"
 
     def change(node):
@@ -399,7 +403,7 @@ def kvs(unable, joining, newborn, small):
 
 
 def write_as_etcd(node):
-    """Adds entries with all the fields that only etcd's API uses. The keys are in base64."""
+    """Writes log entries with all the fields that only etcd's API uses. The keys are in base64."""
     txn = {"compare": [{"key": "YQ==", "target": "LEASE", "lease": 7}, {"key": "YQ==", "target": "CREATE", "result": "LESS"},
                        {"key": "/g==", "range_end": "/w==", "target": "VERSION"}],
            "success": [{"request_put": {"key": "YQ==", "ignore_value": True, "ignore_lease": True}}],
@@ -420,7 +424,7 @@ def maintenance(newborn, full):
 
 
 def snapshots(one, sharded, newborn):
-    """A node holds at most two snapshots. The test keeps the id of the second one."""
+    """Returns the requests for /v1/snapshots. A node holds at most two snapshots, and the test reads the second."""
     path, unknown, held = "/v1/snapshots", "/v1/snapshots/" + 16 * "0", []
 
     def create():
@@ -444,17 +448,18 @@ def snapshots(one, sharded, newborn):
 
 
 def restore(empty, newborn):
-    """Restores one row into `empty`, which has never been written to."""
+    """Returns the requests for /v1/restore, which restore one row into the empty cluster `empty`."""
     begin, end = "/v1/restore/begin", "/v1/restore/end"
     rows, seal = "/v1/restore/rows?group=1", "/v1/restore/seal?group=1"
     backup, wrong_sums = {"backup": 64 * "0"}, {"rows": 2, "digest": 32 * "0", "revision": 42}
-    # The item of the example snapshot_chunk in src/wire/FORMAT.md.
+    # These bytes are the row from the example of snapshot_chunk in src/wire/FORMAT.md.
     item = bytes.fromhex(
         "02006d000000726b 01000a000300000000401e18240a0600 01020304050607080200000000000000"
         "2a000000000000000300000000000000 0000000000000000ee541c118a8a5442 00000000000000000000000000000000"
         "00000000000000007aeba6cfb4dbadc7") + b"text/plaincat"
 
-    token, token_row = "/v1/restore/token?name=shop", bytes([1, 0, 0, *range(32)])       # without rights
+    # The restored token has no permissions.
+    token, token_row = "/v1/restore/token?name=shop", bytes([1, 0, 0, *range(32)])
 
     def unable(path, body=None):
         return [ask(503, path, body, newborn), *on_full_disk(ask(507, path, body, empty))]
@@ -516,7 +521,8 @@ def tokens(secured, isolated):
 
 
 def faults(one, newborn, small):
-    """`one` does not have --enable-fault-injection; `newborn` waits for two nodes that share a port."""
+    """Returns the requests for /v1/faults. The node `one` lacks --enable-fault-injection, and `newborn` waits for two
+    absent nodes with the same port."""
     there = newborn.view.split(",")[1]
 
     def fault(name, argument, right, wrong):
@@ -537,7 +543,7 @@ def faults(one, newborn, small):
         "post /v1/faults/pause": fault("pause", "ms", [0], -1),
         "post /v1/faults/slow-disk": fault("slow-disk", "ms", [1, 0], 5001),
         "post /v1/faults/full-disk": fault("full-disk", "on", [True, False], "on"),
-        # That the process dies without a response is in faults.py.
+        # A successful fail-process request kills the node, so faults.py tests that case.
         "post /v1/faults/fail-process": [ask(400, "/v1/faults/fail-process", {}, newborn),
                                          ask(404, "/v1/faults/fail-process?node=nowhere:1", at=newborn),
                                          ask(403, "/v1/faults/fail-process", at=one)],
@@ -551,24 +557,25 @@ def faults(one, newborn, small):
     }
 
 
-# ---- the server's own tables ----
+# ---- reading the routing tables from the server's source code ----
 
 def c_table(file, name):
-    """The rows of a table of literals in src/http: words, and strings without their quotes."""
+    """Parses an array of struct literals from a C file in src/http, and returns each row as a list of unquoted
+    strings."""
     with open(os.path.join(ROOT, "src", "http", file)) as source:
         text = source.read()
     rows = re.search(rf"\b{name}\[\] = {{\n(.*?)\n}};", text, re.DOTALL)[1]
     return [[word.strip().strip('"') for word in row.split(",")] for row in re.findall(r"{([^{}]+)}", rows)]
 
 
-# Files whose tables hold what follows a prefix: names, and whether a key follows those.
+# The C tables that route the paths below a prefix, as (file, table, prefix).
 NAMES_BELOW = (("admin/faults.c", "faults", "/v1/faults/"),
                ("compat/key_value_store_shard.c", "resources", "/key-value-store-shard/"),
                ("compat/kvs.c", "partition_requests", "/kvs/"))
 
 
 def routes():
-    """What the file has to describe: paths, and whether something follows them."""
+    """Yields the path of each route in the server's source code, and whether the path is a prefix."""
     names = {}
     for folder in ("admin", "kv", "status"):
         with open(os.path.join(ROOT, "src", "http", folder, f"{folder}.h")) as header:
@@ -580,10 +587,10 @@ def routes():
             yield prefix + name, name.endswith("/")
 
 
-# ---- the file ----
+# ---- parsing the OpenAPI file ----
 
 class Loader(yaml.SafeLoader):
-    """Refuses a mapping that has a key twice, of which YAML readers keep one."""
+    """A YAML loader that rejects duplicate keys in a mapping instead of silently dropping a value."""
 
     def construct_mapping(self, node, deep=False):
         mapping = super().construct_mapping(node, deep)
@@ -597,7 +604,7 @@ def children(node):
 
 
 def put_references(node, document):
-    """Puts what a reference names in its place: the same object everywhere."""
+    """Replaces each $ref in the document with the object that it refers to, without copying the object."""
     for key, child in children(node):
         if isinstance(child, dict) and "$ref" in child:
             target = document
@@ -609,7 +616,7 @@ def put_references(node, document):
 
 
 def make_strict(node, done):
-    """Makes the schemas of OpenAPI those of JSON Schema, and refuses fields that an object does not name."""
+    """Converts OpenAPI schemas to JSON Schema, and makes them reject fields that they do not list."""
     if id(node) in done:
         return
     done.add(id(node))
@@ -627,7 +634,7 @@ def is_valid(schema, value):
 
 
 class Description:
-    """The file, and what of it has been seen."""
+    """The parsed OpenAPI file, with a record of which of its fields, headers and parameters the test has seen."""
 
     def __init__(self, path):
         with open(path) as file:
@@ -635,7 +642,7 @@ class Description:
         with open(OPENAPI_SCHEMA) as file:
             errors = list(jsonschema.Draft4Validator(yaml.safe_load(file)).iter_errors(self.document))
         self.problems = [self.describe(error) for error in errors]
-        self.parts = {}                   # what has to be seen: (id of its owner, its name) -> its full name
+        self.parts = {}  # the full name of each item that the test must see, by (id of its parent, name)
         self.seen = set()
         self.operations = {}
         if errors:
@@ -693,7 +700,7 @@ class Description:
         for inner in value if isinstance(value, list) else ():
             self.see_fields(schema.get("items", {}), inner)
 
-    # What is wrong with a request that has succeeded, or with a response.
+    # The following methods yield the differences between the OpenAPI file and a successful request or a response.
 
     def check_request(self, operation, request):
         query = urllib.parse.parse_qs(urllib.parse.urlsplit(request.path).query, keep_blank_values=True)
@@ -741,7 +748,8 @@ class Description:
                 yield f"the file has no body, the response has {response.body[:200]}"
             return
         media_type = response.headers.get_content_type()
-        is_value = described is self.document["components"]["responses"]["Value"]      # A value keeps its own type.
+        # A stored value is returned with the content type that it was written with.
+        is_value = described is self.document["components"]["responses"]["Value"]
         content = contents.get("application/octet-stream" if is_value else media_type)
         if content is None:
             yield f"the file has no {media_type}"
@@ -757,7 +765,7 @@ class Description:
             self.see_fields(content["schema"], value)
 
 
-# ---- the file against the nodes ----
+# ---- comparing the OpenAPI file with running nodes ----
 
 def read_watch(node, request):
     """Returns the lines of a watch up to the revision that was current when it began."""
@@ -771,7 +779,8 @@ def read_watch(node, request):
 
 
 def send(node, method, request):
-    """Again, if an election kept it from being executed, which a busy machine may cause."""
+    """Sends a request and returns the response. Retries after an unexpected 503, because a busy machine may cause an
+    election."""
     deadline = time.monotonic() + 20
     while True:
         if request.path.startswith("/v1/watch") and request.status == "200":
@@ -784,7 +793,7 @@ def send(node, method, request):
 
 
 def try_operation(description, name, request, node):
-    """Sends a request; returns the status that it got."""
+    """Sends a request, checks the exchange against the OpenAPI file, and returns the HTTP status."""
     method, template = name.split()
     path = urllib.parse.urlsplit(request.path).path
     assert re.fullmatch(re.sub(r"{\w+}", ".+", template), path), (name, request)
@@ -810,14 +819,15 @@ def first_request(requests):
 
 
 def as_client(node, tls):
-    """Returns the node as a client without a token reaches it."""
+    """Returns a copy of the node object that sends its requests without a token."""
     client = copy.copy(node)
     client.cluster = types.SimpleNamespace(tls=tls, headers={})
     return client
 
 
 def add_denials(description, table, open_node, secured):
-    """Adds the requests that have to be denied. An operation that the file declares free of tokens has to work without."""
+    """Adds requests that the nodes must deny. An operation that is documented as public must instead work without a
+    token."""
     anonymous, plain = as_client(secured, secured.cluster.tls), as_client(secured, None)
     for name, requests in table.items():
         method, template = name.split()
@@ -834,7 +844,7 @@ def add_denials(description, table, open_node, secured):
 
 
 def check_operations(description, table, node):
-    """Sends all requests, and finds operations and statuses without any."""
+    """Sends all requests, and reports the documented operations and statuses that no request has covered."""
     tried = set()
     for name, requests in table.items():
         if name not in description.operations:
@@ -855,7 +865,8 @@ def check_operations(description, table, node):
 
 
 def check_methods(description, table, node):
-    """Each path has the methods that the server allows. HEAD may be left out: the description has it once for all."""
+    """Checks that each path is documented with the methods that the server allows. HEAD is documented once for all
+    paths."""
     paths = {name.split()[1]: first_request(requests).path for name, requests in table.items()}
     for template, path in paths.items():
         methods = {name.split()[0] for name in description.operations if name.split()[1] == template}
@@ -875,7 +886,7 @@ def check_routes(description):
 
 
 def check_parts(description):
-    """Each field, header and parameter of the file was seen."""
+    """Checks that each field, header and parameter in the OpenAPI file has occurred in a request or response."""
     used = set()
     for key, name in description.parts.items():
         reasons = {pattern for pattern in FIELDS_NOT_SEEN if fnmatch.fnmatchcase(name, pattern)}
@@ -886,10 +897,10 @@ def check_parts(description):
         description.problems.append(f"FIELDS_NOT_SEEN has {pattern}, the file lacks it")
 
 
-# ---- the nodes ----
+# ---- setting up the nodes ----
 
 class OwnNode(Node):
-    """A cluster of its own, unless it has a view."""
+    """A node that forms a single-node cluster unless `view` lists other members."""
     view = None
 
     def start(self, options=(), env=None, view=None):
@@ -907,10 +918,12 @@ class Nodes(Cluster):
             node.view = ",".join(n.address for n in sharded)
             node.env = {"TRILITH_REPLICAS": "1"}
         for node in (joining, newborn):
-            node.view = f"{node.address},127.0.0.2:{absent},127.0.0.3:{absent}"  # where no node responds
+            # Nothing listens at the other two addresses, so the node cannot form a cluster.
+            node.view = f"{node.address},127.0.0.2:{absent},127.0.0.3:{absent}"
         small.env = {"TRILITH_IDEMPOTENCY_RECORDS": "1", "TRILITH_LOG_RETAIN": "0", "TRILITH_LIST_FORMAT": "string"}
         slow.env = {"TRILITH_REQUEST_TIMEOUT": "200ms"}
-        newborn.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}      # some requests wait this long for a cluster
+        # The timeout is short, because some requests wait in vain for a cluster.
+        newborn.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}
         for node in (newborn, small, full, slow, empty):
             node.env["TRILITH_ENABLE_FAULT_INJECTION"] = "yes"
         return nodes
@@ -928,7 +941,7 @@ class Nodes(Cluster):
 
 
 def wait_serving(node):
-    """Until a node without a cluster responds."""
+    """Waits until the node responds to /livez, which does not require a cluster."""
     def is_serving():
         try:
             return node.request("GET", "/livez").status == 200
@@ -939,14 +952,16 @@ def wait_serving(node):
 
 
 def isolate(cluster):
-    """Restarts the first node without the others, so that it cannot confirm its tokens."""
+    """Stops all nodes and restarts only the first, which then has no quorum to confirm that its access tokens are
+    current."""
     for node in cluster.nodes:
         node.kill()
     return cluster.nodes[0].start(["--request-timeout", "200ms"])
 
 
 def status_without_secret_file(node):
-    """The node keeps the secret that it has."""
+    """Deletes the cluster's secret file, waits until the node reports a failed reload, and returns a request for its
+    status."""
     os.remove(node.cluster.keys.secret_file)
     wait_for(lambda: node.request("GET", "/v1/status").json()["security"]["reload_failed"], 20, "a failed reload", node)
     return ask(200, "/v1/status", at=node)
@@ -964,7 +979,7 @@ def start_anew(node):
 
 
 def compact(node):
-    """Makes a node that retains no log delete what it has: a node that stops writes its table."""
+    """Makes a node delete the start of its log, by a clean restart that flushes its table and by further writes."""
     node.kill(signal.SIGTERM)
     node.start()
     node.cluster.wait_ready([node])

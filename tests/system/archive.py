@@ -16,7 +16,7 @@ from lib.engine import docker
 
 GLIBC = re.compile(r"lib(c|m|dl|rt|pthread|resolv)\.so\.\d+")
 
-# Runs with sh in an empty directory. The arguments are the directory of the programs and a free port.
+# This shell script runs in an empty directory. The arguments are the directory of the programs and a free port.
 SESSION = """
 PATH=$1:$PATH
 export TRILITH_ENDPOINTS=127.0.0.1:$2 TRILITH_TOKEN_FILE=keys/root.token

@@ -49,7 +49,7 @@ def measure(what, path, nodes, *words):
         assert peak < RSS_BYTES_MAX or b"san_init" in file.read(), peak      # Sanitizers need more memory.
 
 
-# ---- rows ----
+# ---- writing and comparing rows ----
 
 
 def summary(rows):
@@ -70,7 +70,7 @@ class Teller(Caller):
     def run(self):
         while not self.stop_now.is_set():
             account, amount = self.random.randrange(ACCOUNTS), self.random.randrange(1, 1000)
-            # The two keys are at opposite ends of the table, and thus in different chunks.
+            # The two keys of an account are at opposite ends of the table, and thus in different chunks of a backup.
             steps = [{"op": "incr", "key": f"{side}{{{account}}}", "by": by} for side, by in (("a", amount), ("z", -amount))]
             response = self.request("POST", "/v1/txn", json.dumps({"then": steps}), {"Content-Type": "application/json"})
             if response.status == 200:
@@ -80,7 +80,8 @@ class Teller(Caller):
 
 @contextlib.contextmanager
 def transfers(cluster):
-    """Yields the clients, and a function that waits for further transactions and returns how many there have been."""
+    """Runs four clients that make transfers. Yields the clients, and a function that waits for more transactions and
+    returns their total number."""
     tellers = [Teller(cluster, i) for i in range(4)]
 
     def done(more=0):
@@ -105,7 +106,8 @@ def check_sums(path):
 
 
 def check_restored(cluster, wanted, highest_revision):
-    """Checks the rows, old ETags and new revisions. It leaves the rows as they were."""
+    """Checks the rows of a restored cluster, and its handling of old ETags and new revisions. Leaves the rows
+    unchanged."""
     assert not any(is_closed(node) for node in cluster.nodes)
     node = cluster.nodes[-1]
     assert summary(rows_of_node(node)) == wanted
@@ -118,7 +120,8 @@ def check_restored(cluster, wanted, highest_revision):
 # ---- tests ----
 
 def back_up_under_load(cluster, path, rows):
-    """Returns the highest revision that the cluster has given out, also after the backup."""
+    """Takes a backup while transactions run. Returns the highest revision that the cluster has assigned, including
+    those after the backup."""
     node = cluster.nodes[0]
     with transfers(cluster) as (tellers, done):
         began, first = time.monotonic(), done()
@@ -135,7 +138,8 @@ def back_up_under_load(cluster, path, rows):
 
 
 def test_shapes(rows):
-    """The rows go from three nodes to a sharded cluster, from there to three nodes, and through a pipe to one node."""
+    """Copies rows by backup and restore from three nodes to a sharded cluster, back to three nodes, and through a pipe
+    to one node."""
     with filled_cluster(3, rows, *LARGE_VALUES) as old:
         node, path = old.nodes[0], os.path.join(old.dir, "backup")
         for key, value, headers in ((b"\x00\xff\r\n", b"\xfe\x00", {}), (b"k" * 480, os.urandom(VALUE_BYTES_MAX), {}),
@@ -165,7 +169,8 @@ def test_shapes(rows):
 
 
 def check_bad_files(good, path, new):
-    """A bad file causes no request, and a bad pipe leaves the cluster closed."""
+    """Checks that restore rejects a damaged file before sending any request, and that damaged input from a pipe leaves
+    the cluster closed to clients."""
     cases = [(b"", "empty"), (b'{"keys":0}\n' * 9, "not a backup"), (flip(good, 33), "damaged"), (good[:-1], "truncated"),
              (good[:len(good) // 2], "truncated"), (flip(good, len(good) // 2), "damaged"),
              (flip(good, len(good) - 1), "SHA-256"), (good + b"\n", "more data follows")]
@@ -184,7 +189,7 @@ def check_bad_files(good, path, new):
 
 
 def check_bad_output(old, path):
-    """A failed backup keeps the old file and frees its snapshots, of which a node holds only two."""
+    """Checks that a backup that cannot be written keeps the previous file and releases its snapshots."""
     good = read(path)
     expect(1, "No space left", old.nodes, "backup", "/dev/full")
     expect(1, "File too large", old.nodes, "backup", path,
@@ -215,7 +220,8 @@ def test_bad_input(_):
         expect(1, "not_empty", old.nodes, "restore", path)
         assert summary(rows_of_node(old.nodes[0])) == wanted
         expect(0, "Saved", old.nodes, "backup", other)
-        expect(1, "not_empty", new.nodes, "restore", other)     # The damaged pipes have begun to restore the first backup.
+        # A different backup is refused, because the earlier attempts have restored a part of the first backup.
+        expect(1, "not_empty", new.nodes, "restore", other)
         expect(1, "only once", new.nodes, "restore", path, "-", input=read(other))
         expect(0, "Restored 8000 keys.", new.nodes, "restore", path)
         check_restored(new, wanted, 8000)
@@ -317,7 +323,8 @@ def damage_table(node, group, change):
 
 
 def test_damaged_log(_):
-    """The only survivor has a damaged entry at the end of one tablet's log, and in the middle of another's."""
+    """Tests a backup from a data directory with a damaged entry at the end of one tablet's log and in the middle of
+    another's."""
     with Cluster(1, ["--shards", "1"]) as old:
         node = old.nodes[0]
         keys = [f"{{{tag}}}{i}" for tag in "abc" for i in range(3)]
@@ -325,7 +332,8 @@ def test_damaged_log(_):
             assert node.put(key, "value of " + key).status == 201
         kill_all(old)
         expect(2, "outside the data directory", [], "backup", "--dir", node.dir, node.dir + "/identity")
-        for table in glob.glob(node.dir + "/kv.*"):     # A flush may have stored the entries there, too.
+        # The tables are deleted, because they may hold flushed copies of the damaged entries.
+        for table in glob.glob(node.dir + "/kv.*"):
             shutil.rmtree(table)
         data = read(node.dir + "/log/data.mdb")
         with open(node.dir + "/log/data.mdb", "wb") as file:
@@ -338,7 +346,8 @@ def test_damaged_log(_):
 
 
 def check_stuck_reader(node, group):
-    """Opening a FIFO in place of a table blocks, so the test can crash the process that reads it, or interrupt the command."""
+    """Checks `backup --dir` when its reader process crashes or the command is interrupted. A FIFO in place of a table
+    blocks the reader."""
     (table,), path = glob.glob(f"{node.dir}/kv.{group}.*/data.mdb"), node.dir + ".crashed"
     os.unlink(table)
     os.mkfifo(table)
@@ -387,7 +396,7 @@ def test_lost_shard(_):
             expect(1, "no backup contains groups 13-24", new.nodes, "restore", *paths[:2])
             expect(0, "Restored 2001 keys.", new.nodes, "restore", *paths)
             check_restored(new, summary(rows_of_file(whole)), 2000)
-            kill_all(new)                                               # Its log now has the entries of a restore.
+            kill_all(new)  # The next backup reads a log that contains the entries of a restore.
             assert summary(rows_of_file(back_up_directory(new.nodes[0]))) == summary(rows_of_file(whole))
 
         check_stuck_reader(second[0], shards[1]["tablets"][0])

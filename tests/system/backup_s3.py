@@ -26,7 +26,8 @@ WRITER = "for i in `seq 100000`; do until trilith put count/$i $i; do sleep 1; d
 
 
 def start_s3(network, image, weed, secret_key):
-    """Returns the server's container. The objects are on the small file system /objects."""
+    """Starts an S3 server and returns its container. The server stores its objects on the small file system
+    /objects."""
     identity = {"name": "trilith", "credentials": [{"accessKey": "trilith", "secretKey": secret_key}],
                 "actions": [f"{action}:backups" for action in ("List", "Read", "Write")]}
     server = Container(network.run(
@@ -67,14 +68,15 @@ def start_cluster(manual, path):
     manual.follow("install.md", "Install")
     manual.follow("install.md", "Create the secret", settings=manual.settings)
     manual.follow("install.md", "Start two nodes on each machine")
-    # The backup is larger than a part of an upload.
+    # Write enough data that the backup needs a multipart upload.
     first.run("for i in {1..40}; do head -c 1000000 /dev/urandom | sudo trilith put blob/$i -; done")
     first.run(f"echo '{WRITER}' >writer; sudo systemd-run --unit writer sh $PWD/writer")
     first.wait("trilith get count/3")
 
 
 def test_timers(manual, secret_key):
-    """All timers start the service, and one machine uploads a backup. The test only makes the timers tick faster."""
+    """Checks that only one machine uploads a backup although the timers of all machines start the service. The timers
+    are sped up."""
     first = manual.cluster[0]
     manual.follow("backup.md", package.OBJECT_STORAGE, 1)
     recipient = first.run("age-keygen -y backup.key")
@@ -100,7 +102,8 @@ def test_timers(manual, secret_key):
 
 @contextlib.contextmanager
 def failing_run(manual, what, *settings):
-    """Starts the unit on db1 with further settings, and checks the effects of its failure after the block."""
+    """Starts the backup service on db1 with additional settings. After the `with` block, checks that the backup has
+    failed cleanly."""
     first, second, _ = manual.cluster
     backups = second.run("sudo trilith-backup list")
     wait_for(lambda: is_overdue(metrics_of(first)), 20, "a backup to be due")
@@ -144,7 +147,8 @@ def test_failures(manual):
 
 
 def test_takeover(manual):
-    """A run keeps its claim for longer than the claim's lifetime. When its machine dies, the timer of another machine takes over."""
+    """Checks that a running backup renews its exclusive claim, and that another machine takes over when the claim's
+    holder dies."""
     first, second, third = manual.cluster
     backups = first.run("sudo trilith-backup list")
     third.run("sudo systemctl start --no-block trilith-backup")
@@ -165,7 +169,7 @@ def test_takeover(manual):
 
 
 def test_full_destination(manual, server):
-    """The free space suffices for the check of the destination, but not for a backup."""
+    """Checks that a backup fails cleanly when the S3 server's disk fills up during the upload."""
     server.run("sudo fallocate -l $(($(df --output=avail /objects | tail -n 1) - 20000))K /objects/filler")
     with failing_run(manual, "a full destination", "RCLONE_LOW_LEVEL_RETRIES=1"):
         wait_for(lambda: server.succeeds("sleep 0.5; test $(df --output=avail /objects | tail -n 1) -lt 10000"), 60, "the disk to fill")

@@ -88,7 +88,7 @@ class Site:
 
     @contextlib.contextmanager
     def paused_run(self, **settings):
-        """Yields a run whose stream stands still in the middle until the block ends."""
+        """Starts trilith-backup and yields its process. The upload is paused midway until the `with` block ends."""
         process = self.start("run", "--force", faults=[PAUSE, NOTE_HOLDER], **KEEP_NOTHING, **settings)
         wait_for((self.dir / "paused").exists, 30, "the upload to begin")
         yield process
@@ -129,7 +129,8 @@ def test_one_of_several_runs(site):
 
 
 def test_retention(site):
-    """The new backup takes the first hour, day and week. 30 December 2019 is the Monday of the first week of 2020."""
+    """Checks which backups the retention rules keep. The new backup counts as the latest hour, day and week. 30
+    December 2019 is the Monday of the first week of 2020."""
     [first] = site.files()
     (site.store / first).unlink()
     cluster = first[17:33]
@@ -149,7 +150,8 @@ def test_retention(site):
 
 
 def test_failures(site):
-    """No failed run changes the destination or the record, or keeps the claim."""
+    """Checks that a failed backup changes neither the destination nor the record of the last backup, and releases its
+    claim."""
     site.back_up(BACKUP_INTERVAL="1s")
     for message, fault in FAILURES:
         with site.unchanged():
@@ -176,7 +178,8 @@ def test_failures(site):
 
 
 def test_takeover(site):
-    """The upload of a killed run gets no final name. The test shortens that run's claim instead of waiting for a minute."""
+    """Checks that the partial upload of a killed backup never gets its final name. The test shortens the dead process's
+    exclusive claim instead of waiting a minute for its expiry."""
     before = site.files()
     with site.paused_run() as process:
         process.kill()
@@ -190,7 +193,7 @@ def test_takeover(site):
 
 
 def test_slow_upload(site):
-    """The upload takes seven seconds, but never stalls."""
+    """Checks that an upload may take longer than the stall timeout as long as it makes progress."""
     site.back_up(faults=[SLOW], BACKUP_STALL_TIMEOUT="5s")
 
 
@@ -215,7 +218,8 @@ def test_restore(site):
         finish(restore(), 2, "is encrypted")
         finish(restore("--identity", "wrong.key"), 1, "decoding")
         finish(restore("../token"), 1, "has no backup")
-        # If one of these restores began, the cluster would refuse the last one, which has another backup.
+        # Damaged backups must be rejected before a restore begins. Otherwise the cluster would refuse the valid backup
+        # that follows.
         plain.write_bytes(subprocess.check_output(["zstd"], input=finish(site.start("cat", plain.name))[:-1]))
         finish(restore(plain.name), 1, "trilith: restore")
         os.truncate(plain, plain.stat().st_size // 2)

@@ -76,7 +76,7 @@ def test_one_moment(backups_count):
             assert not any(group["intents"] for group in verify(path)["groups"])
 
         def fail():
-            """Kills the node when its first tablet is partly in the file."""
+            """Kills the node once the backup has saved a part of the node's first tablet."""
             if not tablets_saved_by(victim) > saved_count:
                 return "later"
             return victim.kill()
@@ -101,21 +101,25 @@ def test_one_moment(backups_count):
 
 
 def test_wrong_snapshot(_):
-    """The command takes a new checkpoint if a snapshot has another index, or if the checkpoint is not known to be valid."""
+    """Checks that `trilith backup` takes a new checkpoint if a snapshot has the wrong log index, or if the checkpoint
+    is not confirmed."""
     with Cluster(1, ["--shards", "1"]) as cluster:
         node, path = cluster.nodes[0], os.path.join(cluster.dir, "backup")
-        # The third request for a snapshot is for tablet 2, and the first one for a whole snapshot takes the checkpoint.
+        # The proxy disturbs either the creation of tablet 2's snapshot, or the request that follows the one that takes
+        # the checkpoint.
         for pattern, effects in (("/v1/snapshots", ["later", "later", "plain"]), (r"/v1/snapshots/\w+", ["later", "drop"])):
             with Proxy(node, pattern, iter(effects).__next__) as proxy:
                 expect(0, "Saved", [proxy], "backup", path)
-            # The last entry of each tablet is the end of the last checkpoint.
+            # Nothing was written after the last checkpoint, so the backup must end at the last log entry of each
+            # tablet.
             saved = [group["index"] for group in verify(path)["groups"][1:]]
             assert saved == [group["applied"] for group in node.request("GET", "/v1/status").json()["groups"][1:]], saved
         check_limits(node)
 
 
 def pause_reader(count, options):
-    """Stops reading a backup until a younger snapshot, which no client renews, has expired."""
+    """Checks that a backup keeps its snapshots alive while its output is blocked for longer than the snapshot
+    timeout."""
     with Cluster(count, options) as cluster:
         node, path = cluster.nodes[0], os.path.join(cluster.dir, "backup")
         for number in range(48):
@@ -143,16 +147,17 @@ def check_limits(node):
     assert register(1, 7).json()["id"] == ids[0] and register(3, 9).status == 429
     assert register(1, 1).status == register(0, 7).status == 400
     assert len(node.request("POST", "/v1/snapshots/" + ids[0]).json()["indexes"]) == 24
-    assert node.request("POST", "/v1/snapshots/" + ids[1]).status == 404        # An id must not be used twice.
+    # The id of a checkpoint must not be used twice.
+    assert node.request("POST", "/v1/snapshots/" + ids[1]).status == 404
     for path in ("/v1/snapshots/" + name for name in ids[:2]):
         assert [node.request(method, path).status for method in ("GET", "DELETE", "GET")] == [200, 200, 404]
     assert register(3, 9).status == 201
 
 
-# ---- data directories with intents ----
+# ---- backups of data directories that contain unfinished transactions ----
 
 def find_tags(node, tablets):
-    """Returns a tag of each tablet."""
+    """Returns, for each of the tablets, a hash tag whose keys are stored in that tablet."""
     def run(operation, **fields):
         body = json.dumps({"then": [{"op": operation, "key": str(tag), **fields} for tag in range(100)]})
         assert node.request("POST", "/v1/txn", body, JSON).status == 200
@@ -164,13 +169,14 @@ def find_tags(node, tablets):
 
 
 def commands(node, tablet, name):
-    """Returns the tablet's committed log entries of this kind."""
+    """Returns the tablet's committed log entries whose operation is `name`."""
     blocks = node.request("GET", f"/v1/log?group={tablet}").json()["blocks"]
     return [b for b in blocks if b["status"] == "decided" and (b.get("operation") or {}).get("op") == name]
 
 
 def test_open_intents(_):
-    """Two transactions have ended, but the logs are cut by damage: the first before FINISH, the second before DECIDE."""
+    """Tests a backup from damaged logs that end within two transactions: before the FINISH entry of the first, and
+    before the DECIDE entry of the second."""
     with Cluster(1, ["--shards", "1"]) as old:
         node = old.nodes[0]
         paid, unpaid, payee, untouched = find_tags(node, [1, 2, 3, 4])
@@ -181,12 +187,13 @@ def test_open_intents(_):
                       increments((unpaid, -4), (untouched, 4))):
             assert node.request("POST", "/v1/txn", json.dumps({"then": steps}), JSON).status == 200
         wait_for(lambda: commands(node, 3, "forget"), 30, "the deletion of the commit record")
-        # Recovery may have repeated a FINISH or FORGET, so the first one counts.
+        # Recovery may have repeated a FINISH or FORGET entry, so the log is cut at the first occurrence.
         cuts = [next(b["hash"] for b in commands(node, tablet, "finish") if b["index"] > commands(node, tablet, "prepare")[-1]["index"])
                 for tablet in (1, 2)]
         cuts += [commands(node, 3, "forget")[0]["hash"], commands(node, 4, "decide")[-1]["hash"]]
         kill_all(old)
-        for table in glob.glob(node.dir + "/kv.*"):     # A flush may have stored the entries there, too.
+        # The tables are deleted, because they may hold flushed copies of the damaged entries.
+        for table in glob.glob(node.dir + "/kv.*"):
             shutil.rmtree(table)
         trim_log(node.dir)
         for stored in (bytes.fromhex(text)[::-1] for text in cuts):
@@ -203,8 +210,8 @@ def test_open_intents(_):
 
 
 def catch_intent(node, homes, transact):
-    """Starts a transaction while its home is stopped. Returns the table of tablet 1 if that has the intent, which it lacks
-    if the node has noticed the stop too early."""
+    """Starts a transaction while the nodes that must decide it are stopped. Returns the table of tablet 1 if the table
+    holds the prepared write, which is missing if the node noticed the stop too early."""
     prepared = len(commands(node, 1, "prepare"))
     for home in homes:
         home.pause()
@@ -229,7 +236,8 @@ def salvage(node, table):
 
 
 def test_salvage(_):
-    """A damaged table has an intent, and the log continues it with the end of the transaction and a later write."""
+    """Tests the salvage of a damaged table that holds a prepared write, while the log holds the end of that transaction
+    and a later write."""
     with Cluster(4, ["--shards", "2"]) as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
         (node, _), homes = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)
@@ -249,7 +257,7 @@ def test_salvage(_):
         wait_for(lambda: late in (block["operation"]["key"] for block in commands(node, 1, "put")), 30, "the last write")
         kill_all(old)
         trim_log(node.dir)
-        # With damage in an early entry, the log cannot replace the table.
+        # Damage an early log entry, so that the table cannot be rebuilt from the log.
         change(node.dir, LOG, lambda data: data.replace(b"early value", b"eerly value"))
         assert salvage(node, flip_value(other)(tables[-1])) == ([f"group 1: key '{other}'"], {paid: "7", late: "1"})
         assert salvage(node, flip_value(paid)(tables[-1])) == ([f"group 1: key '{key}'" for key in (paid, gone)],

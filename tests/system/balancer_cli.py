@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The command line through a load balancer, which chooses a node for each connection or for each request. Every result
-must come from the member that it names, whether or not the members' own addresses can be reached."""
+"""Tests the command line through a load balancer, which chooses a node for each connection or for each request. Every
+result must come from the member that it names, whether or not the members' own addresses can be reached."""
 
 import json
 import os
@@ -88,7 +88,7 @@ def missing_member_is_reported(cluster, balancer):
 
 
 def member_that_leaves_the_balancer_is_reported(cluster):
-    """The survey finds all members, but the balancer drops the last one before the first POST."""
+    """Checks that `trilith scrub` reports a member that the load balancer drops after the command has discovered it."""
     class Dropping(Balancer):
         def _begin_request(self, connection, head):
             if head.startswith(b"POST"):
@@ -107,7 +107,7 @@ def exported(cluster, balancer, *options):
 
 
 def data_is_copied(source, target):
-    """Imports, backs up, restores and exports, with a new node for each request. A snapshot has several chunks."""
+    """Tests import, backup, restore and export through load balancers that send each request to another node."""
     rows = [json.dumps({"key": f"k{i}", "value": str(i) * 4000}) for i in range(200)]
     path = os.path.join(source.dir, "backup")
     with Balancer(source.nodes, per_request=True) as old, Balancer(target.nodes, per_request=True) as new:
@@ -121,7 +121,7 @@ def data_is_copied(source, target):
         trilith(target, new, "backup", path + "2")
         assert f"{len(rows)} keys" in trilith(target, new, "-o", "table", "verify", path + "2")
         trilith(target, new, "leader", "transfer", "--dry-run")
-        # Without a quorum, the keys come from the replica of one member.
+        # Without a quorum, an export must still be able to read the keys from one member's replica.
         source.wait_equal()
         source.nodes[0].kill()
         source.nodes[1].kill()

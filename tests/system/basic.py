@@ -109,7 +109,7 @@ def transactions(cluster):
     assert b.get("j").headers["Content-Type"] == "application/json" and b.get("lock").status == 404
     assert txn(a, {"then": []}, **{"Idempotency-Key": "swap"}).status == 409
 
-    # Nothing of a transaction that fails as a whole.
+    # A transaction that fails must apply none of its operations.
     r = txn(b, {"then": [{"op": "put", "key": "half", "value": ""}, {"op": "incr", "key": "text"}]})
     assert r.status == 409 and r.json()["error"]["code"] == "not_integer", r
     assert r.json()["error"]["operation"] == 1 and a.get("half").status == 404, r
@@ -134,7 +134,8 @@ def scans(cluster):
     keys = [f"many/{i:03}" for i in range(128)]
 
     def scan(node, query, rows=100, after=None):
-        """A page of so many rows. A slow machine sends fewer at once, so those after them are added."""
+        """Returns a scan result with up to `rows` rows. A slow node returns shorter pages, which this function
+        joins."""
         r = node.request("GET", f"/v1/kv?{query}{'&after=' + quote(after) if after else ''}")
         assert r.status == 200, (query, r)
         page = r.json()
@@ -265,7 +266,7 @@ def bad_input(cluster):
     try:
         assert a.put("larger", b"x" * ((1 << 20) + 1)).status == 413
     except (BrokenPipeError, ConnectionResetError):
-        pass  # refused while the body was still on its way
+        pass  # The node refused the request while the body was still being sent.
     assert a.put("odd//../%00%FF", b"bytes").status == 201
     assert cluster.nodes[2].get("odd//../%00%FF").body == b"bytes"
     assert a.get("counter").status == 200
@@ -388,7 +389,7 @@ def command_line(cluster):
     code, _, err = trilith(cluster, "members", "remove", "127.0.0.1:9")
     assert code == 3 and b"no member has this address" in err, (code, err)
 
-    def shows_all_nodes():              # on a busy machine a node may be silent for a moment
+    def shows_all_nodes():  # The status is polled, because on a busy machine a node may briefly fail to respond.
         code, out, _ = trilith(cluster, "-o", "table", "status")
         return code == 0 and out.endswith(b"Can lose 1 more node.\n")
 
@@ -403,8 +404,8 @@ def ask_fakes(nodes, *args):
 
 
 def status_says_what_leaders_know(_):
-    """The node that is asked counts a voter that it is connected to; the leader knows better. A member
-    without groups has a row as well."""
+    """Checks that `trilith status` prefers the leader's information about a voter to that of the contacted node, and
+    lists members that have no Raft group."""
     for output in ("table", "json"):
         def respond(node, _, path, __):
             if path == "/v1/status":
@@ -432,7 +433,8 @@ def status_says_what_leaders_know(_):
 
 
 def status_tells_a_node_that_is_down_from_one_out_of_reach(_):
-    """As from outside the network of the containers, where their names mean nothing."""
+    """Checks that `trilith status` distinguishes a node that is down from a running node that the client cannot
+    reach."""
     members = [{"address": "127.0.0.1:1", "live": True}, {"address": "127.0.0.1:2", "live": False}]
     code, out, err = ask_fakes([Fake(lambda *_: {"members": members, "groups": [], "can_lose": 0})], "status")
     assert [line.split() for line in out.splitlines()[1:3]] == \
@@ -451,7 +453,8 @@ def status_before_there_is_a_cluster(_):
 
 
 def what_was_not_executed_is_said_at_once(_):
-    """A node refuses a write for want of a quorum after it has waited for one. That is not repeated until the time is up."""
+    """Checks that the command line reports a no_quorum error without retrying, because the node has already waited for
+    a quorum."""
     def refuse(*_):
         time.sleep(0.5)
         return 503, {"error": {"code": "no_quorum", "message": "no voter responds", "outcome": "not_executed"}}
@@ -462,7 +465,8 @@ def what_was_not_executed_is_said_at_once(_):
 
 
 def lost_response_moves_leadership_once(_):
-    """A request that is repeated names the node that was to lead when it was first sent."""
+    """Checks that a retried leadership transfer names the same target as the first attempt, so that leadership moves
+    only once."""
     def respond(node, _, path, body):
         asked = json.loads(body)
         if "dry_run" in path:
@@ -487,7 +491,7 @@ def lost_response_moves_leadership_once(_):
 
 
 def a_scan_has_one_head_over_all_its_pages(_):
-    """A node may respond with fewer rows than the limit."""
+    """Checks that `trilith scan` prints the table heading once, even if the rows arrive in many short pages."""
     def respond(_node, _method, path, _body):
         number = int(path.partition("after=k")[2][:3] or 0)
         row = {"key": f"k{number + 1:03}", "value": "v" * (number % 9 + 1), "revision": number, "version": 1}
@@ -519,7 +523,7 @@ def second_process(cluster):
 
 
 def a_start_waits_for_its_port_and_directory(cluster):
-    """The process before this one may still be dying."""
+    """Checks that a starting node waits for its port and data directory, which an exiting process may still hold."""
     port = free_ports(1)[0]
     directory = os.path.join(cluster.dir, "waiting")
     command = [program("trilithd"), "--address", f"127.0.0.1:{port}", "--data-dir", directory]
@@ -531,7 +535,7 @@ def a_start_waits_for_its_port_and_directory(cluster):
             processes.append(subprocess.Popen(command, stderr=log))
 
     def sleeps():
-        """How often the first process has slept, which it does between two tries."""
+        """Returns how often the first trilithd process has slept. It sleeps between its attempts to start."""
         with open(f"/proc/{processes[0].pid}/status") as status:
             return int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", status.read(), re.MULTILINE)[1])
 
@@ -554,7 +558,8 @@ def a_start_waits_for_its_port_and_directory(cluster):
             assert log.read().count(b"event=start_delayed") == 1, "what is missing is said once"
         processes[0].terminate()
         assert processes[0].wait(10) == 0
-        with open(os.path.join(directory, "lock")) as lock:      # as if it still had this, and the port no more
+        # Imitate an exiting node that has released its port but still locks its directory.
+        with open(os.path.join(directory, "lock")) as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             start()
             wait_for(lambda: says(2, b"start_delayed"), 30, "a start without its directory to wait")
@@ -568,7 +573,8 @@ def a_start_waits_for_its_port_and_directory(cluster):
 
 
 def a_start_that_fails_names_what_helps(cluster):
-    """Exit code 4 is of failing storage alone; and what was not there before is not there afterwards."""
+    """Checks that a failed start names a remedy and leaves no new files, and that only a storage failure gives exit
+    code 4."""
     port = free_ports(1)[0]
     where = ["--address", f"127.0.0.1:{port}", "--data-dir"]
     directory = os.path.join(cluster.dir, "failed")
@@ -582,7 +588,7 @@ def a_start_that_fails_names_what_helps(cluster):
         if code == 4:
             os.remove(os.path.join(path, "storage-failures"))
         if os.path.isdir(path):
-            os.rmdir(path)                # it is empty
+            os.rmdir(path)                # rmdir fails if the node has left any file in the directory.
 
     for taken in (port, port + 10000):
         with socket.create_server(("127.0.0.1", taken)):
@@ -591,8 +597,10 @@ def a_start_that_fails_names_what_helps(cluster):
     fails(1, b"in use", directory, "env", f"TRILITH_PEER_LISTEN=localhost:{port}")
     fails(2, b'see="--data-dir"', file)
     fails(2, b'see="--data-dir"', "/dev/shm/trilith-failed", "env", "TRILITH_ALLOW_ANY_FS=no")
-    fails(4, b"File too large", directory, "prlimit", "--fsize=100000")   # no SIGXFSZ, but a write that failed
-    for files in (8, 16, 24, 511):           # with 24 it would fail at its first flush
+    # A file size limit must cause a write error instead of killing the node with SIGXFSZ.
+    fails(4, b"File too large", directory, "prlimit", "--fsize=100000")
+    # With a limit of 24 open files, a node could start but would fail at its first flush.
+    for files in (8, 16, 24, 511):
         fails(1, b"ulimit -n", directory, "prlimit", f"--nofile={files}")
     os.mkdir(directory, 0o500)
     # Permissions do not apply to root with its usual capabilities, so root starts the node as another user.
@@ -600,7 +608,7 @@ def a_start_that_fails_names_what_helps(cluster):
 
 
 def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
-    """It is free when it is checked, before the data directory is made, and taken when it is bound."""
+    """Checks that a node leaves no files if its port is taken between the initial check and the call to bind()."""
     directory = os.path.join(cluster.dir, "overtaken")
     port = free_ports(1)[0]
     shim = Shim(os.path.join(cluster.dir, "overtaken.shim"))
@@ -614,12 +622,13 @@ def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
                 assert process.wait(30) == 1
         finally:
             process.kill()
-    os.rmdir(directory)                   # it is empty
+    os.rmdir(directory)                   # rmdir fails if the node has left any file in the directory.
 
 
 @contextlib.contextmanager
 def one_more_node(cluster, name, **options):
-    """A cluster of its own, with these options of its process; gives the process, and a function that runs trilith."""
+    """Starts a single-node cluster with the given Popen options. Yields the process, and a function that runs trilith
+    against the node."""
     address = f"127.0.0.1:{free_ports(1)[0]}"
     process = subprocess.Popen([program("trilithd"), "--address", address, "--data-dir", os.path.join(cluster.dir, name)],
                                **options)
@@ -637,7 +646,7 @@ def one_more_node(cluster, name, **options):
 
 
 def closed_streams(cluster):
-    """A program started without stdin, stdout and stderr does not take their numbers for its files."""
+    """Checks that a program started without stdin, stdout and stderr does not use descriptors 0 to 2 for its files."""
     def close_all():
         for fd in range(3):
             os.close(fd)
@@ -647,14 +656,15 @@ def closed_streams(cluster):
         assert ask("get", "stone").stdout == b"granite"
         assert ask("get", "stone", stdout=None, preexec_fn=close_all).returncode == 1, "what could not be printed is an error"
         host, port = process.args[2].split(":")
-        with socket.create_connection((host, port)):         # it is given time, so that the second signal finds the process
-            for number in (signal.SIGTERM, signal.SIGTERM):  # the second one changes nothing
+        # An open connection delays the shutdown, so the second signal arrives while the node still runs.
+        with socket.create_connection((host, port)):
+            for number in (signal.SIGTERM, signal.SIGTERM):  # A second SIGTERM must not disturb the shutdown.
                 process.send_signal(number)
             assert process.wait(10) == 0
 
 
 def a_hangup_that_is_ignored_stays_so(cluster):
-    """As nohup(1) starts a program."""
+    """Checks that a node that is started with SIGHUP ignored, as by nohup(1), keeps ignoring the signal."""
     with one_more_node(cluster, "nohup", preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_IGN)) as (process, _):
         with open(f"/proc/{process.pid}/status") as status:
             ignored = int(re.search(r"^SigIgn:\s*(\w+)", status.read(), re.MULTILINE)[1], 16)
@@ -662,7 +672,7 @@ def a_hangup_that_is_ignored_stays_so(cluster):
 
 
 def a_log_that_is_not_read_stops_nothing(cluster):
-    """The pipe is full before the first line."""
+    """Checks that a node starts and stops although its stderr is a full pipe that no process reads."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     with contextlib.suppress(BlockingIOError):
@@ -679,16 +689,17 @@ def a_log_that_is_not_read_stops_nothing(cluster):
 
 
 def foreign_cluster(cluster):
-    """A peer of another cluster is refused and counted; nothing of either gets into the other."""
+    """Checks that a connection from a node of another cluster is refused and counted, and that no data passes between
+    the clusters."""
     with Cluster(2) as other:
-        # Of two nodes the one with the smaller store id connects: it stays and calls the other.
+        # The node with the smaller store id opens the peer connection, so that node must keep running.
         stays, goes = sorted(other.nodes,
                              key=lambda n: n.request("GET", "/v1/status").json()["store_id"])
         assert stays.put("theirs", "x").status == 201
-        assert stays.get("theirs").body == b"x"  # it has applied it, too
+        assert stays.get("theirs").body == b"x"  # The read ensures that this node has applied the write.
         goes.kill()
         goes.dir += "-another"
-        goes.start(view=goes.address)  # a cluster of its own where a member of another one was
+        goes.start(view=goes.address)  # Start a new cluster at the address of the old cluster's member.
         wait_for(lambda: "event=other_cluster" in goes.log_text(), 30, "the new cluster to be called", goes)
         name = 'trilith_peer_connections_refused_total{reason="foreign_cluster"}'
         wait_for(lambda: goes.metrics()[name] > 0, 20, "the refusal to be counted")
@@ -700,8 +711,9 @@ def foreign_cluster(cluster):
         stranger = other.nodes[0]
         identity = cluster.nodes[0]
         assert stranger.put("theirs", "x").status == 201
-        assert "event=bootstrap" not in stranger.log_text()  # a view of one has nothing to wait for
-        # A node with data ignores --view: naming our members does not make it one of them.
+        assert "event=bootstrap" not in stranger.log_text()  # A single-node cluster does not wait for other nodes.
+        # A node with data ignores --view, so naming a member of another cluster does not make the node join that
+        # cluster.
         stranger.kill()
         stranger.start(view=f"{stranger.address},{identity.address}")
         other.wait_ready()
@@ -718,7 +730,7 @@ def restarts(cluster):
     cluster.wait_ready()
     assert cluster.nodes[2].get("counter").body == b"40"
     assert "event=recovered" in cluster.nodes[0].log_text()
-    # A follower away and back: no election, and it has what it missed.
+    # A restarted follower must receive the writes that it missed, without causing an election.
     follower = cluster.followers()[0]
     leader = cluster.leader()
     term = cluster.data_group(leader)["term"]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checkpoints and reads at a position on real processes, without and with shards."""
+"""Tests checkpoints and reads at a past position, on clusters with and without shards."""
 
 import itertools
 import json
@@ -19,7 +19,7 @@ def get(node, path):
 
 
 def scan(node, query):
-    """Returns the keys and values of all pages."""
+    """Scans page by page, and returns all keys and values."""
     rows, after = [], ""
     while after is not None:
         page = get(node, f"/v1/kv?{query}&after={quote(after)}").json()
@@ -66,7 +66,7 @@ def check_state(node, position, state, present):
 
 
 def check_copy(node, position, state, present):
-    """The state at the position and the events since it give the present state."""
+    """Checks that applying the watch events since a position to the state at that position yields the current state."""
     copy = dict(state)
     with Watch(node, f"since={position}") as watch:
         while copy != present:
@@ -105,7 +105,8 @@ def check_reads(cluster, take_position):
 
 
 def check_large_values(cluster, take_position):
-    """The changed rows exceed the undo set of a read, and then the history."""
+    """Tests reads at a past position when the later changes exceed first the memory limit of a read, and then the
+    retained history."""
     keys = [f"{{large}}{number}" for number in range(5)]
     for key in keys:
         write(cluster, "PUT", f"/v1/kv/{key}", key[-1] * 400000)
@@ -128,7 +129,8 @@ def checkpoint(cluster):
 
 
 def check_transfers(cluster):
-    """Each scan at a checkpoint has the same sum, although transfers go on between its pages."""
+    """Checks that every scan at a checkpoint sees the same total balance, although transfers commit between its
+    pages."""
     accounts, is_done = [f"account/{number}" for number in range(10)], threading.Event()
 
     def transfer():
@@ -161,7 +163,7 @@ def without_shards():
 
 
 def with_shards():
-    """Each node lacks half of the tablets."""
+    """Tests checkpoints on a sharded cluster of two nodes, each of which stores half of the tablets."""
     with Cluster(2, ["--replicas", "1", "--history", "16MiB"]) as cluster:
         node = cluster.nodes[0]
         position, key = check_reads(cluster, lambda: checkpoint(cluster))

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The JavaScript library, installed from its built package: its types, its own tests, the examples of docs/javascript.md,
-and the example programs under failures."""
+"""Tests the JavaScript library, installed from its built package: its types, its own tests, the examples of
+docs/javascript.md, and the example programs under failures."""
 
 import argparse
 import os
@@ -19,7 +19,7 @@ SOURCE = pathlib.Path(ROOT)
 
 
 def run_node(project, *words, env=None):
-    """Returns the output of a program that has to succeed without warnings."""
+    """Runs a Node.js program that must succeed without warnings, and returns its output."""
     env = env or {name: value for name, value in os.environ.items() if not name.startswith("TRILITH_")}
     done = subprocess.run(["node", *words], cwd=project, env=env, capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0 and not done.stderr, done.stdout + done.stderr
@@ -39,7 +39,8 @@ def check_units(project):
 
 
 def check_api(project):
-    """Runs the tests that need a cluster, and the page's examples. A comment after console.log states the output."""
+    """Runs the tests that need a cluster, and the examples in docs/javascript.md. A comment after console.log states
+    the output."""
     ca = Certificate(project, "ca")
     app = Certificate(project, "app", ca)
     expected = re.findall(r"console\.log.*// (.*)", (project / "page.mjs").read_text())

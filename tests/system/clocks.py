@@ -1,9 +1,12 @@
 #!/usr/bin/env python3
-"""Checks that keyed requests take effect once, and that every 429 ends, with clocks that are hours or days off.
+"""Checks that requests with an Idempotency-Key take effect once, and that every 429 ends, with clocks that are hours or
+days off.
 
-Each seed has its own cluster. clock_shim.so shifts the clocks by up to an hour or a day, sets them back and forth, stops
+Each seed has its own cluster. clock_shim.so shifts the clocks by up to an hour or a day, sets them back and forth,
+stops
 them, and makes time pass ten times as fast. Meanwhile leadership moves and nodes are killed. Clients append unique
-strings with an Idempotency-Key and repeat earlier requests at other nodes, within the 150 s for which outcomes are kept.
+strings with an Idempotency-Key and repeat earlier requests at other nodes, within the 150 s for which outcomes are
+kept.
 Every repetition must get the original response, every string must occur once, and no causal token from a response may
 be refused.
 """
@@ -22,13 +25,13 @@ from lib import cluster as cluster_module
 from lib.cluster import Cluster, program, wait_for
 
 FACTOR = 10
-WINDOW = 60                 # seconds of the nodes' time
+WINDOW = 60                 # how long clients repeat a request, in seconds on the nodes' accelerated clocks
 HOUR, DAY = 3600, 86400
-KEYS = 40                   # lists, so that none grows large
+KEYS = 40                   # The appends are spread over this many keys, so that no value grows large.
 
 
 class Clock:
-    """The clocks of one node's process."""
+    """Controls the clocks of one node's process through a file that is shared with clock_shim.so."""
 
     def __init__(self, path, base, shim):
         self.path = path
@@ -41,7 +44,7 @@ class Clock:
         self.env = {"LD_PRELOAD": os.path.abspath(shim), "TL_CLOCK": path}
 
     def set(self, offset):
-        """So many seconds off, and going."""
+        """Shifts the wall clock by `offset` seconds, and restarts the clock if it was stopped."""
         struct.pack_into("=q", self.map, 24, int(offset * 1e6))
         struct.pack_into("=Q", self.map, 32, 0)
 
@@ -53,7 +56,7 @@ class Clock:
 
 
 def now():
-    """Seconds of the nodes' monotonic clocks."""
+    """Returns the time of the nodes' accelerated monotonic clocks, in seconds."""
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) * FACTOR / 1e9
 
 
@@ -75,8 +78,8 @@ class Client(threading.Thread):
         super().__init__(daemon=True)
         self.cluster, self.number, self.end = cluster, number, end
         self.random = random.Random(seed * 100 + number)
-        self.done = []             # (key, token, headers, response of the first that had one or None)
-        self.token = 0             # the largest that a response brought
+        self.done = []             # the appends sent so far, as (key, appended string, headers, first response or None)
+        self.token = 0             # the largest causal token received so far
         self.replayed = self.executed = self.reads = 0
         self.wrong = []
 
@@ -132,7 +135,7 @@ class Client(threading.Thread):
 
 
 def shake(dice, cluster, clocks, size):
-    """One fault: mostly of a clock, else the leadership moves or a node dies."""
+    """Injects a random fault: usually a clock change, otherwise a leadership transfer or the death of a node."""
     kind = dice.random()
     if kind < 0.65:
         for clock in clocks if dice.random() < 0.3 else [dice.choice(clocks)]:
@@ -178,7 +181,7 @@ def write_until_done(node, key, value):
 
 
 def append_once(node, n):
-    """The same request each time, until it has a response."""
+    """Repeats an append with the same Idempotency-Key until it succeeds, and returns the response."""
     responses = []
     wait_for(lambda: responses.append(node.request("POST", f"/v1/kv/once{n}?op=append", body="x",
                                                  headers={"Idempotency-Key": f"once-{n}"}))
@@ -191,7 +194,7 @@ def run_seed(seed, shim):
     size = DAY if seed % 2 == 0 else HOUR
     with Cluster(3, options=["--request-timeout", "20s"], start=False) as cluster:
         clocks = set_up(cluster, shim)
-        for clock in clocks:               # the genesis' time is a wrong one too
+        for clock in clocks:               # The clocks are already wrong when the cluster is formed.
             clock.set(dice.choice((0, size, -size, dice.uniform(-size, size))))
         for node in cluster.nodes:
             node.start()
@@ -228,14 +231,14 @@ def run_seed(seed, shim):
 
 
 def read(node, key):
-    """The response of a node that may have to wait for a leader first."""
+    """Reads a key and returns the response, retrying while the node has no leader."""
     responses = []
     wait_for(lambda: responses.append(node.get(key)) or responses[-1].status in (200, 404), 60, "a read")
     return responses[-1]
 
 
 def slow_leader(shim):
-    """No other fault than one clock: that of the node which formed the cluster, and leads, is an hour slow."""
+    """Checks that retries are not executed twice after the leader's clock, which was an hour slow, is corrected."""
     with Cluster(3, start=False) as cluster:
         clocks = set_up(cluster, shim)
         clocks[0].set(-HOUR)
@@ -253,7 +256,7 @@ def slow_leader(shim):
         for n in range(10):
             assert append_once(leader, n).status in (200, 201)
         clocks[0].set(0)
-        for n in range(10):   # others need space, so that what may go does
+        for n in range(10):   # New idempotency records make the node evict those that it considers expired.
             leader.put("other", "y", headers={"Idempotency-Key": f"other-{n}"})
         for n in range(10):
             again = append_once(leader, n)
@@ -263,7 +266,8 @@ def slow_leader(shim):
 
 
 def full_table(shim):
-    """Eight hours ahead at bootstrap, then right: 429 says for how long, and that is true."""
+    """Checks that Retry-After is accurate when the idempotency table is full and all clocks were set back by eight
+    hours."""
     with Cluster(3, options=["--idempotency-records", "20"], start=False) as cluster:
         clocks = set_up(cluster, shim)
         for clock in clocks:
@@ -292,7 +296,7 @@ def full_table(shim):
             response = keyed_write_when_led(cluster.nodes[0], f"late-{len(refused)}")
             if response.status != 429:
                 break
-            # Log time stops while there is no leader, which the header cannot predict.
+            # Records do not age while there is no leader, so Retry-After may be too short after an election.
             assert terms_of(cluster) != terms_before, f"refused for {seconds} s, and still {response}"
             refused.append(response)
         assert response.status in (200, 201), response
@@ -300,7 +304,8 @@ def full_table(shim):
 
 
 def slow_node(shim):
-    """A node whose clock is a minute late accepts every token of the cluster, and refuses invalid ones."""
+    """Checks that a node whose clock is a minute slow accepts every causal token of the cluster, and refuses invalid
+    tokens."""
     with Cluster(3, start=False) as cluster:
         clocks = set_up(cluster, shim)
         for node in cluster.nodes:
@@ -326,7 +331,7 @@ def slow_node(shim):
 
 
 def old_data(shim, old):
-    """Data of another version of the program, whose last entry is a day ahead; then nodes are replaced one by one."""
+    """Tests a rolling upgrade from another version of trilithd, whose last log entry is dated a day in the future."""
     with Cluster(3, start=False) as cluster:
         clocks = set_up(cluster, shim)
         for clock in clocks:

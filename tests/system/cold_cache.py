@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Tables that are not in the page cache: a get reads little, and the loop thread does not wait for the disk.
+"""Checks that, with a cold page cache, a get reads few bytes and the event loop does not wait for the disk.
 
 cold_cache.py [--only PART,...] [--kinds plain,shards]
 
-Each part begins with a restart of all nodes, during which their tables are evicted. The data must be on a disk, not on a tmpfs.
+Each part begins with a restart of all nodes, during which their tables are evicted. The data must be on a disk, not on
+a tmpfs.
 """
 
 import argparse
@@ -24,10 +25,11 @@ from lib.cluster import Cluster, program, wait_for
 from lib.memory import evict, loop_faults, read_bytes, stop_all, table_files, wait_logs_verified
 
 TAGS, ROWS_PER_TAG = 400, 100
-KEYS = 450                                  # the number of keys that a part reads or writes
+KEYS = 450                                  # the number of keys that each part of the test reads or writes
 GET_BYTES_MAX = 3 * mmap.PAGESIZE
-# The loop thread may take a few faults, and those of 5 % of the reads. A read is a key, or RUN_BYTES of sequential data. Pages are
-# not the measure, because with the kernel's read-ahead a loop that takes every fault has less than one for 20 pages.
+# The event loop may take a few major page faults, plus one for 5 % of the reads. A read is one key, or RUN_BYTES of
+# sequential data. A limit per page would be too lax, because the kernel's read-ahead alone gives less than one fault in
+# 20 pages.
 FAULTS_SLACK, FAULTS_SHARE, RUN_BYTES = 8, 0.05, 64 << 10
 FAULTS, JOBS, DEPTH = "trilith_loop_major_faults_total", "trilith_prefetch_jobs_total", "trilith_prefetch_queue_depth"
 
@@ -80,7 +82,7 @@ class Table:
             "then": [{"op": "get", "key": key} for key in gets] + [{"op": "put", "key": k, "value": v} for k, v in values.items()],
         })).json()
         assert result["succeeded"], result
-        if result["results"] is not None:           # A retry has none.
+        if result["results"] is not None:           # The response to a retried transaction has no results.
             assert [r["value"] for r in result["results"][:len(gets)]] == [self.rows[key] for key in gets], result
         self.rows.update(values)
 
@@ -91,7 +93,7 @@ class Table:
     def fill(self):
         self.each(lambda node, tag: self.txn(node, [row_key(tag, n) for n in range(ROWS_PER_TAG)]), range(TAGS))
         self.each(lambda node, n: self.put(node, f"large/{n}", size=500_000), range(30))
-        # The idempotency records need many pages too.
+        # Create enough idempotency records to fill many pages of the table.
         subprocess.run([program("trilith-bench"), "--targets", self.cluster.view, "--fill", "--keys", "10000", "--value-bytes", "1",
                         "--idempotency", "key"], check=True, stdout=subprocess.DEVNULL, timeout=300)
 
@@ -123,7 +125,8 @@ class Table:
 
     @contextlib.contextmanager
     def measured(self, keys=None, gets=None, restart=True):
-        """Checks the reads and the faults of a block. In it, each node looks up `keys` keys, or reads sequentially if that is None."""
+        """Checks the disk reads and page faults during a `with` block, in which each node looks up `keys` keys, or
+        scans if `keys` is None."""
         if restart:
             self.restart()
         pids = [node.process.pid for node in self.nodes]
@@ -165,7 +168,7 @@ def large_gets(table):
 
 
 def puts(table, headers):
-    """Half of the keys are new, and lie between the old ones."""
+    """Tests puts with a cold cache. Half of them insert new keys between existing keys."""
     keys = [key + table.part * (number % 2) for number, key in enumerate(table.sample())]
     with table.measured(KEYS):
         table.each(lambda node, part: [table.put(node, key, headers(part, n)) for n, key in enumerate(keys[part::30])], range(30))
@@ -173,7 +176,7 @@ def puts(table, headers):
 
 
 def transactions(table):
-    """The condition, the get and the put of a transaction are on different pages."""
+    """Tests transactions whose condition, get and put each touch a different uncached page."""
     tags = [tag for tag in range(0, TAGS, 2) if all(row_key(tag, n) in table.rows for n in (10, 50, 90))]
     with table.measured(3 * len(tags)):
         table.each(lambda node, tag: table.txn(node, [row_key(tag, 10)], [row_key(tag, 50)], [row_key(tag, 90)]), tags)
@@ -182,7 +185,8 @@ def transactions(table):
 
 @contextlib.contextmanager
 def loops_read_at_most(table, size):
-    """The pages of a large value are requested together, so the loop thread could wait for them without a fault."""
+    """Checks that no event loop reads more than `size` bytes from disk during a `with` block. Counting page faults
+    would miss large values, whose pages are requested together."""
     before = [read_bytes(node.process.pid, loop_only=True) for node in table.nodes]
     yield
     table.wait_applied()
@@ -190,11 +194,12 @@ def loops_read_at_most(table, size):
     assert max(read) <= size, f"the loop threads have read {read} bytes"
 
 
-NO_WRITE = [{"request_delete_range": {"key": "eA=="}}]      # It makes a transaction a log entry.
+# Deleting a missing key forces a transaction into the log without changing data.
+NO_WRITE = [{"request_delete_range": {"key": "eA=="}}]
 
 
 def compared_values(table):
-    """One transaction compares more values than any other entry can read."""
+    """Checks that the event loop does not wait for the disk when one etcd transaction compares many large values."""
     compare = [{"key": base64.b64encode(key.encode()).decode(), "target": "VALUE", "result": "NOT_EQUAL", "value": "eA=="}
                for key in table.rows if key.startswith("large/")]
     with table.measured(), loops_read_at_most(table, 1 << 20):
@@ -203,7 +208,7 @@ def compared_values(table):
 
 
 def compared_range(table):
-    """The state machine compares the rows of a range."""
+    """Checks that the event loop does not wait for the disk when an etcd transaction compares a range of 1,000 rows."""
     keys = sorted(key for key in table.rows if key.startswith("row/"))
     start, end = (base64.b64encode(keys[at].encode()).decode() for at in (0, 1000))
     compare = [{"key": start, "range_end": end, "target": "VALUE", "result": "NOT_EQUAL", "value": "eA=="}]
@@ -253,7 +258,8 @@ def expiry(table):
 
 
 def after_idling(table):
-    """A node that has not read from its disk for a while stops prefetching, and resumes at the loop's next fault."""
+    """A node that has not read from its disk for a while stops prefetching, and resumes at the event loop's next page
+    fault."""
     def is_off():
         time.sleep(0.3)
         jobs = table.metric(JOBS)
@@ -290,7 +296,7 @@ PLAIN_ONLY = ("etcd_gets", "compared_values", "compared_range", "after_idling")
 
 
 def run_kind(kind, parts):
-    """Returns the failures. A failed part does not prevent the figures of the next ones."""
+    """Runs the parts of the test on one kind of cluster, continuing after a failure, and returns the failures."""
     failures = []
     with Cluster(3, [*KINDS[kind], "--scrub-interval", "0s", "--skip-start-check"]) as cluster:
         table = Table(cluster, kind)

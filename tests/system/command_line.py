@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""How `trilith` reads its arguments, and which form its output has: help, suggestions, --, URLs and -o."""
+"""Tests the argument parsing and output formats of `trilith`: help, suggestions, --, URLs and -o."""
 
 import json
 import os
@@ -76,7 +76,7 @@ def test_durations(node):
     assert run_trilith([node], "shell", input="put expiring v --ttl 2h\n", text=True).stdout == "success\n"
     assert int(node.get("expiring").headers["Trilith-TTL"]) > 7000
     online(node, "fault", "pause", "5ms")
-    online(node, "fault", "pause", "2m", code=1)        # The node accepts at most a minute.
+    online(node, "fault", "pause", "2m", code=1)        # A node refuses to pause for more than a minute.
     for text in ("0s", "1500ms", "1.5s", "1w", "s", "-1", "1000000001"):
         assert "--ttl takes whole seconds" in offline("put", "k", "v", f"--ttl={text}", code=2)
     for text in ("0", "5 s", "278h"):

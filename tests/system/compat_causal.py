@@ -24,22 +24,23 @@ from lib.limits import at_least, at_most
 from lib.older_apis import ATTEMPTS_MAX
 
 WRITES = 600
-KEYS = 2000                      # of the load
-BLOCK = 50                       # writes with metadata and without it take turns
+KEYS = 2000                      # the number of keys that trilith-bench uses
+BLOCK = 50                       # Writes with and without causal metadata alternate in blocks of this size.
 RATE_RATIO_MIN = 0.9
-CPU_RATIO_MAX = 1.1              # depends less on what else the machine does
+CPU_RATIO_MAX = 1.1              # CPU time depends less on other processes than the request rate does.
 CHAIN_RATIO_MAX = 1.1
 MIB = 1024 * 1024
 
 
 class Client:
-    """Keeps a connection to each node."""
+    """An HTTP client that keeps a connection open to each node."""
 
     def __init__(self, cluster):
         self.connections = [http.client.HTTPConnection(n.host, n.port, timeout=60) for n in cluster.nodes]
 
     def request(self, node, method, path, body=None, headers=None):
-        """The status, and what the JSON of the response holds. A write whose leader has lost its place is repeated."""
+        """Sends a request, and returns the status and the parsed JSON body. Retries a write that failed because the
+        leader changed."""
         connection = self.connections[node % len(self.connections)]
         for _ in range(ATTEMPTS_MAX):
             connection.request(method, path, None if body is None else json.dumps(body), headers or {})
@@ -86,7 +87,7 @@ def session(cluster, client):
     assert client.request(c, "POST", path, {"value": 1}) == (405, error("POST", "This method is unsupported."))
     assert client.request(c, "PUT", path, {}) == (400, error("PUT", "Value is missing"))
 
-    # The largest value, and one byte more; quotes count.
+    # A value of exactly 1 MiB is accepted, and a longer value is refused. The JSON quotes count toward the size.
     assert client.request(a, "PUT", "/key-value-store/large", {"value": "v" * (MIB - 2)})[0] == 201
     assert client.request(b, "GET", "/key-value-store/large")[1]["value"] == "v" * (MIB - 2)
     assert client.request(a, "PUT", "/key-value-store/large", {"value": "v" * (MIB - 1)})[0] == 413
@@ -106,7 +107,8 @@ def session(cluster, client):
 
 
 def without_quorum():
-    """Clients of this family expect a request to wait for the quorum as long as it may."""
+    """Checks that a /key-value-store request waits the whole request timeout for a quorum, as clients of that API
+    expect."""
     timeout_s = 2
     with Cluster(3, ["--request-timeout", f"{timeout_s}s", "--list-format", "string"]) as cluster:
         a, b, c = cluster.nodes
@@ -123,8 +125,8 @@ def without_quorum():
 
 
 def write_chain(client, name, first, metadata):
-    """Writes and reads a block of keys; metadata None: sends none. Returns the times of the writes, and the last
-    metadata."""
+    """Writes and reads a block of keys, sending causal metadata unless `metadata` is None. Returns the durations of the
+    writes and the last metadata."""
     times = []
     for i in range(first, first + BLOCK):
         path, body = f"/key-value-store/{name}{i}", {"value": f"value{i}"}
@@ -159,7 +161,7 @@ def load(cluster, rounds, seconds):
     pids = [node.process.pid for node in cluster.nodes]
 
     def bench(family, *arguments):
-        """Responses in a second, and the CPU time that all nodes take for one."""
+        """Runs trilith-bench, and returns the responses per second and the CPU time of all nodes per response."""
         command = [program("trilith-bench"), "-t", ",".join(n.address for n in cluster.nodes), "-k", str(KEYS),
                    "--family", family, *arguments]
         for _ in range(10):         # On a busy machine a short run may end before its first response.
@@ -173,9 +175,10 @@ def load(cluster, rounds, seconds):
     for mode in ("put", "get"):
         measured = {family: [] for family in families}
         for _ in range(rounds):
-            for family in (*families, *reversed(families)):      # what changes with time is the same for each of them
+            # The symmetric order makes a drift in the machine's speed affect all APIs equally.
+            for family in (*families, *reversed(families)):
                 if mode == "get":
-                    bench(family, "--fill")      # each one reads what it has written
+                    bench(family, "--fill")      # Each API reads values that were written through the same API.
                 measured[family].append(bench(family, "--mode", mode, "--seconds", str(seconds)))
         medians = {family: [statistics.median(values) for values in zip(*each)] for family, each in measured.items()}
         print(f"compat_causal: {mode}s a second, 64 connections, and CPU time of one: " + ", ".join(

@@ -22,7 +22,7 @@ KEYS = 30
 
 
 class Client:
-    """Carries the metadata from response to response, and knows what it has written."""
+    """A client that sends the causal metadata of each response with its next request, and records its writes."""
 
     def __init__(self):
         self.metadata, self.written = "", {}
@@ -36,7 +36,7 @@ class Client:
         self.metadata, self.written[key] = response["causal-metadata"], value
 
     def sees_all(self, node):
-        """Whether the node has everything; a value that is not the one last written is an error."""
+        """Returns whether the node serves every key that this client has written. Fails if a value is stale."""
         for key, value in self.written.items():
             status, response = node.ask("GET", f"/key-value-store/{key}", {"causal-metadata": self.metadata})
             if status != 200:
@@ -46,7 +46,7 @@ class Client:
 
 
 def replace_disk(store, client):
-    gone = store.nodes[1]           # its place in the view is not the last one
+    gone = store.nodes[1]           # A middle node shows whether a returning node regains its position in the view.
     rest = [n for n in store.nodes if n is not gone]
     assert gone.kill(15) == 0
     began = time.monotonic()
@@ -82,7 +82,7 @@ def cut_off(store, client, away):
 
 
 def change_view(node, method, address):
-    """Asks again only while nothing responds at the address, or no leader is there."""
+    """Adds an address to the view or removes it. Retries after a 503, except in strict mode."""
     responses = []
 
     def has_response():
@@ -97,12 +97,12 @@ def add_and_delete(store, client):
     first, joiner = store.nodes[0], Member(store, 3)
     view = store.view
     store.view += f",{joiner.address}"
-    store.nodes.append(joiner)    # is ended with the others
+    store.nodes.append(joiner)    # The cleanup stops all nodes in this list.
     joiner.start()
     if IS_STRICT:
         wait_for(lambda: "event=listening" in joiner.log_text(), 30, "the new node to listen", joiner)
     status, response = change_view(first, "PUT", joiner.address)
-    if status == 404:               # on a slow machine it has entered by itself before it was asked about
+    if status == 404:               # On a slow machine, the new node may have joined by itself before this request.
         assert response["error"] == "Socket address already exists in the view", response
         await_view(store, store.nodes, store.nodes)
     else:
@@ -120,7 +120,7 @@ def add_and_delete(store, client):
 
 
 def started(store):
-    """Each node has all three in its view, and takes writes."""
+    """Waits until every node has the full view, writes keys through each node, and returns the client."""
     client = Client()
     await_view(store, store.nodes, store.nodes)
     store.wait_ready()
