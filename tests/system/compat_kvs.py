@@ -18,7 +18,8 @@ VALUE_BYTES_MAX = 1536 * 1024
 
 
 class Store(Cluster):
-    """Requests have the time that a busy machine may take, so that none ends without a result."""
+    """A cluster for /kvs without tentative writes. Except in strict mode, its request timeout is long enough for a busy
+    machine."""
 
     def __init__(self, count):
         timeout = {} if IS_STRICT else {"TRILITH_REQUEST_TIMEOUT": "30s"}
@@ -28,7 +29,7 @@ class Store(Cluster):
         return [KvsMember(self, port) for port in free_ports(count)]
 
     def add_waiting(self):
-        """A further node, without a view; not started."""
+        """Returns an additional node that has no VIEW, without starting it."""
         node = KvsMember(self, free_ports(1)[0])
         node.has_view = False
         self.nodes.append(node)
@@ -40,7 +41,7 @@ def error(text):
 
 
 def put(node, key, value, payload):
-    """Returns the payload of the response, which is not below the one before. Each tablet has its own log time."""
+    """Writes a key through /kvs and returns the new causal payload, which must not be older than `payload`."""
     status, response = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=payload)
     later = response.get("causal_payload", "")
     assert later.isdigit() and int(later) >= int(payload or 0), (payload, response)
@@ -57,7 +58,8 @@ def expect_value(node, key, value, payload):
 
 
 def put_keys(nodes, payload=""):
-    """Each on another node than the key before it, and read on the next one at once."""
+    """Writes keys through the nodes in turn, and at once reads each key from the next node. Returns the last causal
+    payload."""
     for i in range(KEYS):
         payload = put(nodes[i % len(nodes)], f"key_{i}", f"value {i} & more", payload)
         expect_value(nodes[(i + 1) % len(nodes)], f"key_{i}", f"value {i} & more", payload)
@@ -85,7 +87,8 @@ def use(store):
 
 
 def use_large_values(store):
-    """Every byte of the second one is escaped on its way in, and of the third one on its way out, too."""
+    """Writes and reads values of the maximum size, including values whose bytes all need escaping in the request or the
+    response."""
     a, b, _ = store.nodes
     payload = ""
     for text in ("v", "é", "\x01"):
@@ -101,12 +104,13 @@ def use_large_values(store):
 
 
 def add_and_remove(store):
-    """A third node comes, and goes again."""
+    """Checks that a third node can be added to the view and removed again."""
     founders = list(store.nodes)
     payload = put_keys(founders)
     third = store.add_waiting()
     for _ in range(2):
-        third.start({"TRILITH_REQUEST_TIMEOUT": "200ms"})     # requests wait this long for a cluster
+        # The timeout is short, because requests wait in vain for a cluster.
+        third.start({"TRILITH_REQUEST_TIMEOUT": "200ms"})
         wait_for(lambda: waits(third), 20, "the node to say that it waits", third)
         assert third.ask_once("GET", "/kvs", key="key_1") == UNAVAILABLE
         assert third.ask_once("PUT", "/kvs", key="key_1", value="v") == UNAVAILABLE

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Nodes in containers: the image, the compose files, the partition lab, and `docker run` as scripts for the older APIs use it.
+"""Tests nodes in containers: the image, the compose files, the partition lab, and `docker run` as scripts for the older
+APIs use it.
 
 The test needs the ports 8080 to 8086, and that no containers node1 to node7 exist. It builds the images `trilith` and
 `trilith-lab` and keeps them; --no-build uses the existing ones.
@@ -21,7 +22,7 @@ from lib.cluster import Node, base_directory, trusting, wait_for
 
 ROOT = os.path.abspath(os.environ.get("srcdir", "."))
 LAB = os.path.join(ROOT, "docker", "partition")
-PROJECT = "trilith-test"            # its volumes are not those of a user's cluster
+PROJECT = "trilith-test"  # A separate Compose project keeps the test away from the volumes of a user's cluster.
 
 SUBNET = "172.30.85"
 
@@ -43,7 +44,7 @@ def script(name, *args):
 
 
 def published(count, tls=None, headers=None):
-    """Returns nodes that are reached through the published ports."""
+    """Returns Node objects for the ports that the containers publish on the host."""
     return [Node(types.SimpleNamespace(dir="", tls=tls, headers=headers or {}), 8080 + i) for i in range(count)]
 
 
@@ -62,7 +63,7 @@ def assert_names_are_free():
 
 
 class Containers:
-    """The cluster of a compose file; its nodes are asked through the published ports."""
+    """A cluster that is started from a compose file and accessed through its published ports."""
 
     def __init__(self, file, count, build):
         self.compose = ["compose", "-f", os.path.join(ROOT, file), "-p", PROJECT]
@@ -132,7 +133,7 @@ def three_nodes(build):
 
 
 def replace_secret(keys, nodes):
-    """The running nodes notice a file that is renamed into place."""
+    """Checks that running nodes reload the secret file when a rename replaces it."""
     with open(os.path.join(keys, "secret")) as old, open(os.path.join(keys, "secret.new"), "w") as new:
         new.write(f"{old.read()}{secrets.token_hex(32)}\n")
     os.chmod(new.name, 0o644)
@@ -180,7 +181,7 @@ def secured(_):
 def partitions(build):
     with Containers("docker/partition/compose.yml", 5, build) as c:
         a, d, e = c.nodes[0], c.nodes[3], c.nodes[4]
-        for _ in range(2):            # it can be repeated
+        for _ in range(2):            # Running partition.sh a second time must give the same result.
             assert script("partition.sh", "node1 node2 node3", "node4 node5")[-1] == \
                 "node5 does not hear node1 node2 node3"
         for node in c.nodes[3:]:
@@ -257,7 +258,8 @@ def scripts_with_shards(build):
 
 
 def scripts_with_a_disconnected_node(_):
-    """A published port ends with its network, so the client of the disconnected node runs inside its container."""
+    """Tests /key-value-store with a container that is disconnected from its network. That node's published port stops
+    working, so its client runs inside the container."""
     with scripted(3, 8085) as (nodes, names):
         assert put_value(nodes[2], "granite").status == 201
         wait_ready(nodes)

@@ -32,16 +32,16 @@ SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "s
 TRANSFER = {"Content-Type": "application/json"}
 TRIES = 6
 
-# A follower that needs a snapshot is killed at these points while it receives one, ...
+# The crash points at which a follower is killed while it receives a snapshot.
 BEFORE_SWITCH = ["stage-begun", "stage-chunk", "stage-chunk:3", "stage-before-sync",
                  "stage-before-rename", "stage-before-dir-sync", "stage-done", "install-begun",
                  "switch-before-commit"]
 AFTER_SWITCH = ["switch-after-commit", "install-published", "delete-before", "delete-half:2"]
-# ... and at these when it starts, after a process that left an incomplete table.
+# The crash points at which a restarted node is killed while it deletes an incomplete table.
 AT_START = ["delete-before", "delete-half"]
-# The points at which the leader, a follower and the new member are killed, while a member is added, removed,
-# added, and so on. A node passes placement-applied once when it starts. The configurations of one change are: new
-# member as a learner, joint, final; each in two groups.
+# The crash points at which the leader, a follower and the new member are killed, while a member is added, removed,
+# added, and so on. A node passes placement-applied once when it starts. Each change passes through three configurations
+# in each of two Raft groups: with a learner, joint, and final.
 AT_CHANGES = [
     ("conf-proposed", "conf-before-commit:3", "conf-applied"),
     ("placement-proposed", "conf-after-commit:2", None),
@@ -51,7 +51,8 @@ AT_CHANGES = [
     ("conf-proposed:2", "conf-before-commit", None),
     ("placement-applied:2", "conf-after-commit", "conf-before-commit"),
 ]
-# Two of four nodes die there while all tablets are put onto every node, and then onto three of them again.
+# The crash points at which two of four nodes are killed while resharding adds replicas of tablets, and then removes
+# them.
 AT_RESHARDS = [
     (1, ("create-begun", "create-opened:2")),
     (2, ("replica-muted", "destroy-before-commit:2")),
@@ -62,7 +63,7 @@ AT_DRAINS = ["drain-before-commit", "drain-after-commit"]
 
 
 def refuse_other_builds():
-    """Only a build for tests looks at the variable."""
+    """Exits unless trilithd was built with --enable-verify, because other builds ignore TL_CRASH_POINT."""
     r = subprocess.run([program("trilithd"), "--address", "127.0.0.1:1", "--data-dir", "/proc/none"],
                        env={**os.environ, "TL_CRASH_POINT": ":"}, stderr=subprocess.PIPE)
     if b"TL_CRASH_POINT" not in r.stderr:
@@ -83,8 +84,8 @@ class Run:
 
     def __init__(self, cluster, load):
         self.cluster, self.load = cluster, load
-        self.hits = {}                    # point[:n] -> roles of the nodes killed there
-        self.armed = {}                   # node -> (its role, point[:n]) while it is to die
+        self.hits = {}                    # the roles of the nodes that were killed at each crash point
+        self.armed = {}                   # the role and crash point of each node that has yet to be killed
 
     def arm(self, node, role, point):
         self.armed[node] = (role, point)
@@ -92,7 +93,7 @@ class Run:
         node.start(env={"TL_CRASH_POINT": point})
 
     def take_death(self, node):
-        """Whether the node was killed; checks that it was at its crash point."""
+        """Returns whether the node has died, and checks that it died at its crash point."""
         if node.running:
             return False
         role, point = self.armed.pop(node)
@@ -102,7 +103,8 @@ class Run:
         return True
 
     def revive(self):
-        """Starts the killed nodes without a crash point; returns whether all armed nodes were killed."""
+        """Restarts the killed nodes without a crash point. Returns whether every node with a crash point has been
+        killed."""
         for node in list(self.armed):
             if self.take_death(node):
                 inspect(node)
@@ -110,14 +112,15 @@ class Run:
         return not self.armed
 
     def revive_during(self, procedure):
-        """Runs `procedure`, and meanwhile starts the nodes that are killed. Afterwards no node has a crash point.
-        Returns the roles and points of the nodes that the procedure did not lead to their points."""
+        """Runs `procedure` and meanwhile restarts the nodes that are killed, then clears all crash points. Returns the
+        roles and crash points that were not reached."""
         outdated, pause = outdated_snapshots(self.cluster), None
         with ThreadPoolExecutor(2) as pool:
             future = pool.submit(procedure)
             while not future.done() or (pause and not pause.done()):
                 self.revive()
-                if not pause and outdated_snapshots(self.cluster) > outdated:   # See settle().
+                # The load is paused if its writes make snapshots obsolete before they are installed.
+                if not pause and outdated_snapshots(self.cluster) > outdated:
                     pause = pool.submit(self.load.pause)
                 time.sleep(0.05)
             future.result()
@@ -135,10 +138,11 @@ class Run:
         return missed
 
     def settle(self):
-        """Checks the conditions that hold after any crash."""
+        """Waits until the cluster has recovered from a crash, and checks its members, data and files."""
         nodes = self.cluster.nodes
         self.cluster.wait_members(nodes)
-        # The nodes retain no log, so on a busy machine the writes can outrun every snapshot.
+        # The nodes retain no log, so on a busy machine new writes can make every snapshot obsolete before it is
+        # installed.
         outdated = outdated_snapshots(self.cluster)
         wait_for(lambda: all(node.ready() for node in nodes) or not all(node.running for node in nodes)
                  or outdated_snapshots(self.cluster) > outdated, 120, "the nodes to be ready")
@@ -169,29 +173,31 @@ def number_of(table):
 
 
 def leftovers_of(node):
-    """Files of a table that is being made."""
+    """Returns the staging files that incomplete tables have left in the node's data directory."""
     return [file for table in tables_of(node) for file in os.listdir(os.path.join(node.dir, table))
             if file.startswith("stage")]
 
 
 def log_of(node):
-    """First and last index of the data group."""
+    """Returns the first and last log index of the node's data group."""
     groups = node.request("GET", "/v1/status").json()["groups"]
     return next((g["first"], g["last"]) for g in groups if g["group"] == 1)
 
 
 def inspect(node):
-    """The groups of one that is down; all that its directory holds is whole."""
+    """Runs `trilith inspect` on a stopped node, checks that no damage is found, and returns the reported Raft
+    groups."""
     r = subprocess.run([program("trilith"), "-o", "json", "inspect", node.dir], capture_output=True)
     assert r.returncode == 0, r
     return json.loads(r.stdout)["groups"]
 
 
 def compact_past(run, away):
-    """Kills `away`, and deletes the entries that it lacks from the other logs. The others are restarted, which
-    flushes their tables, and so have these entries neither on disk nor in memory."""
+    """Kills the node `away`, and makes the other nodes delete the log entries that it lacks, so that it will need a
+    snapshot."""
     away.kill()
-    last = next(group["last"] for group in inspect(away) if group["group"] == 1)    # a running one gets more meanwhile
+    # The last index is read after the kill, because a running node keeps receiving entries.
+    last = next(group["last"] for group in inspect(away) if group["group"] == 1)
     rest = [n for n in run.cluster.nodes if n is not away]
     wait_for(lambda: all(log_of(n)[1] > last + 20 for n in rest), 30, "writes")
     for node in rest:
@@ -206,28 +212,29 @@ def outdated_snapshots(cluster):
 
 
 def die_installing(run, point):
-    """Kills a follower that takes a snapshot. Returns it, and for its unused tables whether a newer one is in use."""
+    """Kills a follower while it installs a snapshot. Returns the follower, and for each of its unused tables whether a
+    newer table is in use."""
     away = run.cluster.followers()[0]
     compact_past(run, away)
     run.arm(away, "receiver", point)
     outdated = outdated_snapshots(run.cluster)
     wait_for(lambda: not away.running or outdated_snapshots(run.cluster) > outdated, 30, point)
-    if away.running:    # the nodes retain no log, so on a busy machine the writes outrun every snapshot
+    if away.running:    # On a busy machine, new writes can make every snapshot obsolete before it is installed.
         run.load.pause()
         wait_for(lambda: not away.running, 30, point)
         run.load.resume()
     run.take_death(away)
     used = [os.path.basename(group["table"]["directory"]) for group in inspect(away)]
     used_of = {group_of(table): number_of(table) for table in used}
-    # Several elections fill the log of group 0 too, which then also gets a snapshot.
+    # Group 0 may need a snapshot too, because each election adds to its log.
     unused = set(tables_of(away)) - set(used)
     are_new = {used_of[group_of(table)] > number_of(table) for table in unused}
     return away, are_new
 
 
 def install(run, point, is_new, at_start=None):
-    """A follower takes a snapshot and dies on the way: with a new table in use, or the old one. On a slow disk the
-    sender may offer another snapshot, and the table of the first is deleted, which passes the same points."""
+    """Kills a follower during a snapshot installation, and checks whether it uses the new or the old table. Retries,
+    because on a slow disk the deletion of a superseded snapshot may hit the crash point first."""
     for _ in range(TRIES):
         away, are_new = die_installing(run, point)
         if is_new in are_new:
@@ -243,7 +250,7 @@ def install(run, point, is_new, at_start=None):
 
 
 def make_leader(run, node):
-    """Of every group: the steps of a change are taken by their leaders."""
+    """Makes the node the leader of both Raft groups, so that it executes every step of a membership change."""
     for group in (0, 1):
         body = json.dumps({"group": group, "address": node.address})
 
@@ -255,13 +262,13 @@ def make_leader(run, node):
 
 
 def change(run, joiner, at_leader=None, at_follower=None, at_joiner=None):
-    """Adds a member, or removes the last one that was added, while a node is killed at each of these points.
+    """Adds a member, or removes the last one that was added, while a node is killed at each of the given crash points.
     Returns the new member or None, and the points that were not reached."""
     cluster = run.cluster
     leader, follower = [n for n in cluster.nodes if n is not joiner][:2]
     for node, role, point in ((follower, "follower", at_follower), (leader, "leader", at_leader)):
         if point is not None:
-            node.kill(signal.SIGTERM)     # flushed: nothing is applied again when it starts
+            node.kill(signal.SIGTERM)  # A clean stop flushes the tables, so no replayed entry can hit the crash point.
             run.arm(node, role, point)
             cluster.wait_ready([node])
     make_leader(run, leader)
@@ -277,7 +284,7 @@ def change(run, joiner, at_leader=None, at_follower=None, at_joiner=None):
         missed = run.revive_during(lambda: remove(cluster, joiner))
         wait_for(lambda: not joiner.running, 30, f"{joiner.address} to end")
         assert joiner.process.returncode == 3, joiner.process.returncode
-        joiner.empty()                  # the next one may get its port
+        joiner.empty()  # The directory is emptied, because the next new node may get the same port and path.
         cluster.removed.remove(joiner)
         joiner = None
     run.settle()
@@ -285,8 +292,8 @@ def change(run, joiner, at_leader=None, at_follower=None, at_joiner=None):
 
 
 def die_changing(run, joiner, points):
-    """A node can pass a point less often than there are configurations: one commit may write several of them, a snapshot
-    may replace them, and another node may become the leader. The change is then undone and repeated."""
+    """Repeats a membership change until nodes have died at all given crash points. A node can miss a point if it writes
+    several configurations at once, receives a snapshot instead, or loses leadership."""
     for _ in range(TRIES):
         joiner, missed = change(run, joiner, *points)
         if not missed:
@@ -312,8 +319,8 @@ def remove(cluster, node):
 
 
 def reshard(run, count, points):
-    """Nodes die while they get replicas of tablets, or give them up. A request that is repeated after the first death
-    plans without the dead node, so the other node may keep its replicas. The reshard is then undone and repeated."""
+    """Kills two nodes at crash points during a reshard. If the first death changes the plan so that the second node
+    misses its crash point, the reshard is undone and repeated."""
     cluster = run.cluster
     for _ in range(TRIES):
         for node, point in zip(cluster.nodes, points):
@@ -322,7 +329,7 @@ def reshard(run, count, points):
             cluster.wait_ready([node])
         missed = run.revive_during(lambda: ask_to_reshard(cluster, count))
         cluster.wait_ready(timeout=30)
-        ask_to_reshard(cluster, count)    # a node that was dead then may have been left out
+        ask_to_reshard(cluster, count)  # The reshard is repeated, because its first plan may have omitted a dead node.
         check_tablets(run)
         if not missed:
             return
@@ -333,14 +340,14 @@ def reshard(run, count, points):
 def check_tablets(run):
     cluster = run.cluster
     run.load.pause()
-    cluster.nodes[0].patience = 20        # a tablet may have no leader for a moment
+    cluster.nodes[0].patience = 20        # Reads are retried, because a tablet may briefly have no leader.
     run.load.check(cluster.nodes[0])
     wait_for(lambda: is_clean(cluster), 60, "replicas that are equal, and nothing else")
     run.load.resume()
 
 
 def drain(run):
-    """Nodes die in the commit that drains a full tail of the log."""
+    """Kills nodes during the commit that moves entries out of the log's full shared tail."""
     cluster = run.cluster
     for node, point in zip(cluster.nodes, AT_DRAINS):
         node.kill(signal.SIGTERM)
@@ -359,7 +366,7 @@ def drain(run):
 
 
 def ask_to_reshard(cluster, count):
-    """Repeats the request, because the node that gets it may be killed. Then waits until the old replicas are deleted."""
+    """Requests a reshard, retrying if the contacted node is killed, and waits until the old replicas are deleted."""
     def is_done():
         for node in cluster.nodes:
             try:
@@ -377,7 +384,7 @@ def ask_to_reshard(cluster, count):
 
 
 def is_clean(cluster):
-    """Whether the replicas of each tablet are equal, and each node has their tables and no others."""
+    """Returns whether the replicas of each tablet are equal, and no node has a leftover table."""
     groups = replicas(cluster).values()
     held = sum(len(group) for group in groups)
     tables = [table for node in cluster.nodes for table in tables_of(node)]

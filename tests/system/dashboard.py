@@ -1,12 +1,14 @@
 #!/usr/bin/python3
-"""The dashboard in Chromium. The test asserts what the page says of a cluster that is healthy, is under load, loses its leader,
-is partitioned during a write, heals, is resharded, has full disks and loses its quorum. Each of these states has no console
-error and no accessibility violation, in light and dark, and fits a phone.
+"""Tests the dashboard in Chromium. The test asserts what the page says of a cluster that is healthy, is under load,
+loses its leader, is partitioned during a write, heals, is resharded, has full disks and loses its quorum. Each of these
+states has no console error and no accessibility violation, in light and dark, and fits a phone.
 
-Keys are listed, followed, edited and copied as commands, also behind a proxy, and hostile ones remain text. A secured node asks
+Keys are listed, followed, edited and copied as commands, also behind a proxy, and hostile ones remain text. A secured
+node asks
 for a token, and shows what the token may see. A page of another origin can neither change nor read anything.
 
-Arguments choose among the clusters new, open, sharded and secured. With TRILITH_TEST_PICTURES, the name of a directory, the test
+Arguments choose among the clusters new, open, sharded and secured. With TRILITH_TEST_PICTURES, the name of a directory,
+the test
 saves screenshots of each state there.
 """
 import gzip
@@ -24,17 +26,18 @@ from lib.browser import DESKTOP, ENTER, HOME, PHONE, Browser, fetch_axe
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.needs import has, skip, succeeds
 
-# A write must reach a leader that is cut off before it steps down, also on a busy machine.
+# The long election timeout lets a write reach an isolated leader before it steps down, even on a busy machine.
 NODE_OPTIONS = ["--enable-fault-injection", "--election-timeout", "1s", "--request-timeout", "3s"]
 MARKUP = "<img src=x onerror=alert(1)>"
 NO_CONNECTION = "net::ERR_"
-# Values that a browser would run or show: their types and bodies.
+# The content types and bodies of stored values that a browser could execute or display.
 VALUES = {
     "script": ("text/javascript", "window.stolen = 'granite';"),
     "image": ("image/svg+xml", '<svg xmlns="http://www.w3.org/2000/svg" width="7" height="7"/>'),
     "page": ("text/html", "<p>granite</p><script>document.title = 'ran'</script>"),
 }
-# Returns the ways in which the page has learned something about the values below a URL.
+# This JavaScript tries to read the values below a URL from another origin, and returns the methods that leaked
+# information.
 READ = """
 const base = arguments[0], learned = [];
 const embed = (tag, key) => new Promise(resolve => {
@@ -51,7 +54,7 @@ return (async () => {
     return learned;
 })();
 """
-# Sends a POST in each of the three ways that need no permission of the server.
+# This JavaScript sends a cross-origin POST in each of the three ways that need no CORS preflight.
 WRITE = """
 const [url, body] = arguments;
 fetch(url, {method: "POST", mode: "no-cors", credentials: "include", body}).catch(() => {});
@@ -60,13 +63,14 @@ document.body.innerHTML = '<iframe name="sink"></iframe><form method="post" enct
 document.forms[0].action = url;
 document.forms[0].submit();
 """
-# Returns the violations of the rules. The two color schemes differ only in their colors.
+# This JavaScript returns the page's accessibility violations. The dark scheme differs only in color, so only the color
+# rules apply to it.
 AXE = """
 const options = {resultTypes: ["violations"]};
 if (arguments[0] === "dark") options.runOnly = ["color-contrast", "link-in-text-block"];
 return axe.run(options).then(({violations}) => violations.map(({id, nodes}) => [id, nodes[0].html, nodes[0].failureSummary]));
 """
-# Collects each summary that the page shows from now on in window.summaries.
+# This JavaScript records in window.summaries each health summary that the dashboard shows.
 RECORD_SUMMARIES = """
 const summary = document.getElementById("summary"), moves = document.getElementById("moves-bar");
 window.summaries = [];
@@ -90,7 +94,8 @@ class Dashboard(Browser):
         self.wait_summary("good", "All nodes are up")
 
     def inspect(self, name, failures=()):
-        """Checks what must hold in every state. `failures` are patterns for the requests that the scenario makes fail."""
+        """Checks the current page for console errors, accessibility and layout. `failures` has patterns for requests
+        that are expected to fail."""
         if self.axe and not self.run("return 'axe' in window"):
             self.run(self.axe)
         for scheme in ("dark", "light"):
@@ -108,7 +113,7 @@ class Dashboard(Browser):
 
     def save(self, name):
         if directory := os.environ.get("TRILITH_TEST_PICTURES"):
-            time.sleep(1.2)             # The page adapts its charts and columns with the next report.
+            time.sleep(1.2)             # The dashboard resizes its charts and columns only at its next refresh.
             self.photograph(os.path.join(directory, name + ".png"))
 
     def press(self, selector):
@@ -117,7 +122,7 @@ class Dashboard(Browser):
         self.click(selector)
 
 
-# ---- the cluster ----
+# ---- the dashboard's display of the cluster's state ----
 
 def check_healthy(browser, cluster):
     browser.wait_summary("good", "All nodes are up, and the cluster can lose 2 nodes.")
@@ -131,7 +136,8 @@ def check_healthy(browser, cluster):
 
 
 def check_load(browser, cluster):
-    """Reports from different instants differ most under load, and must still make a possible picture."""
+    """Checks that the dashboard shows a consistent state under load, although the nodes report at different
+    instants."""
     command = [program("trilith-bench"), "-t", cluster.view, "-m", "mixed", "-c", "2", "-k", "500", "-s", "600"]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as load:
         try:
@@ -156,7 +162,8 @@ def check_load(browser, cluster):
 
 
 def check_reconciliation(browser):
-    """The first log is reported later than the others, so its commit index is ahead of them."""
+    """Checks that the dashboard reconciles log positions when the leader's report is newer than those of the
+    followers."""
     script = """
         const log = (address, role, last, commit) =>
             ({node: {address}, role, term: 2, last, commit, applied: commit, terms: [[1, 2]], isCurrent: true});
@@ -199,7 +206,8 @@ def check_partition(browser, cluster):
     browser.show("faults")
 
     def strands_a_write():
-        """On a busy machine the write can come after the leader has stepped down."""
+        """Isolates the leader during a write, and returns whether the outcome is unknown. On a busy machine the leader
+        may step down before the write arrives."""
         browser.press("#strand")
         (result,) = browser.wait_until("#fault-result", lambda texts: texts and texts[0].endswith("."), "the result")
         if "The write was not acknowledged. The outcome is unknown" in result:
@@ -255,7 +263,7 @@ def check_full_disks(browser, cluster):
     browser.wait_summary("warn", f"the disk is full on {first.address}.", "can lose 1 more node")
     for node in others:
         browser.press(f'[value="Full disk {node.address}"]')
-        # The update that shows the fault also moves the buttons, so a click during it could hit a neighbour.
+        # Wait until the fault is displayed, because that update moves the buttons and could make the next click miss.
         browser.wait(f'[value="Full disk {node.address}"][aria-pressed=true]')
     browser.show("overview")
     browser.wait_summary("bad", "New data is refused, because the disk is full on", "Reads continue.")
@@ -279,7 +287,7 @@ def check_own_node_restarts(browser, cluster):
     assert own.put("returned", "yes").status == 201
     browser.wait("#key-list", "returned")
     browser.show("overview")
-    browser.console_errors()            # The watch has failed until the node had a leader.
+    browser.console_errors()            # Discard the errors that the page's watch caused while the node had no leader.
 
 
 def check_lost_quorum(browser, cluster):
@@ -308,7 +316,8 @@ def check_reshard(browser, cluster):
     browser.run(RECORD_SUMMARIES)
 
     def shows_a_move():
-        """A move can begin and end between two reports, so the next one follows at once."""
+        """Reshards twice, and returns whether the dashboard showed moving tablets. A single move could fall between two
+        refreshes."""
         for count in ("1", "2"):
             assert run_trilith(cluster.nodes, "reshard", count).returncode == 0
         return any(kind == "busy" and "Tablets are moving" in text and has_progress
@@ -317,7 +326,7 @@ def check_reshard(browser, cluster):
     wait_for(shows_a_move, 40, "a move in progress")
     browser.wait_healthy()
     browser.wait_count("#shard-list li", 2)
-    # On a busy machine, a node or its disk can really be late.
+    # Warnings about slow or unreachable nodes are ignored, because they may be true on a busy machine.
     alarms = [text for kind, text, _ in browser.run("return summaries")
               if kind in ("warn", "bad") and not re.search("unreachable|slow|not respond", text)]
     assert alarms == [], alarms
@@ -336,7 +345,7 @@ def check_reshard(browser, cluster):
     assert "moving" not in browser.text("#summary, #shard-list") and browser.texts("#map .lost")
 
 
-# ---- keys ----
+# ---- the dashboard's key browser ----
 
 def read_key(browser, key, result):
     browser.type("[name=key]", key + ENTER)
@@ -344,7 +353,8 @@ def read_key(browser, key, result):
 
 
 def check_folders(browser, node):
-    """The folder of the load has more keys than one scan returns."""
+    """Checks the folders and the paging of the key list, while one folder holds more keys than a single scan
+    returns."""
     browser.show("keys")
     for key in ("stones/hard/granite", "stones/chalk", "stones/lava?ttl=600", *(f"many/{i:02}" for i in range(30))):
         assert node.put(key, "grey").status == 201
@@ -376,7 +386,7 @@ def check_conflict(browser, node):
     browser.click("#write")
     browser.wait("#result", "Created")
     assert node.put("stones/stone", "slate").status == 200
-    browser.wait("#result", "5 bytes")          # The user has not edited the value, so it follows.
+    browser.wait("#result", "5 bytes")  # The editor shows the new value, because the user has not edited the old value.
     browser.type("textarea", "marble")
     assert node.put("stones/stone", "flint").status == 200
     browser.wait("#conflict", "Another client has written this key")
@@ -402,7 +412,8 @@ def run_copied(browser, button, **environment):
 
 
 def check_hostile_keys(browser, node):
-    """Each key is shown as text, and the commands that the page writes for it read and write exactly its bytes."""
+    """Checks that the dashboard shows keys with markup or shell syntax as plain text, and that the commands it offers
+    for them preserve every byte."""
     hostile = [(MARKUP.encode(), MARKUP.encode(), MARKUP),
                (b"'$(exit 1)`x`{a,b}", b"@'; exit 1; '$x\\", "'$(exit 1)`x`{a,b}"),
                ("\u202etxt\n".encode(), b"-%s\\n\x1b[2J\r\nend\r\n", r"\xe2\x80\xaetxt\x0a"),
@@ -432,8 +443,8 @@ def check_hostile_keys(browser, node):
 
 
 class Proxy(http.server.BaseHTTPRequestHandler):
-    """Serves server.node below /below. Like nginx, it compresses responses, weakens their ETag and sends no length. It passes
-    no watches, and puts markup in place of the strings of reports."""
+    """A reverse proxy that serves a node under the path /below. Like nginx, it compresses responses, weakens their ETag
+    and sends no length. It blocks watches, and replaces the strings in status reports with markup."""
 
     def serve(self):
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
@@ -456,7 +467,8 @@ class Proxy(http.server.BaseHTTPRequestHandler):
 def check_proxy(browser, node):
     assert node.put("proxied", "granite " * 10, {"Content-Type": "text/plain"}).status == 201
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
-        proxy.node, proxy.handle_error = node, lambda *_: None      # The browser leaves during a request.
+        # The proxy ignores errors, because the browser may disconnect during a request.
+        proxy.node, proxy.handle_error = node, lambda *_: None
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         browser.visit(f"http://127.0.0.1:{proxy.server_port}/below/")
         browser.wait_healthy()
@@ -475,10 +487,10 @@ def check_proxy(browser, node):
         proxy.shutdown()
 
 
-# ---- pages of other origins ----
+# ---- attacks from pages of other origins ----
 
 class HostileSite(http.server.BaseHTTPRequestHandler):
-    """Serves an empty page, and VALUES without any protection."""
+    """An attacker's web server, which serves an empty page and the test values without protective headers."""
 
     def do_GET(self):
         media_type, body = VALUES.get(self.path[1:], ("text/html", "<body>"))
@@ -493,13 +505,15 @@ def denied_count(node, code):
 
 
 def check_other_origins(browser, node, scheme, code):
-    """The node's count of refusals with this code shows that the browser has really sent the writes."""
+    """Checks that a page of another origin can neither read nor write keys. The node's count of errors with `code`
+    proves that the browser sent the writes."""
     base = f"{scheme}://{node.address}/v1/kv/"
     for key, (media_type, body) in VALUES.items():
         assert node.put(key, body, {"Content-Type": media_type}).status == 201
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), HostileSite) as site:
         threading.Thread(target=site.serve_forever, daemon=True).start()
-        for host in ("hostile.example", "127.0.0.1"):       # another site, and another port of the node's own
+        # The attacking page is on another host, and then on another port of the node's host.
+        for host in ("hostile.example", "127.0.0.1"):
             page = f"http://{host}:{site.server_port}/"
             browser.open(page)
             assert browser.run(READ, page) == ["fetch", "script", "img", "iframe"], "unprotected values can be read"
@@ -523,7 +537,7 @@ def check_stored_page_does_not_run(browser, node):
 
 
 def check_rebinding(browser, node, scheme, status):
-    """After DNS rebinding the hostile page has the same origin as the node's files under the hostile name."""
+    """Checks that the node refuses a page whose hostile host name resolves to the node, as after DNS rebinding."""
     browser.open(f"{scheme}://hostile.example:{node.port}/ui/")
     for method, path in (("GET", "/v1/kv/page"), ("GET", "/v1/kv"), ("PUT", "/v1/kv/forged")):
         got = browser.run("return fetch(arguments[1], {method: arguments[0]}).then(r => r.status)", method, path)
@@ -531,7 +545,7 @@ def check_rebinding(browser, node, scheme, status):
     assert node.get("forged").status == 404
 
 
-# ---- tokens ----
+# ---- signing in with access tokens ----
 
 def add_token(node, name, **rights):
     response = node.request("POST", "/v1/tokens", json.dumps({"name": name, **rights}))
@@ -604,7 +618,7 @@ def check_limited_token(browser, node):
     assert not browser.text("#logs") and browser.run("return sessionStorage.length") == 0
 
 
-# ---- the clusters ----
+# ---- the scenarios for each kind of cluster ----
 
 def check_old_names(browser):
     old = '{"answered_by":"a:1","nodes":[{"report":{"life":"7","status":{"disk":{"room":"disk_full"}}}}]}'
@@ -626,12 +640,13 @@ def check_new_cluster(browser, cluster):
     browser.wait_healthy()
     browser.show("raft")
     browser.wait("#entries", "genesis")
-    cluster.nodes[1].pause()            # Its connections stay open.
+    cluster.nodes[1].pause()            # A paused node stops responding but keeps its connections open.
     browser.wait_summary("warn", f"1 of 3 nodes is unreachable: {cluster.nodes[1].address}.", "cannot lose another node")
 
 
 def check_replaced_cluster(browser, cluster):
-    """The page must not take the revisions of the new cluster for ones that it has seen."""
+    """Checks that the dashboard discards the revisions it has seen when a new cluster replaces the old cluster at the
+    same address."""
     node = cluster.nodes[0]
     for _ in range(5):
         node.put("stone", "granite")
@@ -666,7 +681,8 @@ def check_open_cluster(browser, cluster):
 
 
 def check_secured_cluster(browser, cluster):
-    """The hostile pages are opened in the tab in which the operator has signed in."""
+    """Tests the dashboard of a secured cluster. Hostile pages are opened in the tab in which the operator has signed
+    in."""
     node = cluster.nodes[0]
     check_login(browser, node, cluster.keys)
     check_other_origins(browser, node, "https", "unauthenticated")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`trilith demo` and `trilith bench`, in a network namespace of its own, where the ports of the demo are free.
+"""Tests `trilith demo` and `trilith bench` in a private network namespace, where the demo's ports are free.
 
 - On a terminal: a node that was killed comes back; `trilith bench` measures without it, and leaves no key.
 - Meanwhile from a pipe: the demo avoids ports that are in use, responds, and leaves no process and no file.
@@ -21,13 +21,13 @@ NODES = "127.0.0.1:8081,127.0.0.1:8082,127.0.0.1:8083"
 
 
 def processes_of(directory):
-    """The nodes of a demo, and what keeps them: they work in its directory."""
+    """Returns the pids of a demo's nodes and their supervisor, which are recognized by their working directory."""
     found = []
     for pid in filter(str.isdigit, os.listdir("/proc")):
         try:
             if os.readlink(f"/proc/{pid}/cwd").startswith(directory + "/"):
                 found.append(int(pid))
-        except OSError:                  # it has ended
+        except OSError:                  # The process has exited in the meantime.
             pass
     return found
 
@@ -42,7 +42,7 @@ def demo(*options, **how):
 
 
 def from_a_pipe(directory):
-    """Beside another demo, which has the first ports, and another program, which has one of the next."""
+    """Checks that a demo with piped input skips the ports that another demo and another program are using."""
     with socket.create_server(("127.0.0.1", 8182)) as other:
         with demo() as process:
             responses, messages = process.communicate("put 'stone' [1, 2]\nget 'stone'\n", timeout=120)
@@ -75,7 +75,7 @@ def ended_by_sigterm(directory):
 
 
 def trilith(*words):
-    """Asks the demo on the terminal, whose first node may be down."""
+    """Runs trilith against all nodes of the interactive demo, and checks that the command succeeds."""
     done = subprocess.run([program("trilith"), "-e", NODES, *words], capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, (words, done.stderr)
     return done
@@ -90,7 +90,7 @@ def bench():
 
 
 def begin_on_a_terminal():
-    """Its first node is killed in the end."""
+    """Starts a demo on a terminal, writes a key, and kills the demo's first node."""
     terminal = Terminal("", "demo")
     terminal.expect("http://127.0.0.1:8083\r\n")
     terminal.expect("trilith> ")

@@ -17,7 +17,7 @@ from lib.cluster import ROOT, Cluster, program, wait_for
 from lib.kubernetes import ZONE, environment_of
 
 TIMEOUT = 60
-# The package's file leaves out the options that cannot be in a file, and those for tests.
+# The package's trilith.conf omits the options that are only for the command line or for tests.
 NOT_IN_FILE = {"config", "check-config", "help", "usage", "version", "allow-any-fs", "enable-fault-injection"}
 
 
@@ -43,9 +43,9 @@ def has_message(manager):
 
 
 def test_notifications(cluster):
-    """The node is the only one of three, so it has no quorum."""
+    """Checks the notifications that a node sends to systemd, while the node has no quorum."""
     node = cluster.nodes[0]
-    # The path of the directory itself may be too long for a socket.
+    # The socket is addressed through /proc, because the directory's path may be too long for a Unix socket.
     path = f"/proc/{os.getpid()}/fd/{os.open(cluster.dir, os.O_RDONLY)}/notify"
     for name in (path, f"@{os.path.basename(cluster.dir)}"):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
@@ -69,7 +69,7 @@ def test_notifications(cluster):
 
 
 def test_configuration(cluster):
-    """The file has every option, is valid with all of its values, and shows the defaults that --help names."""
+    """Checks that debian/trilith.conf lists every option with a valid value, and that its defaults match --help."""
     text, usage = read("debian/trilith.conf"), " ".join(run(program("trilithd"), "--help").split())
     values = dict(re.findall(r"^#?([a-z-]+) = (.*)", text, re.MULTILINE))
     options = set(re.findall(r"--([a-z-]+)", run(program("trilithd"), "--usage")))
@@ -116,7 +116,7 @@ def test_manifests(cluster):
     assert os.path.dirname(variables["TRILITH_SECRET_FILE"]) == mounts["secret"]
     check_variables(cluster, variables)
 
-    # The kubelet has no TLS and no token. A node without a quorum must be alive, and must not be ready.
+    # Probe as the kubelet does, without TLS or a token. A node without a quorum must be live but not ready.
     node = cluster.nodes[0].start()
     wait_for(lambda: "event=listening" in node.log_text(), 20, "the node to listen", node)
     cluster.tls, cluster.headers = None, {}
@@ -125,7 +125,8 @@ def test_manifests(cluster):
 
 
 def test_zones(cluster):
-    """Each StatefulSet stays in the zone that it gives its nodes. All else is as in the manifest with one StatefulSet."""
+    """Checks that each StatefulSet of the multi-zone manifest is pinned to its nodes' zone, and otherwise matches the
+    basic manifest."""
     def common_part(spec):
         pod = spec["template"]["spec"]
         [container] = pod["containers"]
@@ -155,7 +156,8 @@ def test_zones(cluster):
 
 
 def test_cron_job(directory):
-    """The pod is as restricted as a node, is not selected as one, and has settings that trilith-backup accepts."""
+    """Checks that the backup pod has a node's security restrictions, does not match the nodes' selector, and has valid
+    settings."""
     *_, nodes = yaml.safe_load_all(read("deploy/kubernetes.yml"))
     model = nodes["spec"]["template"]["spec"]
     pod = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"]["template"]
@@ -170,14 +172,16 @@ def test_cron_job(directory):
 
 
 def rate_unit(directory, name, text):
-    """Returns the rating of its sandbox. `verify` requires that the program exists, and only prints unknown settings."""
+    """Verifies a systemd unit and returns its security rating. The program is replaced by /bin/true, because
+    `systemd-analyze verify` requires it to exist."""
     unit = write(directory, name, re.sub(r"=/usr/bin/trilith\S+", "=/bin/true", text))
     assert name not in (output := run("systemd-analyze", "verify", "--man=no", unit)), output
     return re.search(rf"exposure level for {name}: (\S+)", run("systemd-analyze", "security", "--offline=yes", "--threshold=20", unit))[1]
 
 
 def test_units(directory):
-    """The template differs from the unit only in its name and its paths. Returns the rating of both."""
+    """Checks that the systemd template unit differs from trilith.service only in its name and paths. Returns their
+    security rating."""
     unit, template = read("debian/trilith.service"), run("sed", "-f", "debian/template-unit.sed", "debian/trilith.service", cwd=ROOT)
     assert {"StartLimitIntervalSec=0", "Restart=always", "RestartPreventExitStatus=2 3"} <= set(unit.splitlines())
     changed = [new for old, new in zip(unit.splitlines(), template.splitlines(), strict=True) if new != old and new[0] != "#"]

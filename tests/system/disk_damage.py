@@ -50,7 +50,7 @@ def cluster_on_disks(count, chance, *options):
         cluster.wait_ready()
         put_all(cluster, rows)
         await_equal(cluster)
-        trilith(0, cluster.nodes, "defrag")         # It flushes the tables.
+        trilith(0, cluster.nodes, "defrag")         # Defragmenting flushes all rows to the table files.
         for node in cluster.nodes:
             wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
         yield cluster, rows
@@ -83,7 +83,7 @@ def find_row(data, key):
     return next(item for item in read_tree(data)[0] if item.key == b"r" + key.encode())
 
 
-# ---- parts ----
+# ---- test cases ----
 
 def hidden(count, chance):
     with cluster_on_disks(count, chance) as (cluster, rows):
@@ -91,7 +91,7 @@ def hidden(count, chance):
             table, log = table_file(node), os.path.join(node.dir, "log", "data.mdb")
             assert node.disk.overwrite(table, chance.choice(span_of(find_row(read(table), key), "value")), flip_bit(0))
             assert node.disk.overwrite(table, META_MAGIC_AT, flip_bit(0))
-            # Free pages of the log may have old copies of the entry.
+            # Every copy of the entry is damaged, because the first match may be an old copy in a free page of the log.
             data, at = read(log), 0
             while (at := data.find(rows["cold/00301"].encode(), at + 1)) > 0:
                 assert node.disk.overwrite(log, at, flip_bit(0))
@@ -118,12 +118,12 @@ def stale(args, chance):
         assert leader.put(key, rows[key], {"Content-Type": "text/plain"}).status == 200
         await_equal(cluster)
         for node in cluster.nodes:
-            assert node.kill(signal.SIGTERM) == 0   # The node flushes its table.
+            assert node.kill(signal.SIGTERM) == 0   # A clean stop makes the node flush its table.
         old_at, new_at = (find_row(data, key).at // PAGE_BYTES * PAGE_BYTES for data in (before, read(table_file(leader))))
         old_leaf = (new_at // PAGE_BYTES).to_bytes(8, "little") + before[old_at + 8:old_at + PAGE_BYTES]
         with open(table_file(leader), "r+b") as file:
             os.pwrite(file.fileno(), old_leaf, new_at)
-        # The others wait longer for a leader, so the damaged node would be elected.
+        # The healthy nodes get a longer election timeout, which favors the election of the damaged node.
         for node in cluster.nodes:
             node.start(() if node is leader else ("--election-timeout", "2s"))
 
@@ -158,11 +158,11 @@ def age(args, chance):
 
 
 def damage_block(node, chance):
-    """Damages a block that has been written in a file of the node, and returns a description."""
+    """Damages a random block in the node's log or tables, and returns a description of the damage."""
     changes = {"zeros": lambda block, at: bytes(len(block)), "garbage": lambda block, at: chance.randbytes(len(block)),
                "a bit": flip_bit(chance.randrange(8))}
     kind = chance.choice(sorted(changes))
-    node.pause()                                    # Otherwise the node could delete the file, and free the block.
+    node.pause()  # A running node could delete the file before its block is overwritten.
     try:
         os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         pattern = chance.choice(("log", "log", "kv.[1-9]*", "kv.[1-9]*", "kv.0.*"))
@@ -177,7 +177,7 @@ def damage_block(node, chance):
 
 
 def recover(cluster, counts):
-    """Restarts the nodes that end, until a scrub finds no damage on any node."""
+    """Restarts the nodes that exit with a storage error, until a scrub finds no damage on any node."""
     def is_clean():
         for node in cluster.nodes:
             if not node.running:

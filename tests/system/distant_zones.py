@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
-"""Nine nodes in three zones, with a long round trip between the zones.
+"""Tests nine nodes in three zones, with a long round trip between the zones.
 
 distant_zones.py [--round-trip MS] [--seconds N] [--election-timeout DURATION]
 
-Each zone is a network namespace. Packets between the zones pass through TUN devices and a process that delays them, because not every
+Each zone is a network namespace. Packets between the zones pass through TUN devices and a process that delays them,
+because not every
 kernel has netem. Clients reach every node without a delay, like a client in that node's zone.
 
-The test counts the elections under load, and measures the latency of puts, gets and transactions in round trips (limits.py).
+The test counts the elections under load, and measures the latency of puts, gets and transactions in round trips
+(limits.py).
 """
 
 import argparse
@@ -30,7 +32,7 @@ from lib.scale import ZONES, check_spread, count_elections, light_load, wait_lea
 from lib.transactions import increments, keys_on_two_nodes
 
 TUN = "/dev/net/tun"
-TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454ca, 0x0001, 0x1000      # from linux/if_tun.h
+TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454ca, 0x0001, 0x1000      # These constants are from linux/if_tun.h.
 MTU = 16000                     # Large packets keep the delaying process from becoming the bottleneck.
 SAMPLES = 15
 CONNECTIONS = 64
@@ -50,7 +52,7 @@ def open_device(network, i):
 
 def delay_packets(devices, delay, parent):
     """Passes each IPv4 packet to the device of its destination after `delay` seconds, until the parent process has ended."""
-    queue = deque()             # TCP's windows bound its length.
+    queue = deque()             # The queue of packets needs no limit, because TCP's windows bound its length.
     while os.getppid() == parent:
         timeout = max(0, queue[0][0] - time.monotonic()) if queue else 1
         for device in select.select(devices.values(), [], [], timeout)[0]:

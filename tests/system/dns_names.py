@@ -1,14 +1,15 @@
 #!/usr/bin/env python3
-"""A cluster whose nodes know each other by names, with the first name server dead.
+"""Tests a cluster whose nodes address each other by DNS names, while the first name server is down.
 
 Runs in namespaces of its own (user, mount, network), with its own resolv.conf, hosts and name servers on
 loopback: the first responds until the test stops it, the second always. A resolver then asks the second one
-after two seconds; the default is five, which takes longer and shows no more.
+after two seconds; the default is five, which would only slow the test down.
 
 - A rolling restart with the first server dead: each node is ready again, and writes go on meanwhile.
 - The command line finds a node by its name, and reports no node as down.
 - `localhost` has an IPv4 and an IPv6 address: HTTP and peers are served on both.
-- Debian's /etc/hosts gives the own name to loopback: a node that knows others by its view, or joins one, listens at every
+- Debian's /etc/hosts maps the host's own name to loopback: a node that knows others by its view, or joins one, listens
+  at every
   address.
 - A start waits for its own name, and for its own address, and says so once.
 - A port that the process may not use: exit code 2, and the message names the options that set a port.
@@ -32,11 +33,11 @@ from lib.namespaces import enter, run
 DOMAIN = "trilith.test"
 SERVERS = ("127.0.0.10", "127.0.0.11")
 RESOLVER_TIMEOUT_S = 2
-READY_S = 30                 # of a node that is started: several look-ups one after the other
+READY_S = 30                 # A starting node may have to wait for several slow DNS lookups.
 
 
 def set_up(directory):
-    """The mounts and the device end with the namespaces."""
+    """Enables loopback and mounts private resolver files. The changes disappear with the test's namespaces."""
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     files = {
         "/etc/resolv.conf": "".join(f"nameserver {s}\n" for s in SERVERS)
@@ -52,8 +53,8 @@ def set_up(directory):
 
 
 class NameServer:
-    """Says 127.0.0.1 of every name below DOMAIN, over UDP. A dead one takes questions and is silent, as a
-    machine does that is gone: nothing refuses them."""
+    """A DNS server that resolves every name below DOMAIN to 127.0.0.1. With `is_dead` set, it silently drops queries,
+    like a machine that is down."""
 
     def __init__(self, address):
         self.is_dead, self.questions = False, 0
@@ -73,7 +74,7 @@ class NameServer:
         end = question.index(b"\0", 12) + 5
         kind = struct.unpack(">H", question[end - 4:end - 2])[0]
         is_known = DOMAIN.encode().split(b".")[0] in question[12:end]
-        has_address = is_known and kind == 1  # A; no name here has an AAAA
+        has_address = is_known and kind == 1  # Only queries of type A (1) get an address.
         flags = 0x8580 if is_known else 0x8583
         head = question[:2] + struct.pack(">HHHHH", flags, 1, int(has_address), 0, 0)
         record = struct.pack(">HHHIH", 0xc00c, 1, 1, 0, 4) + socket.inet_aton("127.0.0.1")
@@ -87,7 +88,7 @@ def name_nodes(cluster):
 
 
 class Writer:
-    """Writes through the nodes that run, one write after the other; the longest time without one."""
+    """A thread that writes through the running nodes, and records the longest time without a successful write."""
 
     def __init__(self, cluster):
         self.cluster, self.is_stopping, self.written = cluster, False, 0
@@ -141,7 +142,7 @@ def rolling_restart(first):
             writer.stop()
         assert first.questions > 0, "the first name server was asked"
         assert writer.written > 0
-        # Two nodes stay connected while the third is away: nothing is looked up in the way of a write.
+        # Two nodes stay connected while the third restarts, so no write should have to wait for a DNS lookup.
         at_most("first name server dead: longest time without a write", writer.longest_s, 5, " s")
         cluster.wait_equal()
         command_line(cluster)
@@ -158,7 +159,8 @@ def connects(host, port):
 
 
 def is_served(host, port):
-    """Not only connected to, which the kernel does."""
+    """Returns whether a node responds to HTTP at this address. A successful connect() would only show that the port is
+    bound."""
     connection = http.client.HTTPConnection(host, port, timeout=30)
     connection.request("GET", "/livez")
     return connection.getresponse().status == 200

@@ -31,17 +31,17 @@ from lib import transcripts
 from lib.cluster import ROOT, base_directory, wait_for
 from lib.namespaces import enter, run
 
-DATA = "/var/lib"                     # below it the pages have their directories
+DATA = "/var/lib"                     # the parent of the data directories that the documents use
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")
 EXACT = re.compile(r"trilith .*\b(export|import|restore)\b|^tail |Idempotency-Key")
 LAST_ENTRY = re.compile(r"Group \d+: last entry at [-\d]+ [:\d]+ UTC, from [\w. ]+|\.\.\.")
-# Commands without a prompt, and their output if the next fence has it.
+# The pattern matches a fenced block of commands, and the block with their output if one follows.
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```\n(?:(?=```(?:json|text)\n(.*?)^```))?", re.DOTALL | re.MULTILINE)
 SUDO = 'sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }'
 
 
 def addresses_of(view):
-    """Of a view that may leave some out: 10.0.0.1:80,...,10.0.0.6:80."""
+    """Returns all addresses of a view, expanding an abbreviation such as 10.0.0.1:80,...,10.0.0.6:80."""
     found = re.fullmatch(r"(.*\.)(\d+)(:\d+),\.\.\.,\1(\d+)\3", view)
     if not found:
         return view.split(",")
@@ -56,7 +56,7 @@ class Nodes:
         self.directory = tempfile.mkdtemp(prefix="nodes-", dir=DATA)
 
     def start(self, which):
-        """Returns when they are ready, or wait for a restore."""
+        """Starts the nodes with these indexes, and waits until they are ready or are waiting for a restore."""
         for i in which:
             with open(f"{self.directory}/{i + 1}.log", "ab") as log:
                 self.processes[i] = subprocess.Popen(
@@ -89,27 +89,29 @@ class Nodes:
 
 
 class Setting:
-    """What the commands of a page find. Its methods are the directives; nodes are counted from 1."""
+    """The clusters on which a document's commands run. Each method implements a <!-- test: ... --> directive. Nodes are
+    numbered from 1."""
 
     def __init__(self):
         self.clusters, self.is_elsewhere, self.block_port = [], False, None
 
     def nodes(self, port, count, *options):
-        """A new cluster on loopback, at this port and the following ones, in place of all others."""
+        """Stops all clusters, and starts a new cluster on consecutive loopback ports beginning at `port`."""
         self.end()
         self.beside(port, count, *options)
 
     def beside(self, port, count, *options):
-        """One more cluster."""
+        """Starts an additional cluster on consecutive loopback ports beginning at `port`."""
         self.form([f"127.0.0.1:{int(port) + i}" for i in range(int(count))], options)
 
     def form(self, addresses, options):
-        """Kept before it is started, so that a failure leaves no process."""
+        """Starts a cluster at these addresses. The cluster is registered first, so that a failed start is cleaned up
+        too."""
         self.clusters.append(Nodes(addresses, options))
         self.clusters[-1].start(range(len(addresses)))
 
     def keys(self, count):
-        """Writes as many of the keys of `trilith-bench --fill` to the first cluster."""
+        """Writes `count` keys to the first cluster, named like those of `trilith-bench --fill`."""
         rows = "".join(f'{{"key":"bench/{i:010}","value":"{"x" * 256}"}}\n' for i in range(int(count)))
         subprocess.run(["trilith", "-e", self.clusters[0].addresses[0], "import", "-"],
                        input=f'{rows}{{"keys":{count}}}\n', stdout=subprocess.DEVNULL, text=True, check=True)
@@ -121,7 +123,7 @@ class Setting:
         self.clusters[0].start([int(number) - 1 for number in numbers])
 
     def directory(self, number, path):
-        """Gives the data directory of a node of the first cluster the name that the page uses."""
+        """Makes `path`, which a document uses, a link to the data directory of a node of the first cluster."""
         if os.path.islink(path):
             os.unlink(path)
         os.symlink(f"{self.clusters[0].directory}/{number}", path)
@@ -133,7 +135,7 @@ class Setting:
             shutil.rmtree(f"{self.clusters[0].directory}/{number}")
 
     def put(self, *pairs):
-        """Each key is followed by its value."""
+        """Writes keys with `trilith put`. The arguments alternate between key and value."""
         for key, value in zip(pairs[::2], pairs[1::2]):
             run("trilith", "put", key, value)
 
@@ -161,7 +163,7 @@ class Setting:
         self.block_port = port
 
     def elsewhere(self, test):
-        """The commands up to the next heading need what is not here: this test does the same."""
+        """Skips the document's commands up to the next heading, because the named system test covers them."""
         assert os.path.exists(os.path.join(ROOT, "tests", "system", test)), f"there is no test {test}"
         self.end()
         self.is_elsewhere = True
@@ -170,7 +172,8 @@ class Setting:
         while self.clusters:
             cluster = self.clusters.pop()
             cluster.kill(range(len(cluster.addresses)))
-            shutil.rmtree(cluster.directory)        # The nodes of all pages together would need 12 GB.
+            # The data is deleted at once, because the clusters of all documents together would need 12 GB.
+            shutil.rmtree(cluster.directory)
 
     def __enter__(self):
         return self
@@ -183,7 +186,8 @@ class Setting:
 
 
 def read_line(setting, page, line):
-    """Does what a line between the commands says."""
+    """Processes a line of a document's text: executes its test directives, or starts the trilithd command that it
+    shows."""
     if line.startswith("#"):
         setting.is_elsewhere = False
     for directive in DIRECTIVE.findall(line):
@@ -209,7 +213,7 @@ def can_run(setting, page, command):
 
 
 def normal(text):
-    """JSON as a response has to be, but for its numbers."""
+    """Returns the JSON text with uniform spacing and with each number replaced by N, for comparison."""
     return re.sub(r"\d+", "N", json.dumps(json.loads(text)))
 
 
@@ -222,7 +226,8 @@ def check_fence(body, wanted):
 
 
 def without_last_entries(lines):
-    """Replaces the lines with the groups' last entries by one word. Their times and files vary, and a page may omit some."""
+    """Replaces the output lines about each group's last log entry with one placeholder. Their times and files vary, and
+    a document may omit some."""
     masked = ("LAST ENTRIES" if LAST_ENTRY.fullmatch(line) else line for line in lines)
     return [line for line, same in itertools.groupby(masked) for line in ([line] if line == "LAST ENTRIES" else same)]
 
@@ -240,11 +245,12 @@ def check_block(setting, body, wanted):
 
 
 def check_page(page):
-    """Returns for each of its commands whether its response is right."""
+    """Runs the commands of a document, and returns for each whether its output matches the document."""
     with open(os.path.join(ROOT, page)) as file:
         text = file.read()
     results = []
-    pieces = FENCE.split(text)          # text, then the three groups of a fence, and so on
+    # The pieces repeat in fours: prose, a code block's language, its commands, and their output.
+    pieces = FENCE.split(text)
     with Setting() as setting:
         for between, kind, body, response in itertools.zip_longest(*(pieces[i::4] for i in range(4))):
             for part in transcripts.parse(between):
@@ -274,7 +280,7 @@ def main():
     results = []
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         run("mount", "--bind", directory, DATA)
-        os.chdir(DATA)                  # some commands write files
+        os.chdir(DATA)                  # Some documented commands write files to the current directory.
         try:
             for page in sys.argv[1:] or pages:
                 results += check_page(page)

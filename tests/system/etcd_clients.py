@@ -1,9 +1,9 @@
 #!/usr/bin/python3
-"""etcd's own clients on three nodes: etcdctl, and the tests of etcd3gw; also with failures, tokens and certificates.
+"""Runs etcdctl and the tests of etcd3gw against three nodes, also with failures, tokens and certificates.
 
 etcd_clients.py [CASE...]
 """
-# Debian's python3 and not the first one in PATH, which may lack the modules: scripts/install-packages has them.
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import base64
 import re
@@ -55,7 +55,7 @@ def check_leases(ctl):
 
 
 def check_turns(ctl, client, *words):
-    """The second holder of a lock or an election waits until the first one has given up."""
+    """Checks that a second contender for a lock or an election waits until the first releases it."""
     keys = prefix(words[1].encode() + b"/")
     with ctl.start(*words) as first:
         assert first.take()[0].startswith(words[1] + "/")
@@ -126,9 +126,9 @@ def commands():
         stop(*cluster.nodes)
 
 
-# ---- etcd3gw ----
+# ---- the test suite of the Python client etcd3gw ----
 
-# Its tests know only the port 2379, so this program replaces that port when they connect.
+# The tests of etcd3gw always use the port 2379, so this program replaces that port when they connect.
 ETCD3GW = """
 import socket, sys, unittest
 resolve = socket.getaddrinfo
@@ -143,16 +143,17 @@ def etcd3gw():
     with Cluster(3) as cluster:
         done = subprocess.run([sys.executable, "-c", ETCD3GW, str(cluster.followers()[0].port)], capture_output=True, text=True,
                               env=ENVIRONMENT, timeout=10 * TIMEOUT)
-        # Debian 12's version has 27 tests, and Debian 13's has 38.
+        # etcd3gw has 27 tests in Debian 12, and 38 in Debian 13.
         summary = re.search(r"\b(\d+) 0 True\n\Z", done.stdout)
         assert summary and int(summary[1]) >= 27, done.stdout[-500:] + done.stderr[-5000:]
         stop(*cluster.nodes)
 
 
-# ---- failures ----
+# ---- etcd clients during node failures ----
 
 def restart_during_writes(cluster, node, ctl):
-    """Returns the number of puts. Each of them succeeds, because etcdctl repeats one that was not executed."""
+    """Restarts a node while etcdctl writes, and returns the number of puts. All must succeed, because etcdctl retries a
+    put that was not executed."""
     node.process.send_signal(signal.SIGTERM)
     count = 0
     while node.running or count == 0:
@@ -165,10 +166,12 @@ def restart_during_writes(cluster, node, ctl):
 
 
 def check_stopping_node(cluster):
-    """Puts that have begun when a node stops are completed one after the other. Each response tells the truth."""
+    """Finishes sending puts to a node that is shutting down, and checks that each response states correctly whether the
+    put was executed."""
     node = cluster.leader()
     with Grpc(node) as client:
-        client.metadata.append(("hasleader", "true"))    # Such a client would give up after `no leader`.
+        # A client that sends `hasleader` would not retry after a `no leader` error.
+        client.metadata.append(("hasleader", "true"))
         watch = client.watch(key=b"none")
         messages = [message_of("put", {"key": b"stopping/%d" % i}) for i in range(20)]
         puts = [client.start("put", message[:-1], is_complete=False) for message in messages]
@@ -220,7 +223,7 @@ def failures():
 
 
 def long_waits():
-    """A lock's waiter and a watch continue although their revisions have left the history of every node."""
+    """Checks that a lock's waiter and a watch continue although their revisions have left the history of every node."""
     with Cluster(3, ["--history", "16MiB"]) as cluster:
         ctl = Etcdctl(cluster.nodes)
         with Grpc(cluster.nodes[0]) as client:
@@ -262,7 +265,7 @@ def check_strangers(node, transport, token):
 
 
 def check_rights(shop, root):
-    """The token may write shop/ and read prices/."""
+    """Checks the etcd calls that are allowed and denied to a token that may write shop/ and read prices/."""
     own, price, other = {"key": b"shop/a"}, {"key": b"prices/a"}, {"key": b"secret"}
     foreign, lease = (client.must("grant", TTL=1000)["ID"] for client in (root, shop))
     allowed = [("put", {**own, "lease": lease}), ("range", prefix(b"shop/")), ("range", prefix(b"prices/")), ("status", {}),
@@ -295,7 +298,7 @@ def check_rights(shop, root):
 
 
 def check_removal(cluster, token):
-    """A token that is removed ends its streams, which then have told nothing new."""
+    """Checks that removing a token ends its open streams before they deliver any later change."""
     node = cluster.nodes[1]
     with Grpc(node, token) as grpc, Gateway(node, token) as gateway:
         watches = [client.watch(**prefix(b"shop/")) for client in (grpc, gateway)]

@@ -5,7 +5,7 @@ Each request goes through gRPC or through the JSON gateway, and to any node. One
 watches from past revisions, must return the same events. The reference is Debian's etcd, 3.4 or 3.5. The functions
 under "differences" list all exceptions.
 """
-# Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import argparse
 import collections
@@ -21,20 +21,21 @@ from lib.secured import stop
 
 KEYS = sorted([b"\0", b"\0\0", b"a", b"a\0", b"a/", b"a/1", b"a/2", b"a/3", b"a0", b"ab", b"b", b"b/{x}", b"c", b"c\xff", b"d d",
                b"k" * 479, b"k" * 480, b"\xc3\xa4", b"\xff", b"\xff\xff", b"\xff" * 480])
-LONG_KEYS = [b"k" * 480 + b"\0", b"k" * 600, b"j" * 481, b"\xff" * 481]     # They can be bounds, but they cannot be stored.
+# These keys are too long to be stored, but are valid as bounds of a range.
+LONG_KEYS = [b"k" * 480 + b"\0", b"k" * 600, b"j" * 481, b"\xff" * 481]
 VALUES = [b"", b"\0", b"1", b"2", b"10", b"x", b"xy", b"\xff\xfe", b'"\\\n', b"v" * 5000]
 LEASES = [1, 2, 3, 2**63 - 1, -5]
 TTL_S = 10000                           # No lease expires during the test.
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
 
-# ---- requests ----
+# ---- generating random requests ----
 
 class Generator(random.Random):
     revision, compacted = 1, 0
 
     def some(self, **choices):
-        """Each choice is a probability and a value."""
+        """Returns a random subset of the keyword arguments, each of which is given as (probability, value)."""
         return {name: value for name, (probability, value) in choices.items() if self.random() < probability}
 
     def key(self, may_be_long=True):
@@ -121,11 +122,11 @@ class Generator(random.Random):
             prev_kv=(0.5, True), filters=(0.4, [self.choice(ENUMS["Filter"])]), watch_id=(0.3, self.randint(1, 9)))}
 
 
-# ---- differences ----
+# ---- known differences between etcd and Trilith ----
 
 
 def branches_of(txn):
-    """Yields the branches of all levels."""
+    """Yields the success and failure branches of a transaction and of all its nested transactions."""
     for branch in (txn.get("success", []), txn.get("failure", [])):
         yield branch
         for op in branch:
@@ -138,13 +139,15 @@ def ops_of(branches, kind):
 
 
 def is_sorted_wrongly(get):
-    """With a target and a limit, but no order, etcd sorts only the first keys of the range. Trilith sorts all of them."""
+    """Returns whether a range request has a sort target and a limit but no order. etcd then sorts only the first keys,
+    whereas Trilith sorts all keys."""
     return get.get("limit", 0) > 0 and get.get("sort_target", "KEY") != "KEY" and get.get("sort_order", "NONE") == "NONE"
 
 
 def has_unnoticed_duplicate(branch):
-    """etcd does not notice that a put is within a delete if the delete has no end, or if both are in nested transactions and the
-    put comes first. For Trilith that is a duplicate key."""
+    """Returns whether a branch has a conflict that etcd misses. etcd does not notice a put within a deleted range if
+    the delete has no end, or if both are in nested transactions and the put comes first. For Trilith that is a
+    duplicate key."""
     levels = [[[op], *branches_of(op.get("request_txn", {}))] for op in branch]
     for (put_at, put_levels), (delete_at, delete_levels) in itertools.permutations(enumerate(levels), 2):
         is_later_nested = put_at < delete_at and "request_txn" in branch[put_at] and "request_txn" in branch[delete_at]
@@ -156,8 +159,8 @@ def has_unnoticed_duplicate(branch):
 
 
 def is_known_to_differ(name, request, generator):
-    """Such requests are not sent."""
-    if name == "compact":                            # etcd accepts the revision 0 only once. It has no effect.
+    """Returns whether etcd and Trilith are known to respond differently to the request, which the test then skips."""
+    if name == "compact":  # etcd accepts a compaction at revision 0, which has no effect, only once.
         return request["revision"] == 0 == generator.compacted
     if name != "txn":
         return name == "range" and is_sorted_wrongly(request)
@@ -165,7 +168,7 @@ def is_known_to_differ(name, request, generator):
     if any(is_sorted_wrongly(get) for get in ops_of(branches, "request_range")):
         return True
     revisions = [get.get("revision", 0) for get in ops_of(branches, "request_range")]
-    # A negative revision means the newest one. Within a transaction, etcd takes it for a compacted one.
+    # A negative revision means the newest revision, but within a transaction etcd reports it as compacted.
     if any(revision < 0 for revision in revisions):
         return True
     # Before a transaction that may write, Trilith checks the revisions of the gets in all branches.
@@ -176,16 +179,17 @@ def is_known_to_differ(name, request, generator):
 
 
 def normalize(name, request, response):
-    """Removes from a response what may differ."""
+    """Removes the parts of a response in which etcd and Trilith may legitimately differ."""
     for field in ("cluster_id", "member_id", "raft_term"):
         if field in response.get("header", {}):
             response["header"][field] = "any"
     if name == "timetolive" and response.get("grantedTTL", 0) - 1000 < response.get("TTL", 0) <= response.get("grantedTTL", 0):
         response["TTL"] = "nearly all"
-    # If both the key and the lease of such a put are missing, etcd reports the lease and Trilith the key.
+    # If both the key and the lease of a put with ignore_value are missing, etcd reports the lease and Trilith the key.
     if name == "put" and request.get("ignore_value") and request.get("lease") and "not found" in response.get("error", ""):
         return {"error": "the key or the lease was not found"}
-    # No lease has the id 0. A node responds to its renewal alone, with the revision that it has applied.
+    # Lease 0 never exists, so a node responds to its renewal without asking the leader, and may report an older
+    # revision.
     if name == "keepalive" and request["ID"] == 0:
         del response["header"]["revision"]
     # etcd lists leases and their keys in no particular order.
@@ -202,7 +206,8 @@ def normalize(name, request, response):
 
 
 def hide_ties(request, response):
-    """Rows that are equal in the sort target have no particular order in etcd. A limit may cut the last group of them."""
+    """Normalizes rows that have equal sort values. etcd returns them in any order, and a limit may cut off any of
+    them."""
     field = {"VERSION": "version", "CREATE": "create_revision", "MOD": "mod_revision", "VALUE": "value"}.get(request.get("sort_target"))
     rows = response.get("kvs")
     if not field or not rows:
@@ -215,10 +220,10 @@ def hide_ties(request, response):
     response["kvs"] = order, sorted(whole, key=lambda row: row["key"])
 
 
-# ---- the comparison ----
+# ---- comparing the responses of etcd and Trilith ----
 
 def compare(what, expected, actual):
-    """The order of the fields counts too."""
+    """Fails if the responses of etcd and Trilith differ, even if only in the order of their fields."""
     if repr(expected) != repr(actual):
         texts = [re.sub(r"(.|\\x..)\1{9,}", lambda run: f"<{len(run[0]) // len(run[1])} * {run[1]}>", repr(part))
                  for part in (what, expected, actual)]
@@ -232,7 +237,8 @@ def compare_calls(generator, count, reference, nodes):
         if is_known_to_differ(name, request, generator):
             continue
         transport, node = generator.choice([Gateway, Gateway, Grpc]), generator.choice(nodes)
-        if "serializable" in repr(request):          # Only the node that has responded to a write is sure to have it.
+        # A serializable read is sure to see the last write only on the node that acknowledged that write.
+        if "serializable" in repr(request):
             node = writer
         expected, actual = (normalize(name, request, side[transport].call(name, **request)) for side in (reference, node))
         what = outcomes.total(), transport.__name__, name, request
@@ -249,7 +255,7 @@ def compare_calls(generator, count, reference, nodes):
 
 
 def read_watch(stream, request, last_revision):
-    """Returns the responses up to the event with the revision. How events are divided among responses may differ."""
+    """Reads a watch up to `last_revision`, and returns its responses in a form that ignores how events were batched."""
     responses, events = [], []
     while not events or events[-1]["kv"]["mod_revision"] < last_revision:
         response = normalize("watch", request, stream.read())
@@ -265,7 +271,7 @@ def read_watch(stream, request, last_revision):
 
 
 def compare_events(request, streams, last_revision):
-    """Returns the number of events."""
+    """Checks that the watches on etcd and Trilith deliver the same events, and returns the number of events."""
     last_revision -= request.get("filters") == ["NODELETE"]
     expected, actual = (read_watch(stream, request, last_revision) for stream in streams)
     compare(request, expected[0], actual[0])
@@ -276,7 +282,7 @@ def compare_events(request, streams, last_revision):
 
 
 def end_history(reference, node):
-    """The last two revisions write and delete every key, so that each watch has a last event. Returns the last revision."""
+    """Writes and then deletes every key, so that every watch receives a final event. Returns the last revision."""
     for side in (reference, node):
         side[Grpc].must("txn", success=[{"request_put": {"key": key}} for key in KEYS])
         last_revision = side[Grpc].must("delete", **EVERYTHING)["header"]["revision"]
@@ -284,7 +290,8 @@ def end_history(reference, node):
 
 
 def compare_ids(generator, reference, node):
-    """Watches are created and canceled in one stream. Each cancel is followed by a create, because it may get no response."""
+    """Compares the ids that etcd and Trilith assign when watches are created and canceled in one stream. A create
+    follows each cancel, which may get no response."""
     streams = [side[Grpc].open("watch") for side in (reference, node)]
     for _ in range(60):
         requests = [{"cancel_request": {"watch_id": generator.randint(-1, 20)}}] * generator.randrange(2)
@@ -309,7 +316,8 @@ def compare_past_watches(generator, count, reference, nodes, last_revision):
             continue
         transport, count = generator.choice([Gateway, Grpc]), count - 1
         node = generator.choice(nodes)
-        node[Grpc].must("range", key=b"a")           # A refusal has the revision of the node, without a read index.
+        # This read brings the node up to date, because a refused watch reports the node's local revision.
+        node[Grpc].must("range", key=b"a")
         streams = [side[transport].open("watch", {"create_request": request}) for side in (reference, node)]
         events_count += compare_events(request, streams, last_revision)
     return events_count

@@ -20,11 +20,12 @@ from lib.secured import replace
 GOPATH = "/usr/share/gocode"
 SOURCE = f"{GOPATH}/src/go.etcd.io/etcd/tests/e2e"
 CHOSEN = re.compile(r"TestCtlV3(Put|Get|Del|Txn|Watch|Lease|Lock|Elect|Compact|MakeMirror)")
-# GetFormat compares the bytes of a header, which has etcd's ids. The others repeat a test with etcd's options for TLS.
+# etcd's test GetFormat is skipped because it expects etcd's own ids. The other skipped tests need etcd's TLS options.
 LEFT_OUT = re.compile(r"GetFormat|TLS|RevokedCRL")
 
-# The tests kill the process that they have started, so the script has to become the node. It reports the node as ready with
-# the lines that they expect. The tests use a node's port plus 10,000 for another node, so its peer port is etcd's.
+# This script stands in for the etcd binary. It execs trilithd, because the tests kill the process that they started,
+# and prints the readiness lines that they expect. It uses etcd's peer port, because the tests give Trilith's default
+# peer port to another node.
 SERVER = r"""#!/bin/sh
 while [ $# -gt 0 ]; do
     case $1 in
@@ -66,7 +67,7 @@ def main():
         os.chmod(os.path.join(directory, "etcd"), 0o755)
 
         def run(*options):
-            """If the tests end early, the nodes get SIGHUP from their terminals."""
+            """Runs etcd's test binary. If the binary exits early, its nodes get SIGHUP from their terminals."""
             return subprocess.run([tests, "-bin-dir", directory, "-test.timeout=3m", *options], cwd=directory, env=environment,
                                   stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
 

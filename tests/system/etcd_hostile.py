@@ -1,11 +1,12 @@
 #!/usr/bin/python3
-"""etcd's API with bad input, with clients that do not read, and at its limits, through gRPC and through the gateway.
+"""Tests etcd's API with bad input, with clients that do not read, and at its limits, through gRPC and through the
+gateway.
 
 etcd_hostile.py [CASE...]
 
 The floods of frames are in http2.py.
 """
-# Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import contextlib
 import itertools
@@ -50,7 +51,7 @@ def end(node):
 
 
 def check_limits(client):
-    """These requests are well-formed."""
+    """Checks the size limits of etcd's API with well-formed requests at and above each limit."""
     client.must("put", key=b"k" * 480, value=bytes(REQUEST_BYTES - 500))
     assert len(client.must("range", key=b"k" * 480)["kvs"][0]["value"]) == REQUEST_BYTES - 500
     assert client.must("txn", success=[{"request_put": {"key": b"k" * 480, "value": bytes(REQUEST_BYTES - 500), "prev_kv": True}}])
@@ -94,10 +95,11 @@ def bad_protobuf():
                 expect_error(client.start("txn", data).result(), INVALID, "one gRPC message")
             for depth, code in ((4, UNIMPLEMENTED), (50, UNIMPLEMENTED), (500, INVALID), (5000, INVALID), (100000, INVALID)):
                 expect_error(client.start("txn", framed(nested_protobuf(depth))).result(), code)
-            for unknown in (varint(99 << 3) + b"\0", delimited(1, b"k")):       # Each field costs the decoder memory.
+            # A message with very many fields is refused, because each field costs the decoder memory.
+            for unknown in (varint(99 << 3) + b"\0", delimited(1, b"k")):
                 expect_error(client.start("range", framed(unknown * 400000)).result(), INVALID, "too large")
             expect_error(client.start("put", framed(bytes(8 * MIB))).result(), INVALID, "too large")
-            for name in STREAMS:                     # The length is refused before the message arrives.
+            for name in STREAMS:  # A stream refuses an oversized message as soon as its length prefix arrives.
                 expect_error(client.start(name, b"\0" + u32(65536), is_complete=False).read(), INVALID, "too large")
             generator = random.Random(1)
             for _ in range(500):
@@ -122,7 +124,8 @@ def bad_json():
             check_limits(client)
             for name in CALLS:
                 for body in (b"[]", b"1", b"null", b"{}x", b'{"a":"\\u12"}', b'{"a":1,}', b"\0", b"[" * 100000, b'{"a":' * 100000):
-                    if name in STREAMS and body == b"{}x":       # The first request of this stream is valid.
+                    # A stream accepts this body, because it begins with a valid request.
+                    if name in STREAMS and body == b"{}x":
                         continue
                     expect_error(client.post(name, body), INVALID)
                     assert client.status == 400
@@ -144,7 +147,8 @@ def bad_json():
             assert "header" in client.post("range", lenient)
         with connect(node) as sock:
             sock.sendall(head("POST", "/v3/kv/put", f"Content-Length: {8 * MIB}"))
-            expect(read_response(sock.makefile("rb")), 413)      # This refusal precedes the routing, so it is not in etcd's form.
+            # An oversized body is refused before routing, so the error is not in etcd's format.
+            expect(read_response(sock.makefile("rb")), 413)
         for method, path in (("POST", "/v3/"), ("POST", "/v3/kv/none"), ("POST", "/v3beta/watch/"), ("GET", "/v3/kv/range")):
             response = node.request(method, path)
             assert (response.status, response.json()["code"]) == (501, UNIMPLEMENTED), response
@@ -153,7 +157,7 @@ def bad_json():
 
 
 def check_pieces(client):
-    """The boundaries of DATA frames have no meaning."""
+    """Checks that gRPC messages are decoded correctly however they are split into DATA frames."""
     lease = client.must("grant", TTL=1000)["ID"]
     creates = [{"create_request": {"key": b"p" * size}} for size in (1, 200, 40000, 3, 60000, 7)]
     for size in (1, 3, 7, 16384):
@@ -167,7 +171,7 @@ def check_pieces(client):
                     client.sync()
             client.send(frame(DATA, END_STREAM, stream.number))
             responses = [stream.read() for _ in requests]
-            if name == "watch":                      # It goes on after the end of the requests.
+            if name == "watch":                      # A watch stream stays open after the client has finished sending.
                 assert [response.get("watch_id", 0) for response in responses] == list(range(len(requests))), responses
                 client.must("put", key=b"p")
                 assert stream.read()["events"][0]["kv"]["key"] == b"p"
@@ -178,7 +182,7 @@ def check_pieces(client):
 
 
 def check_resets(node, client):
-    """Calls are canceled in each of their steps, by a reset of the stream or of the connection."""
+    """Cancels etcd calls at random stages by resetting the stream or the connection, which the node must survive."""
     put_all(client, (b"r%04d" % i for i in range(3000)), bytes(500))
     lease, generator = client.must("grant", TTL=1000)["ID"], random.Random(2)
     calls = [("range", prefix(b"r")), ("range", {**prefix(b"r"), "sort_target": "VALUE", "revision": 20}), ("txn", TXN),
@@ -213,7 +217,7 @@ def pieces_and_resets():
 # ---- clients that do not read ----
 
 def stall(name, attack, afterwards=None, count=4):
-    """attack() opens connections that want many times --client-memory. Others are served meanwhile, also with large values."""
+    """Checks that other clients are served while attack() requests many times --client-memory and reads nothing."""
     with single() as cluster, contextlib.ExitStack() as stack:
         node = cluster.nodes[0]
         honest = stack.enter_context(Grpc(node))
@@ -240,7 +244,7 @@ def stall(name, attack, afterwards=None, count=4):
 
 
 def grpc_calls(name, requests, count, window=0):
-    """Each of the calls on one connection has all of the requests."""
+    """Returns an attack that starts `count` gRPC calls on one connection, each of which sends all of `requests`."""
     def attack(node, stack):
         client = stack.enter_context(Grpc(node, window=window))
         data = b"".join(message_of(name, request) for request in requests)
@@ -277,7 +281,8 @@ def unread_gets():
 
 
 def unread_late_responses():
-    """The calls are admitted while they wait for a slow disk. Their small responses together exceed the limit."""
+    """Tests many calls that are admitted while a disk is slow, and whose small unread responses together exceed
+    --client-memory."""
     request = {"success": [{"request_put": {"key": b"a"}}, {"request_range": {"key": b"small"}}]}
     with single("--enable-fault-injection") as cluster, contextlib.ExitStack() as stack:
         node = cluster.nodes[0]
@@ -305,7 +310,8 @@ def count_ended_calls(metrics):
 
 
 def unread_ranges():
-    """Responses that grow side by side fragment the heap. That shows only with a limit well above what malloc() keeps anyway."""
+    """Checks that many unread range responses do not inflate the heap by fragmentation. The memory limit is high, so
+    that the effect exceeds what malloc() retains anyway."""
     with Cluster(1, ["--client-memory", "256MiB"]) as cluster, contextlib.ExitStack() as stack:
         node = cluster.nodes[0]
         put_all(stack.enter_context(Grpc(node)), (b"k%04d" % i for i in range(3000)), VALUE[:1000])
@@ -314,7 +320,8 @@ def unread_ranges():
             grpc_calls("range", [prefix(b"k")], 50)(node, stack)
 
         def is_over():
-            """On a slow machine, all calls time out before any client counts as slow."""
+            """Checks the node's memory, and returns whether the node has aborted a connection or, on a slow machine,
+            timed out all calls."""
             check_growth(node, before, "ranges", (256 + 64) * MIB)
             metrics = node.metrics()
             return count_ended_calls(metrics) >= 30 * 50 or metrics["trilith_http_connections_aborted_total"] > 0
@@ -345,10 +352,10 @@ def unread_streams():
     stall("incomplete messages", incomplete)
 
 
-# ---- large ranges ----
+# ---- reads of large key ranges ----
 
 def read_pages(client, keys, limit):
-    """Returns the rows at the revision of the first page, and that revision."""
+    """Reads a range page by page at the revision of the first page. Returns the rows and that revision."""
     rows, request = [], {**keys, "limit": limit}
     while True:
         page = client.must("range", **request)
@@ -361,7 +368,8 @@ def read_pages(client, keys, limit):
 
 
 def check_snapshots(cluster, keys):
-    """Each transaction of the writer moves a key to a random place, so only a read at one revision finds each of them once."""
+    """Checks that a large range is read at a single revision, while a writer keeps moving keys to random places in the
+    range."""
     states, is_done = {}, threading.Event()
 
     def write():
@@ -392,7 +400,8 @@ def check_snapshots(cluster, keys):
 
 
 def check_concurrent_transactions(cluster):
-    """A node reads the gets of a transaction when it has applied later ones too. They must show their own place."""
+    """Checks that the gets of a transaction see the state at that transaction, even if the node has already applied
+    later transactions."""
     get = {"request_range": prefix(b"same")}
     message = message_of("txn", {"success": [get, {"request_put": {"key": b"same", "prev_kv": True}}, get]})
     with contextlib.ExitStack() as stack:
@@ -436,7 +445,8 @@ def large_ranges():
 
 
 def check_lost_history(client):
-    """The history keeps 8 MiB of the rows that one revision replaces, and 64 MiB in all."""
+    """Tests reads and watches beyond the limits of the history, which keeps 8 MiB of replaced rows per revision and 64
+    MiB in total."""
     before = client.must("range", key=b"a")["header"]["revision"]
     puts = [{"request_put": {"key": b"m%02d" % i, "prev_kv": True}} for i in range(10)]
     expect_error(client.call("txn", success=puts), UNAVAILABLE, "request timed out")
@@ -451,7 +461,8 @@ def check_lost_history(client):
 
 
 def small_memory():
-    """A response that can never fit is refused, and a slow reader of a watch loses nothing."""
+    """Checks that a response larger than --client-memory is refused, and that a slow reader of a watch loses no
+    events."""
     with single() as cluster:
         node = cluster.nodes[0]
         with Grpc(node) as client, Grpc(node) as slow:
@@ -471,14 +482,15 @@ def small_memory():
         end(node)
 
 
-# ---- progress, and a node without a leader ----
+# ---- progress notifications, and a node without a leader ----
 
 def check_progress(client, gateway):
     def put(key, value=b""):
         return client.must("put", key=key, value=value)["header"]["revision"]
 
     def read_until(stream, revision):
-        """Returns the id and the revision of each response without events."""
+        """Reads a watch stream up to `revision`, and returns the watch id and revision of each response that has no
+        events."""
         seen = []
         while not seen or seen[-1][1] < revision:
             response = stream.read()
@@ -493,7 +505,7 @@ def check_progress(client, gateway):
     assert read_until(stream, revision) == [(1, revision)] and read_until(plain, revision) == [(0, revision)]
     stream.send({"cancel_request": {"watch_id": 1}})
     assert stream.read()["canceled"]
-    # The response to a request follows all events up to its revision.
+    # The response to a progress request must follow all events up to its revision.
     first, *_, last = (put(b"busy", VALUE[:100000]) for _ in range(20))
     stream = client.open("watch", create(b"busy", start_revision=first), {"progress_request": {}})
     assert stream.read()["created"]
@@ -501,7 +513,7 @@ def check_progress(client, gateway):
     while "events" in (response := stream.read()):
         revisions += (event["kv"]["mod_revision"] for event in response["events"])
     assert revisions == list(range(first, last + 1)) and (response["watch_id"], response["header"]["revision"]) == (-1, last)
-    # It also waits while a watch starts beyond the next revision.
+    # The response to a progress request is delayed while a watch's start revision is beyond the next revision.
     stream = client.open("watch", create(b"future", start_revision=last + 3), {"progress_request": {}}, create(b"marker"))
     assert stream.read()["created"] and stream.read()["created"]
     put(b"future")
@@ -539,7 +551,8 @@ def progress_and_cut_off():
 
 
 def gateway_watch_keeps_connection():
-    """Patroni cannot interrupt a watch whose response has `Connection: close`. Input from the client ends the watch."""
+    """Checks that a gateway watch lacks `Connection: close`, with which Patroni could not interrupt it, and that input
+    from the client ends the watch."""
     body = b'{"create_request":{"key":"YQ=="}}'
     with Cluster(1) as cluster, Gateway(cluster.nodes[0]) as gateway:
         node, watch = cluster.nodes[0], gateway.open("watch", {"create_request": {"key": b"a"}})

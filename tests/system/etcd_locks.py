@@ -1,11 +1,11 @@
 #!/usr/bin/python3
-"""etcd's services Lock and Election, with Python's gRPC library, the JSON gateway and etcdctl.
+"""Tests etcd's services Lock and Election, with Python's gRPC library, the JSON gateway and etcdctl.
 
 A function whose name begins with `check` also runs against the installed etcd, which confirms its expectations.
 
 etcd_locks.py [CASE...]
 """
-# Debian's python3 and not the first one in PATH, which may lack the modules: scripts/install-packages has them.
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import signal
 
@@ -37,7 +37,7 @@ def wait_for_queue(client, name, leases):
 
 
 def start_lock(client, name, lease):
-    """Returns a call of the hand-written gRPC client, whose result() waits for the lock."""
+    """Starts a Lock call and returns its stream, whose result() blocks until the lock is acquired."""
     return client.start("lock", message_of("lock", {"name": name, "lease": lease}))
 
 
@@ -95,7 +95,7 @@ def check_election(node, client):
 
 
 def check_with_etcdctl(node, client):
-    """Go's package `concurrency` and the service wait for each other."""
+    """Checks that a lock held through etcdctl excludes callers of the Lock service, and vice versa."""
     ctl, lease = Etcdctl([node]), grant(client)
     held = client.must("lock", name=b"go", lease=lease)["key"]
     with ctl.start("lock", "go") as go:
@@ -126,7 +126,7 @@ def check_gateway(node, client):
 
 
 def wake_one_at_a_time(node, client):
-    """The queue is longer than one page of a search."""
+    """Checks that releasing a lock wakes only the next waiter, even if the queue has more than 1,000 keys."""
     with Grpc(node) as raw:
         holder = grant(client)
         client.must("lock", name=b"long", lease=holder)
@@ -188,7 +188,8 @@ def one_node():
 
 
 def failures():
-    """A waiter outlasts the loss of the quorum, and keeps its place when it repeats its call after its node has stopped."""
+    """Checks that a lock's waiter survives a loss of quorum, and keeps its place in the queue when it retries on
+    another node."""
     with Cluster(3) as cluster:
         first, second, third = cluster.nodes
         with Grpcio(first) as client, Grpc(first) as staying, Grpc(second) as moving, Grpc(first) as moved:
@@ -211,7 +212,7 @@ def failures():
                 client.must("unlock", key=key_of(b"m", lease))
                 assert "key" in call.result()
 
-            # A call is cancelled while its put cannot be committed.
+            # Cancel a Lock call while the write of its key cannot be committed.
             second.pause()
             with Grpc(first) as lost:
                 start_lock(lost, b"early", leases[0])
@@ -220,7 +221,7 @@ def failures():
             second.resume()
             assert client.must("lock", name=b"early", lease=leases[1])["key"] == key_of(b"early", leases[1])
 
-            # The cancellation of a call must not delete the key that a later call has written.
+            # Canceling a Lock call must not delete the key that a later call with the same lease has written.
             with Grpc(first) as lost:
                 start_lock(lost, b"m", leases[0])
                 wait_for_watches(first, 1)

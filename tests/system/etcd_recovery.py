@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""etcd's API on nodes that are not up to date, and leases on disks that are full or slow.
+"""Tests etcd's API on nodes that are not up to date, and leases on disks that are full or slow.
 
 etcd_recovery.py [CASE...]
 """
@@ -63,7 +63,7 @@ def holding_cluster():
 
 
 def emptied():
-    """A node whose disk was emptied never shows fewer keys than the cluster has."""
+    """Checks that a node whose disk was emptied never shows fewer keys than the cluster has."""
     with Cluster(3) as cluster:
         fill(cluster, 50)
         node = cluster.followers()[0]
@@ -80,7 +80,8 @@ def emptied():
 
 
 def survivor():
-    """A survivor serves local reads after a clean stop. After a crash only an export reads it."""
+    """Checks that the last surviving node serves local reads after a clean restart, but only an export after a
+    crash."""
     with Cluster(3) as cluster:
         fill(cluster, 20)
         cluster.wait_equal()
@@ -104,12 +105,12 @@ def survivor():
             response = node.request("GET", path, repeats=False)
             assert response.status == 503 and b'"outcome":"not_executed"' in response.body, (path, response)
         lines = run_trilith([node], "export", "--consistency", "local", "-", check=True).stdout.splitlines()
-        # The survivor need not know that its newest entries are committed.
+        # The export must include the newest entries, even if the surviving node does not know that they are committed.
         assert {json.loads(line).get("key") for line in lines} >= {f"k{i}" for i in range(20)}, lines
 
 
 def lagging():
-    """A node that cannot apply a write refuses it, if the response has rows."""
+    """Checks that a lagging node refuses writes whose responses would need rows from its own replica."""
     put = {"key": b"k0", "value": b"executed"}
     calls = [("txn", {"success": [{"request_put": put}, {"request_range": {"key": b"k1"}}]}),
              ("txn", {"success": [{"request_put": {**put, "prev_kv": True}}]}),
@@ -132,7 +133,7 @@ def lagging():
         with Grpc(node) as client:
             assert client.must("put", **put, prev_kv=True)["prev_kv"]["value"] == b"v"
 
-        # A restarted node cannot catch up, like one that waits for a snapshot.
+        # Restart the node and keep it from catching up, as if it were waiting for a snapshot.
         node.kill()
         fill(cluster, 1)
         others = [other for other in cluster.nodes if other is not node]
@@ -149,7 +150,8 @@ def lagging():
 
 
 def outage(is_silent=False):
-    """A follower serves serializable reads without a quorum, although it has not applied a write to which it has responded."""
+    """Checks that a follower serves serializable reads without a quorum, even if it has not applied a write that it
+    acknowledged."""
     with holding_cluster() as (cluster, shims):
         fill(cluster, 3)
         cluster.wait_equal()
@@ -166,12 +168,13 @@ def outage(is_silent=False):
 
 
 def silent_outage():
-    """The same holds if the follower cannot campaign, because its disk has stalled, and the leader's connections stay open."""
+    """Checks that a follower with a stalled disk serves serializable reads when the leader goes silent without closing
+    its connections."""
     outage(is_silent=True)
 
 
 def full_disks():
-    """A lease outlasts the time in which its renewals are refused."""
+    """Checks that a lease does not expire while its renewals are refused because the disks are full."""
     with Cluster(3, FAULTS) as cluster, Gateway(cluster.leader()) as client:
         lease = client.must("grant", TTL=4)["ID"]
         for node in cluster.nodes:
@@ -183,7 +186,7 @@ def full_disks():
             time.sleep(0.2)
         for node in cluster.nodes:
             inject(node, "full-disk", on=False)
-        # An overdue expiry would precede this write.
+        # If the lease had expired, the expiry would be applied before this write.
         wait_for(lambda: "code" not in client.call("put", key=b"k"), 10, "free space")
         assert client.must("keepalive", ID=lease).get("TTL") == 4
 
@@ -207,7 +210,8 @@ def renew_many(node, before_renewals=lambda: None):
 
 
 def many_renewals():
-    """The renewals that wait on a stream share their entries, so slow flushes do not add up."""
+    """Checks that the pending lease renewals of a stream share log entries, so that each does not wait for a flush of
+    its own."""
     with Cluster(2, FAULTS) as cluster:
         if has("etcd"):
             with running_etcd(cluster) as etcd:

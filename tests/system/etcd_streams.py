@@ -1,11 +1,11 @@
 #!/usr/bin/python3
-"""etcd's API for long-lived clients and for probes, with Python's gRPC library and npm's etcd3.
+"""Tests etcd's API for long-lived clients and for probes, with Python's gRPC library and npm's etcd3.
 
 A function whose name begins with `check` also runs against the installed etcd, which confirms its expectations.
 
 etcd_streams.py [CASE...]
 """
-# Debian's python3 and not the first one in PATH, which may lack the modules: scripts/install-packages has them.
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import os
 import subprocess
@@ -56,7 +56,8 @@ def check_half_closed_watch(node):
 
 
 def end_half_closed_streams(node):
-    """etcd leaves these streams open, but it has no limit of 4,096 streams on a connection."""
+    """Checks that a node ends a half-closed stream that has no watches left. etcd leaves such streams open, but Trilith
+    allows only 4,096 streams per connection."""
     with Grpcio(node) as client:
         stream = client.watch(key=b"half")
         stream.send(cancel(0))
@@ -73,7 +74,7 @@ def end_half_closed_streams(node):
 
 
 def check_idle_notifications(node):
-    """The interval is 2 s. The watch without progress_notify gets nothing."""
+    """Checks that an idle watch gets a progress notification every 2 s, but only with progress_notify."""
     with Grpcio(node) as client:
         began = time.monotonic()
         stream = client.watch(key=b"idle")
@@ -86,7 +87,7 @@ def check_idle_notifications(node):
 
 
 def check_fragments(node):
-    """The previous values make a revision of 5 MiB."""
+    """Checks that a watch with `fragment` receives a revision of 5 MiB in several responses."""
     keys = [b"large/%d" % number for number in range(5)]
     with Grpcio(node) as client, Gateway(node) as gateway:
         for key in keys:
@@ -142,14 +143,15 @@ def refuse_further_requests(node):
             assert stream.read()["created"]
             expect_error(stream.read(), INVALID, text)
         expect_error(gateway.post("range", to_json({"key": b"one"}) * 2), INVALID, "JSON")
-        stream = gateway.open_body("watch", b"{}" * 20000 + first + to_json(cancel(0)))        # These take many turns.
+        # Parsing 20,000 requests takes many iterations of the event loop.
+        stream = gateway.open_body("watch", b"{}" * 20000 + first + to_json(cancel(0)))
         assert stream.read()["created"] and stream.read()["canceled"] and stream.read() == END
 
 
 # ---- probes and maintenance ----
 
 def check_unknown_calls(node):
-    """The response does not wait for the end of the request."""
+    """Checks that an unknown gRPC method gets UNIMPLEMENTED before the client has finished its request."""
     with Grpcio(node) as client:
         for path in ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", "/etcdserverpb.KV/None",
                      "/grpc.health.v1.Health/None", "/v1/status", "/v3/watch"):
@@ -171,7 +173,8 @@ def check_health(node):
 
 
 def probe_without_host(node):
-    """etcd 3.4 has no /livez and /readyz."""
+    """Checks that health probes work without a host name in the request. This is not run against etcd, whose version
+    3.4 lacks /livez and /readyz."""
     with Client(node) as client:
         for path, status in (("/livez", 200), ("/readyz", 200), ("/health", 200), ("/v1/status", 400)):
             assert client.wait(client.begin(fields_of("GET", path)[:3])).status == status, path
@@ -180,7 +183,7 @@ def probe_without_host(node):
 
 
 def defragment(client):
-    """Returns the size of the file afterwards."""
+    """Defragments the database and returns its new size."""
     client.must("defragment")
     return client.must("status")["dbSize"]
 
@@ -192,7 +195,7 @@ def check_defragment(node):
         before = defragment(client)
         client.must("compact", revision=client.must("delete", **prefix(b"waste/"))["header"]["revision"])
         assert before > 8 * MIB
-        # etcd compacts in the background.
+        # Defragmentation is repeated, because etcd compacts in the background.
         wait_for(lambda: defragment(client) < before - 7 * MIB, 10, "a smaller file", node)
         metrics = node.metrics()
         leader, changes, failed, quota, size, used = (metrics[name] for name in METRICS)
@@ -218,7 +221,7 @@ def one_node():
 
 
 def follower():
-    """The probes of liveness succeed without a quorum, but not before the node has a cluster."""
+    """Checks that etcd's liveness probes succeed without a quorum, but not before the node has joined a cluster."""
     with Cluster(3, ["--election-timeout", "1s"], start=False) as cluster:
         first, *others = cluster.nodes
         wait_live(first.start())
@@ -264,10 +267,10 @@ def secured():
         stop(node)
 
 
-# ---- npm's etcd3 ----
+# ---- the npm package etcd3 ----
 
 def check_etcd3(node, modules):
-    """The script writes a line when the node is to be restarted, and waits for a line."""
+    """Runs etcd_streams.js, and restarts the node when that script prints "restart"."""
     environment = {name: value for name, value in os.environ.items() if not name.upper().endswith("_PROXY")}
     with subprocess.Popen(["node", os.path.join(ROOT, "tests/system/etcd_streams.js"), node.address], text=True,
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE, env={**environment, "NODE_PATH": modules}) as script:

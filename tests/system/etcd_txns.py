@@ -1,10 +1,11 @@
 #!/usr/bin/python3
-"""Transactions of etcd's API: those that only read, the options that limit them, and the limits of comparisons.
+"""Tests transactions of etcd's API: those that only read, the options that limit them, and the limits of comparisons.
 
-The functions check_*() run against etcd first, which confirms what they expect. etcd_differential.py compares the results of
+The functions check_*() run against etcd first, which confirms what they expect. etcd_differential.py compares the
+results of
 comparisons and nested transactions with etcd's.
 """
-# Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import concurrent.futures
 import threading
@@ -31,7 +32,8 @@ def value_is(key, value):
 
 
 def check_no_entries(client, success):
-    """A store may write a few entries of its own."""
+    """Checks that read-only transactions add no log entries, allowing for a few entries that the server writes by
+    itself."""
     before = client.must("status")["raftIndex"]
     for _ in range(50):
         assert client.must("txn", compare=[ALL_EXIST, {"key": b"absent"}], success=success, failure=[get(b"a")])["succeeded"]
@@ -39,7 +41,8 @@ def check_no_entries(client, success):
 
 
 def check_one_revision(node):
-    """The get sees the value that was compared, although the value changes while the range between them is compared."""
+    """Checks that the comparisons and the get of a read-only transaction see the same revision, despite concurrent
+    writes."""
     is_done = threading.Event()
 
     def flip():
@@ -105,7 +108,8 @@ def check_raised_limits(client):
 
 
 def options():
-    """Each node has other limits, and all apply what the first one accepts."""
+    """Checks that nodes with low request limits still apply the transactions that a node with higher limits has
+    accepted."""
     with Cluster(3, start=False) as cluster, running_etcd(cluster, "--max-txn-ops=1024", f"--max-request-bytes={2 * MIB}") as etcd:
         high, low, usual = cluster.nodes
         cluster.wait_ready([high.start(["--max-txn-ops", "1024", "--max-request-size", "2MiB"]),
@@ -113,7 +117,7 @@ def options():
         for transport, node in ((EtcdGateway, etcd), (Grpc, high), (Gateway, high)):
             with transport(node) as client:
                 check_raised_limits(client)
-        with Grpc(high) as client:                   # The higher limit must not let the decoder overflow the stack.
+        with Grpc(high) as client:  # A higher --max-txn-ops must not let deep nesting overflow the decoder's stack.
             expect_error(client.start("txn", framed(nested_protobuf(100000))).result(), INVALID, "too many operations")
         with Grpc(low) as client:
             client.must("txn", success=[put(b"a"), put(b"b")])

@@ -32,7 +32,7 @@ def unparse(parts):
     return "\n".join(lines) + "\n"
 
 
-# ---- readers ----
+# ---- stepping through the commands of docs/experiments.md ----
 
 class Mismatch(Exception):
     pass
@@ -43,7 +43,7 @@ def decode(lines):
 
 
 class Reader:
-    """Goes through the commands of the page, and takes the output that the page shows for each."""
+    """Steps through the commands of docs/experiments.md, using their documented output instead of running them."""
 
     def __init__(self, commands):
         self.commands, self.done_count = commands, 0
@@ -67,7 +67,7 @@ class Reader:
 
 
 class Typist(Reader):
-    """Runs the commands."""
+    """Steps through the commands of docs/experiments.md and runs them on a real cluster."""
 
     def __init__(self, commands, args):
         super().__init__(commands)
@@ -97,11 +97,12 @@ class Typist(Reader):
 
 
 def with_names(line):
-    """Translates the output of a lab on loopback as the page says: 127.0.0.1:8081 is node2:8080. URLs do not change."""
+    """Replaces loopback addresses with the document's node names, such as 127.0.0.1:8081 with node2:8080, except in
+    URLs."""
     return re.sub(r"(?<!/)127\.0\.0\.1:808([0-4])", lambda found: NODES[int(found[1])], line)
 
 
-# ---- the claims of the text ----
+# ---- checking the claims of docs/experiments.md ----
 
 def leadership(states):
     """Returns (leader, term) if all these nodes name the same leader in the same term, and otherwise (None, 0)."""
@@ -110,7 +111,8 @@ def leadership(states):
 
 
 def expect_leader(reader, among, after_term=0):
-    """The next states must agree on one of these leaders, in a later term than the given one. Returns (leader, term)."""
+    """Checks that the next status output names one leader from `among`, in a term above `after_term`. Returns (leader,
+    term)."""
     return leadership(reader.expect("/admin/status", f"all name one leader of {among}, in a term above {after_term}",
                                     lambda states: leadership(states)[0] in among and leadership(states)[1] > after_term))
 
@@ -128,7 +130,7 @@ def expect_outcome(reader, text, outcome):
 
 
 def expect_uncommitted(reader, term):
-    """Cuts the leader off with a write. Returns the log entries that the page shows next."""
+    """Checks that a write to an isolated leader stays uncommitted in its log, and returns the log entries."""
     expect_outcome(reader, "--put stone=slate", "unknown")
     return reader.expect("/v1/log", f"slate is an uncommitted entry of term {term}",
                          lambda log: (log[-1]["value"], log[-1]["status"], log[-1]["term"]) == ("slate", "tentative", term))

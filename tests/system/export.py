@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Export and import: every byte of every key, value and content type, between clusters with and without shards.
+"""Checks that export and import preserve every key, value and content type, with and without shards.
 
 - A cluster without shards is exported into one with shards, and that one into a third without: the first and the last
   file are the same. The data includes values written by every API and by the shell, and values of the maximum size.
@@ -26,9 +26,9 @@ from lib import shards
 from lib.cluster import Cluster, Fake, free_ports, program, run_on_terminal, run_trilith, wait_for
 
 ROWS = 6000
-ROWS_BEFORE_KILL = 4500         # more than a transaction holds, in each tablet
-MOVING = 30                     # keys that are written while an export runs
-VALUE_BYTES_MAX = 1536 * 1024   # what /kvs takes, whatever --max-value-size says
+ROWS_BEFORE_KILL = 4500         # enough rows that the import commits a transaction in each tablet before it is killed
+MOVING = 30                     # the number of keys that are written while an export runs
+VALUE_BYTES_MAX = 1536 * 1024   # the largest value that /kvs accepts, regardless of --max-value-size
 KVS_LONGEST = "\0&+%é".encode() * (VALUE_BYTES_MAX // 6)
 DEEPEST = "[" * 2048 + "]" * 2048
 LONGEST_TYPE = "a/" + "b" * 253
@@ -41,7 +41,7 @@ def trilith(nodes, *words, code=0, text=None):
 
 
 def export(cluster, name, *options, nodes=None, code=0):
-    """Returns the path of the file and its lines."""
+    """Runs `trilith export`, and returns the path of the exported file and its lines."""
     path = os.path.join(cluster.dir, name)
     trilith(nodes or cluster.nodes, "export", *options, path, code=code)
     with open(path, "rb") as file:
@@ -49,7 +49,7 @@ def export(cluster, name, *options, nodes=None, code=0):
 
 
 def expect_lines(found, wanted):
-    """In any order: that of the tablets."""
+    """Checks that two exports have the same lines. The order is ignored, because it depends on the tablets."""
     missing, wrong = set(wanted) - set(found), set(found) - set(wanted)
     assert not missing and not wrong and len(found) == len(wanted), \
         ([line[:200] for line in list(missing)[:5]], [line[:200] for line in list(wrong)[:5]], len(found), len(wanted))
@@ -64,7 +64,7 @@ def counts(keys, created=0, replaced=0, equal=0, kept=0, refused=0):
 
 
 def values():
-    """Key -> content type and value, of /v1."""
+    """Returns the test data for /v1, as a mapping from key to (content type, value)."""
     every_byte = bytes(range(256))
     found = {f"row/{i:05}".encode(): ("text/plain", b"%d" % (i * i)) for i in range(ROWS)}
     return {
@@ -85,7 +85,7 @@ def values():
 
 
 def fill(node):
-    """All of them, and what other families and the shell keep; returns how many keys there are."""
+    """Writes the test data through /v1, the older APIs and the shell, and returns the number of keys."""
     lines = []
     for key, (content_type, value) in values().items():
         if key.startswith(b"row/"):
@@ -111,7 +111,7 @@ def fill(node):
 def check_values(node):
     for key, (content_type, value) in values().items():
         if key == b"large/bytes" or (key.startswith(b"row/") and not key.endswith(b"00")):
-            continue                            # the former are others each time: the files are compared
+            continue  # The random large value and most small rows are checked only by comparing the exported files.
         response = node.get(quote(key, safe=""))
         assert (response.status, response.body) == (200, value), (key, response)
         assert response.headers["Content-Type"] == (content_type or "application/octet-stream"), (key, response.headers)
@@ -127,7 +127,7 @@ def there_and_back(first, sharded):
     path, lines = export(first, "first")
     assert json.loads(lines[-1]) == {"keys": keys_count} and len(lines) == keys_count + 1, lines[-1]
     assert glob.glob(path + "*") == [path] and os.stat(path).st_mode & 0o777 == 0o600
-    # Killed when some keys are written; then all of it.
+    # Kill an import after it has written some keys, and then import the whole file again.
     half = b"".join(lines[:ROWS_BEFORE_KILL])
     command = [program("trilith"), "-e", sharded.nodes[0].address, "import", "-"]
     killed = subprocess.Popen(command, stdin=subprocess.PIPE)
@@ -153,7 +153,7 @@ def there_and_back(first, sharded):
 
 
 def existing_keys(cluster):
-    """Other values are replaced, or kept with --if-absent."""
+    """Checks that an import replaces existing values, unless --if-absent is given."""
     node, path = cluster.nodes[0], os.path.join(cluster.dir, "three")
     with open(path, "w") as file:
         file.write('{"key":"e/1","value":"new"}\n{"key":"e/2","value":"new"}\n{"key":"e/3","value":"new"}\n{"keys":3}')
@@ -165,7 +165,7 @@ def existing_keys(cluster):
 
 
 def refused_lines(cluster):
-    """Each refused line is reported, and the valid lines between them are imported."""
+    """Checks that an import reports each invalid line, and still imports the valid lines."""
     cases = (
         ("}", "it is not a JSON object"),
         ('{"key":"bad","value":"v","content_type":"none"}', "content_type must be"),
@@ -186,7 +186,7 @@ def refused_lines(cluster):
 
 
 def damaged_files(cluster):
-    """An incomplete file is an error, but its complete lines are imported."""
+    """Checks that importing an incomplete file fails, but imports the complete lines."""
     row, end = '{"key":"damaged/%d","value":"v"}\n', '{"keys":2}\n'
     cases = (
         (row % 1 + end, "line 2 counts 2 keys, but 1 lines are before it"),
@@ -208,7 +208,8 @@ def damaged_files(cluster):
 
 
 class Writer(threading.Thread):
-    """Sets the moving keys to 1, 2, 3 ..., one after the other, and creates and deletes another one."""
+    """A thread that sets a group of keys to 1, 2, 3 and so on during an export, and keeps creating and deleting one
+    more key."""
 
     def __init__(self, node):
         super().__init__(daemon=True)
@@ -222,7 +223,7 @@ class Writer(threading.Thread):
                     assert self.node.put(f"moving/{i}", str(self.round)).status in (200, 201)
                 assert self.node.put("brief", "v").status == 201
                 assert self.node.request("DELETE", "/v1/kv/brief").status == 200
-        except Exception as error:              # the test's own thread says so
+        except Exception as error:              # The main thread reports the error.
             self.error = error
 
 
@@ -231,7 +232,7 @@ def under_writes(cluster, lines):
     writer.start()
     for i in range(3):
         wait_for(lambda: writer.round > i + 1 or writer.error, 60, "a round of writes")
-        first = writer.round - 1                # what all have at least
+        first = writer.round - 1                # Every key has at least this value when the export starts.
         _, seen = export(cluster, f"moving{i}", nodes=cluster.nodes[1:])
         last = writer.round
         assert writer.error is None, writer.error
@@ -256,13 +257,13 @@ def check_progress(cluster, path):
 
 
 def wait_lost(node, tablets_count):
-    """Until the node knows that so many tablets have no leader any more."""
+    """Waits until the node reports that `tablets_count` tablets have no leader."""
     wait_for(lambda: sum(len(s["without_leader"]) for s in node.request("GET", "/v1/cluster").json()["shards"])
              == tablets_count, 30, f"{tablets_count} tablets to have no leader")
 
 
 def lost_majority():
-    """Two nodes of three are lost with their disks: the third one has what was committed there."""
+    """Checks that the committed data can be exported from the only surviving node of three."""
     with Cluster(3) as cluster:
         a, b, c = cluster.nodes
         for i in range(50):
@@ -281,9 +282,10 @@ def lost_majority():
 
 
 def lost_shard(cluster, lines):
-    """Both members of a shard are lost: its tablets have a replica left each, on guests. Then another node is lost, and
-    some tablets with it."""
-    shards.wait_equal(cluster)      # what is committed may be on the lost replicas alone
+    """Tests an export after both members of a shard are lost, which leaves one replica of its tablets on other nodes,
+    and again after some of those replicas are lost."""
+    # Without this wait, a committed write might exist only on the nodes that are about to be killed.
+    shards.wait_equal(cluster)
     shard = cluster.nodes[0].request("GET", "/v1/cluster").json()["shards"][1]
     lost = [n for n in cluster.nodes if n.address in shard["members"]]
     left = [n for n in cluster.nodes if n not in lost]
@@ -308,7 +310,8 @@ def lost_shard(cluster, lines):
 
 
 def lost_during_move():
-    """Each node gives up replicas when one shard becomes two. The slow disks keep the move going until three nodes are lost."""
+    """Tests an export after three of four nodes are lost during a reshard. Slow disks keep the reshard from finishing
+    first."""
     with Cluster(4, options=["--shards", "1", "--enable-fault-injection"]) as cluster:
         left = cluster.nodes[0]
         rows = "".join(f'{{"key":"{key}","value":"v"}}\n' for key in shards.PROBES)
@@ -334,7 +337,8 @@ def lost_during_move():
 
 
 def outage(fallback):
-    """Returns a node that refuses the second request for keys twice, after the wait that makes libtrilith give up."""
+    """Returns a fake node that fails its second and third requests for keys with no_quorum, slowly enough that
+    libtrilith does not retry."""
     def respond(node, method, path, body):
         if path.startswith(("/v1/kv", "/v1/txn")):
             node.requests_count = getattr(node, "requests_count", 0) + 1
@@ -346,7 +350,7 @@ def outage(fallback):
 
 
 def page_of(path):
-    """Returns one of the three pages of a tablet."""
+    """Returns a fake node's response to a scan of a tablet that has three pages of one key each."""
     key = {None: "a", "a": "b", "b": "c"}[parse_qs(urlsplit(path).query).get("after", [None])[0]]
     return {"items": [{"key": key, "value": "v"}], "next": None if key == "c" else key}
 
@@ -368,7 +372,8 @@ def resumption():
 
 
 def choice_of_replica():
-    """The newest replica is not filled, the next one fails after a page, and the third one has the rest."""
+    """Checks that an export skips an incomplete replica, and continues from another replica when its source fails after
+    one page."""
     def replica(applied, is_filled, pages_count):
         def respond(node, method, path, body):
             if path == "/v1/status":
@@ -412,7 +417,8 @@ def run_etcdctl(cluster, rows):
 
 
 def other_stores(cluster):
-    """The unit test of import_input.c has recorded output of etcdctl, so nothing is skipped without etcd."""
+    """Tests importing the output of etcdctl and Consul. Without an installed etcd, the unit test of import_input.c
+    still covers etcdctl's format."""
     def encode(data):
         return base64.b64encode(data).decode()
 
@@ -436,7 +442,8 @@ def other_stores(cluster):
 
 
 def small_limit():
-    """/kvs accepts values above --max-value-size, also those that are small enough for a transaction."""
+    """Checks that a text value above --max-value-size is imported through /kvs, even if it is small enough for a
+    transaction."""
     with Cluster(1, options=["--max-value-size", "1024"]) as cluster:
         for value, outcome in (("a" * 2000, b"1 created"), ("b" * 2000, b"1 replaced"), ("b" * 2000, b"1 unchanged")):
             row = json.dumps({"key": "k", "value": value, "content_type": "text/plain; charset=utf-8"})
@@ -445,7 +452,7 @@ def small_limit():
 
 
 def long_lease():
-    """etcd's API grants leases that last longer than any TTL of a key."""
+    """Checks the export and import of a key whose etcd lease is longer than the maximum TTL of a key."""
     with Cluster(1) as cluster:
         for path, body in (("lease/grant", {"TTL": 9000000000, "ID": 7}), ("kv/put", {"key": "aw==", "lease": 7})):
             assert cluster.nodes[0].request("POST", f"/v3/{path}", json.dumps(body).encode()).status == 200

@@ -15,7 +15,7 @@ from lib.limits import at_most
 
 
 def write_until_accepted(nodes, key, value, limit=10):
-    """Seconds until one of the nodes accepts a write."""
+    """Retries a write on each node in turn, and returns the seconds until a node accepts it."""
     start = time.monotonic()
     while time.monotonic() - start < limit:
         for node in nodes:
@@ -59,7 +59,7 @@ def stop_leader(cluster):
     time.sleep(1)
     term = max(cluster.data_group(n)["term"] for n in rest)
     leader.resume()
-    # The very first things the old leader says: a linearizable read is the new value or an error.
+    # Immediately after the old leader resumes, a linearizable read from it must return the new value or an error.
     reads = 0
     while reads < 200:
         response = leader.get("stopped")
@@ -73,7 +73,7 @@ def stop_leader(cluster):
 
 
 def fill_meanwhile(cluster):
-    """trilith-bench --fill asks again where a write has failed."""
+    """Checks that `trilith-bench --fill` writes every key although the leader is killed."""
     leader = cluster.leader()
     rest = [n for n in cluster.nodes if n is not leader]
     command = [program("trilith-bench"), "--targets", ",".join(n.address for n in rest), "--fill", "--keys", "5000"]

@@ -18,7 +18,7 @@ from lib.terminal import ENABLED, NodeTerminal
 
 
 def fault(node, *words, code=0):
-    """The output of `trilith fault`."""
+    """Runs `trilith fault`, checks its exit code, and returns its output or error message."""
     r = run_trilith([node], "fault", *words, text=True)
     assert r.returncode == code, (words, r)
     return r.stdout if code == 0 else r.stderr
@@ -33,8 +33,8 @@ def leads(cluster, node):
 
 
 def partition(cluster):
-    """The leader's links to both others are broken: another node leads, the old leader acknowledges nothing and its term
-    does not climb; after the fix all are equal."""
+    """Breaks the leader's links to both followers. Checks that another node takes over, that the old leader neither
+    acknowledges writes nor raises its term, and that the replicas converge afterwards."""
     old = cluster.leader()
     rest = [n for n in cluster.nodes if n is not old]
     wait_for(lambda: old.put("split", "before").status in (200, 201), 30, "a write")
@@ -46,12 +46,12 @@ def partition(cluster):
     assert sorted(json.loads(fault(old, "print", "bl"))["broken_links"]) == broken
     assert sorted(old.request("GET", "/v1/status").json()["faults"]["broken_links"]) == broken
     assert old.metrics()["trilith_broken_links"] == 2
-    # What the old leader is asked now it cannot commit.
+    # The isolated leader cannot commit a write.
     response = old.put("split", "minority")
     assert response.status in (503, 504), response
     wait_for(lambda: any(leads(cluster, n) for n in rest), 30, "another leader")
     wait_for(lambda: not leads(cluster, old), 30, "the old leader to step down")
-    cluster.wait_ready(rest)                      # every group has a leader there
+    cluster.wait_ready(rest)                      # Wait until every Raft group has a leader in the majority.
     minority = terms(cluster, [old])
     for i in range(3):
         wait_for(lambda: rest[i % 2].put("split", f"majority {i}").status == 200, 30, "a write of the majority")
@@ -73,7 +73,8 @@ def partition(cluster):
 
 
 def refused(cluster):
-    """What is no command, no node, or out of range says so; without the option nothing is served."""
+    """Checks the errors for unknown commands, unknown nodes and values out of range, and that faults require
+    --enable-fault-injection."""
     node = cluster.nodes[0]
     assert "no other node" in fault(node, "failLink", "1", code=3)
     assert "no other node" in fault(node, "failLink", node.address, code=3)
@@ -94,7 +95,7 @@ def refused(cluster):
 
 
 def disks(cluster):
-    """Slow flushes show in the latency of writes; where no node has free space new data is refused, and deletions too."""
+    """Checks that an injected slow disk delays writes, and that full disks on all nodes block both puts and deletes."""
     for node in cluster.nodes:
         assert "100 ms longer" in fault(node, "slowDisk", "100")
     begin = time.monotonic()
@@ -125,7 +126,8 @@ def disks(cluster):
 
 
 def process(cluster):
-    """A leader that pauses is replaced and comes back as a follower; one that dies is killed by SIGKILL."""
+    """Checks that a paused leader is replaced and returns as a follower, and that an injected crash ends the process
+    with SIGKILL."""
     cluster.wait_ready()
     old = cluster.leader()
     rest = [n for n in cluster.nodes if n is not old]
@@ -145,7 +147,7 @@ def process(cluster):
 
 
 def terminal(cluster):
-    """The same commands on the server's own terminal; its end leaves the server running."""
+    """Tests the fault commands on the server's own terminal, and that the server keeps running when the input ends."""
     node, other = cluster.nodes[:2]
     node.kill(signal.SIGTERM)
     typed = NodeTerminal(node)
@@ -158,7 +160,7 @@ def terminal(cluster):
     typed.type("print nothing", "Does not exist\r\n")
     typed.type("pause 1 2", r"No such command[^$]*slowDisk TIME")
     typed.type("", "\r\n")
-    os.write(typed.fd, b"\x04")                   # end of input
+    os.write(typed.fd, b"\x04")                   # Ctrl-D ends the terminal's input.
     wait_for(lambda: "event=terminal_closed" in node.log_text(), 20, "the end of the terminal", node)
     assert node.ready()
     os.close(typed.fd)

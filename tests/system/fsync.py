@@ -10,7 +10,7 @@ from lib.shim import Shim
 
 
 def counted(cluster, shims, writes=200):
-    """One client, one write at a time: between its start and its end two logs were flushed."""
+    """Checks that at least two nodes flush their logs between the start of each write and its acknowledgment."""
     leader = cluster.leader()
     for number in range(writes):
         before = [s.get("commits") for s in shims]
@@ -21,14 +21,14 @@ def counted(cluster, shims, writes=200):
 
 
 def one_held(leader, shim):
-    """With the flushes of one follower held up, a write is acknowledged, however slow the other disks are."""
+    """Checks that a write is acknowledged while the flushes of one follower are blocked."""
     shim.set("hold", 1)
     wait_for(lambda: leader.put("held", "x", repeats=False).status in (200, 201), 5, "a write while a follower does not flush")
     shim.set("hold", 0)
 
 
 def two_held(leader, shims):
-    """With the flushes of two nodes held up, a write waits until they go on."""
+    """Checks that a write is not acknowledged while the flushes of two of the three nodes are blocked."""
     done = threading.Event()
     responses = []
 
@@ -68,7 +68,7 @@ def main():
 
 
 def fail_one(cluster, shims):
-    """An error of a log flush ends the process with 4, and the others go on."""
+    """Checks that a failed log flush makes the node exit with code 4, and that the other nodes keep serving."""
     cluster.wait_ready()
     leader = cluster.leader()
     shims[cluster.nodes.index(leader)].set("fail", 1)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A cluster that is formed with --shards or --replicas can grow, however small it starts.
+"""Checks that a cluster that is formed with --shards or --replicas can grow, however small it starts.
 
 Most nodes are started as scripts for /key-value-store and /kvs start them: by environment variables alone.
 """
@@ -97,7 +97,8 @@ def three_nodes_with_one_shard_grow_to_six_with_two():
 
 
 def a_directory_keeps_its_kind():
-    """The map size would be too large for a node with tablets."""
+    """Checks that an unsharded node stays unsharded when restarted with --shards, even with a map size that is too
+    large for a sharded node."""
     with Cluster(1, ["--map-size", "16TiB"]) as cluster:
         [node] = cluster.nodes
         write_keys(node)

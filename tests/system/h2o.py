@@ -26,14 +26,16 @@ def run(*command, code=0, cwd=None, **variables):
 
 
 def shared_library(directory, is_symbolic):
-    """Creates a shared libh2o from the one of this build. Returns the variables that make it the system's library."""
+    """Creates a shared copy of this build's libh2o. Returns the environment variables that make the copy act as the
+    system's library."""
     os.mkdir(directory)
     variables = {"LD_LIBRARY_PATH": directory}
     if private := h2o_directory():
         run("cc", "-shared", "-o", f"{directory}/libh2o.so", *["-Wl,-Bsymbolic-functions"] * is_symbolic,
             "-Wl,--whole-archive", f"{private}/lib/libh2o.a", "-Wl,--no-whole-archive", "-luv", "-lssl", "-lcrypto", "-lz")
         return {**variables, "CPPFLAGS": f"-isystem {private}/include", "LDFLAGS": f"-L{directory}"}
-    # The system's library cannot be linked again. The flag DF_SYMBOLIC makes the dynamic linker bind it in the same way.
+    # The system's library cannot be relinked, so the copy gets the flag DF_SYMBOLIC, which has the effect of
+    # -Bsymbolic-functions.
     path = shutil.copy(re.search(r"=> (\S+/libh2o\S+)", run("ldd", program("trilithd")))[1], directory)
     if is_symbolic:
         start = int(re.search(r"Dynamic section at offset (\w+)", run("readelf", "-d", path))[1], 16)
@@ -78,7 +80,7 @@ def main():
     with tempfile.TemporaryDirectory(prefix="trilith-system-", dir=base_directory()) as directory:
         usable, symbolic = shared_library(f"{directory}/usable", False), shared_library(f"{directory}/symbolic", True)
         configure_rejects(directory, symbolic)
-        # This copy of the script does not find the checkout's library.
+        # scripts/build-h2o runs from a copy, so that it cannot find a libh2o already built in this checkout.
         script = shutil.copytree(os.path.join(ROOT, "scripts"), f"{directory}/checkout/scripts") + "/build-h2o"
         the_script_builds_only_if_needed(script, usable, symbolic)
         other_sources_are_rejected(script, f"{directory}/mirror")

@@ -17,13 +17,13 @@ from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_least, at_most
 from lib.shim import Shim
 
-INTERVAL = 0.005      # of the open-loop writer
+INTERVAL = 0.005      # seconds between two writes of the open-loop load
 WORKERS = 24
 
 
 class OpenLoop:
-    """Writes at fixed times, whatever became of those before; what was certainly not executed is
-    written again. Latencies count from the time a write was due."""
+    """A load that starts writes at fixed times without waiting for earlier writes, and retries those that were not
+    executed. Latencies count from the scheduled time."""
 
     def __init__(self, cluster, nodes=None):
         self.nodes = nodes or list(cluster.nodes)
@@ -31,9 +31,9 @@ class OpenLoop:
         self.number = 0
         self.begin = time.monotonic() + 0.05
         self.stop_now = threading.Event()
-        self.writes = []              # (when it was due, seconds to its response)
-        self.errors = []              # what no client may see
-        self.late = []                # writes without a result in time
+        self.writes = []              # the scheduled time and the latency in seconds of each write
+        self.errors = []              # errors that a client must never receive
+        self.late = []                # the writes that timed out
         self.refusals = 0
         self.threads = [threading.Thread(target=self.work, args=(i,), daemon=True)
                         for i in range(WORKERS)]
@@ -64,7 +64,8 @@ class OpenLoop:
                     self.errors.append(f"write {number}: {error}")
 
     def write(self, connections, number):
-        """None, or what no client may see. Nothing but a definite refusal is repeated."""
+        """Sends one write, retrying only if it was certainly not executed. Returns None, or an error that a client must
+        never receive."""
         deadline = time.monotonic() + 8
         at = number
         while time.monotonic() < deadline:
@@ -104,7 +105,7 @@ class OpenLoop:
             print("\n".join(self.late[:5]))
 
     def slowest(self, since, until):
-        """Seconds of the slowest write that was due in this span."""
+        """Returns the highest latency in seconds among the writes scheduled between `since` and `until`."""
         with self.lock:
             return max((took for due, took in self.writes if since <= due <= until), default=0)
 
@@ -122,8 +123,8 @@ def transfer(node, group=1, address=None, dry_run=False):
 
 
 def transferred(node, **what):
-    """The response of a transfer that was done. While a disk is busy, the next leader does not get the rest of the log in
-    time; the leader stays then, and the transfer is repeated."""
+    """Transfers leadership and returns the response. Retries, because a target with a busy disk may not catch up in
+    time."""
     responses = []
 
     def is_done():
@@ -137,7 +138,7 @@ def transferred(node, **what):
 
 
 def requests(cluster, _):
-    """What the API and the command line say."""
+    """Checks the responses to leadership transfers through the API and the command line."""
     leader = cluster.leader()
     one, other = cluster.followers()
     r = transfer(one, address=other.address, dry_run=True)
@@ -180,7 +181,7 @@ def requests(cluster, _):
 
 
 def planned(cluster, args):
-    """Transfers of the data group under an open-loop load."""
+    """Measures how long leadership transfers delay the writes of an open-loop load."""
     gaps = []
     with OpenLoop(cluster) as load:
         time.sleep(1)
@@ -201,7 +202,7 @@ def planned(cluster, args):
 
 
 class Clients:
-    """Processes over libtrilith, and the command line again and again; none may fail."""
+    """A background load of libtrilith clients and repeated trilith commands, none of which may fail."""
 
     def __init__(self, cluster, count=4):
         self.cluster = cluster
@@ -240,8 +241,7 @@ class Clients:
 
 
 def rolling(cluster, args):
-    """Every node is stopped by SIGTERM and started again, while clients of libtrilith and the
-    command line work."""
+    """Restarts each node in turn with SIGTERM, while clients of libtrilith and the command line are running."""
     clients = Clients(cluster)
     stops, terms = [], []
     for _ in range(args.rounds):
@@ -267,8 +267,8 @@ def rolling(cluster, args):
 
 
 def drained(cluster, _):
-    """On a connection that stays open: a node that stops tells its client to go. The last request is done, where it
-    began before the stop, or refused as not executed."""
+    """Checks that a stopping node closes a keep-alive connection cleanly: the last request either completes or is
+    refused as not executed."""
     node = cluster.leader()
     connection = http.client.HTTPConnection("127.0.0.1", node.port, timeout=5)
 
@@ -302,7 +302,7 @@ def drained(cluster, _):
 
 
 def one_stalls(cluster, args):
-    """The leader's flushes hang: another leads within 2 s, and health is reported."""
+    """Checks that another node takes over within 2 s when the leader's flushes hang, and that the stall is reported."""
     leader = cluster.leader()
     rest = [n for n in cluster.nodes if n is not leader]
     term = cluster.data_group(leader)["term"]
@@ -342,7 +342,7 @@ def one_stalls(cluster, args):
 
 
 def all_stall(cluster, args):
-    """All flushes hang for 700 ms: leadership stays."""
+    """Checks that the leader does not change when the flushes of all nodes hang for 700 ms."""
     cluster.wait_ready()
     leader = cluster.leader()
     terms = [g["term"] for g in leader.request("GET", "/v1/status").json()["groups"]]
@@ -364,7 +364,7 @@ def all_stall(cluster, args):
 
 
 def hangs_for_good(cluster, args):
-    """A log commit that does not end ends the process, without an effect on the others."""
+    """Checks that a node exits if a log commit never finishes, and that the other nodes keep serving."""
     node = cluster.followers()[0]
     shim = args.shims[cluster.nodes.index(node)]
     with OpenLoop(cluster, [n for n in cluster.nodes if n is not node]) as load:

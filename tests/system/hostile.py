@@ -25,7 +25,7 @@ blocks      2,000 connections, each with an unfinished header block: the node gr
 unfinished  1,500 connections with 45 unfinished requests each, replaced every second; then all three attacks together
 reconnect   no attack: 2,000 clients with tokens connect at once, and all are served
 """
-# Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import argparse
 import asyncio
@@ -53,15 +53,15 @@ from lib.load import Caller
 from lib.secured import TIMEOUT, ask, elections_of, expect, head, stop as stop_nodes
 
 MIB = 1 << 20
-CLIENT_MEMORY = 32 * MIB         # of each node: the attacks are several times as large
-MALLOC_KEEPS = 64 * MIB          # freed memory below the trim threshold, and the load's own rows and log
-PEER_QUEUES = 3 * 32 * MIB       # fetched rows that wait to be sent to the three other nodes of a cluster with shards
-FILES = 640                      # descriptors of a node: 384 connections of clients
-SERVED = 50                      # requests of others that are served during each attack
-P99_TIMES_MAX = 5                # of others, against the control run, on a quiet machine
-TURN_MS_MAX = 20                 # CPU time of the longest turn, on a quiet machine
-LONG_TURN_MS = 200               # CPU time that no turn reaches on any machine
-STALLED_S = 10                   # after which a node closes an unfinished handshake of a crowd
+CLIENT_MEMORY = 32 * MIB         # each node's --client-memory, which the attacks exceed several times
+MALLOC_KEEPS = 64 * MIB          # an allowance for freed memory that malloc() retains, and for the test's rows and log
+PEER_QUEUES = 3 * 32 * MIB       # an allowance for rows that are queued for the three other nodes of a sharded cluster
+FILES = 640                      # a node's limit of open files, which allows 384 client connections
+SERVED = 50                      # the minimum number of legitimate requests to serve during each attack
+P99_TIMES_MAX = 5                # the largest factor by which an attack may raise the p99 latency on a quiet machine
+TURN_MS_MAX = 20                 # the CPU time limit for one iteration of the event loop on a quiet machine
+LONG_TURN_MS = 200               # the CPU time limit for one iteration of the event loop on any machine
+STALLED_S = 10  # the time after which a node with many pending TLS handshakes closes a stalled handshake
 STRANGER = "127.0.0.2"
 ESTABLISHED = 1
 IP_BIND_ADDRESS_NO_PORT = 24
@@ -82,13 +82,13 @@ def is_open(s):
 
 
 def crowd(stop, ports, count, *texts):
-    """Connections that send one of the texts, and then nothing; what the server closes is opened again."""
+    """Keeps connections open that each send one of the texts and then stall. Reopens those that the server closes."""
     selector, members, turns = selectors.DefaultSelector(), {}, itertools.cycle(texts)
 
     def join(port):
         try:
             s = connect(port)
-        except OSError:          # the queue of the listener is full
+        except OSError:          # The node's listen queue is full.
             return
         s.setblocking(False)
         members[s] = [port, memoryview(next(turns))]
@@ -130,7 +130,8 @@ def responses(stop, ports):
 
 
 def escapes(stop, ports):
-    """There are five texts, so that each one reaches every node of a cluster of three or four."""
+    """Requests values that grow sixfold when escaped in JSON, and reads nothing. With five kinds of request, each kind
+    reaches every node of three or four."""
     txn = '{"then":[{"op":"get","key":"control"}]}'
     texts = [f"GET {path} HTTP/1.1\r\nHost: t\r\n\r\n" for path in
              ("/v1/kv?prefix=control", "/v1/kv?prefix=control&limit=1", "/kvs?key=control", "/key-value-store/control")]
@@ -189,23 +190,24 @@ def ambiguous(stop, ports):
 
 
 OPENING = PREFACE + frame(SETTINGS)
-GET_LIVEZ = b"\x82\x86\x04\x06/livez\x01\x01t"       # header fields in HPACK
+GET_LIVEZ = b"\x82\x86\x04\x06/livez\x01\x01t"       # the header fields of GET /livez, encoded in HPACK
 PUT_KEY = b"\x02\x03PUT\x86\x04\x08/v1/kv/a\x01\x01t"
 
 
 def streams(count, make):
-    """Returns the frames that make(stream) returns for each of the first streams."""
+    """Returns the concatenated frames of make(id) for the first `count` client stream ids."""
     return b"".join(map(make, range(1, 2 * count, 2)))
 
 
 def window_changes(fields):
-    """nghttp2 visits all streams for each change of the initial window."""
+    """Returns frames that open many streams and then keep changing the initial window size, for which nghttp2 visits
+    every stream."""
     changes = b"".join(frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, 1000 + i)) for i in range(2200))
     return OPENING + streams(3600, lambda stream: frame(HEADERS, END_HEADERS, stream, fields)) + changes
 
 
 def cheap_frames():
-    large_field = b"\x40\x01x\x7f\xa1\x1e" + b"v" * 4000            # enters the dynamic table as number 62
+    large_field = b"\x40\x01x\x7f\xa1\x1e" + b"v" * 4000            # This field gets index 62 in HPACK's dynamic table.
     return [OPENING + streams(10000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream, GET_LIVEZ)),
             OPENING + streams(5000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream,
                                                          GET_LIVEZ + (large_field if stream == 1 else b"\xbe" * 30))),
@@ -248,10 +250,10 @@ def frames(stop, ports):
 ATTACKS = (uploads, responses, escapes, gone, heads, ambiguous, bodies, frames)
 
 
-# ---- the others ----
+# ---- the legitimate clients ----
 
 class Neighbour(Caller):
-    """Puts and gets small values, one after the other, and notes how long each takes."""
+    """A legitimate client that puts and gets small values, and records each latency."""
 
     def __init__(self, cluster, number, seed):
         super().__init__(cluster, 200 + number, seed)
@@ -267,7 +269,7 @@ class Neighbour(Caller):
 
 
 class Memory(threading.Thread):
-    """The largest anonymous memory of each node."""
+    """A thread that records the peak anonymous memory of each node."""
 
     def __init__(self, cluster):
         super().__init__(daemon=True)
@@ -288,7 +290,7 @@ class Memory(threading.Thread):
 
 
 def measure(cluster, seconds, seed):
-    """The 99th percentile of what others wait, of at least SERVED responses."""
+    """Measures the 99th percentile of the latency of legitimate clients, over at least SERVED responses."""
     neighbours = [Neighbour(cluster, i, seed) for i in range(4)]
     for neighbour in neighbours:
         neighbour.start()
@@ -305,14 +307,14 @@ def measure(cluster, seconds, seed):
 
 
 def measure_beside(function, attacked, cluster, args):
-    """measure(), while the nodes of a cluster, this one or another, are attacked."""
+    """Measures the latency of `cluster` while `function` attacks `attacked`, which may be the same cluster."""
     stop = multiprocessing.Event()
     ports = [node.port for node in attacked.nodes]
     attacker = multiprocessing.Process(target=function, args=(stop, ports), daemon=True)
     attacker.start()
     try:
         measured = measure(cluster, args.seconds, args.seed)
-        cluster.wait_ready(timeout=20)      # new clients are served, not only those that had their connections before
+        cluster.wait_ready(timeout=20)      # New connections must be served during the attack too.
         assert attacker.exitcode is None, f"{function.__name__}: the attacker ended with {attacker.exitcode}"
         return measured
     finally:
@@ -350,7 +352,7 @@ def attack(function, cluster, other, args):
 
 
 def form(count=3, options=()):
-    """A cluster whose nodes have few descriptors and little memory for clients."""
+    """Returns a cluster, not yet started, whose nodes have few file descriptors and little memory for clients."""
     cluster = Cluster(count, ["--client-memory", str(CLIENT_MEMORY), *options], start=False)
     for node in cluster.nodes:
         node.wrapper = ["prlimit", f"--nofile={FILES}:{FILES}"]
@@ -376,11 +378,12 @@ def unread_responses_stay_within_client_memory_with_shards(args):
         assert growth <= CLIENT_MEMORY + MALLOC_KEEPS + PEER_QUEUES, "escapes, with shards: memory grew too much"
 
 
-# ---- strangers ----
+# ---- attacks by clients without a token ----
 
 @contextlib.contextmanager
 def strangers(node, *attacks):
-    """Runs waves() with each tuple of arguments in a process of its own."""
+    """Attacks the node during a `with` block. Each attack is a tuple of arguments for waves(), and runs in its own
+    process."""
     stop = multiprocessing.Event()
     attackers = [multiprocessing.Process(target=waves, args=(stop, node.port, *arguments), daemon=True) for arguments in attacks]
     for attacker in attackers:
@@ -401,14 +404,15 @@ def floods_of(cluster):
 
 
 def unfinished_block():
-    """The header block announces a field of 60,000 bytes, and ends before the field's last byte."""
+    """Returns HTTP/2 frames with a header value of 60,000 bytes whose last byte is missing."""
     block = b"\x00\x7f\xe1\xd3\x03" + b"n" * 60000 + b"\x7f\xe1\xd3\x03" + b"v" * 59999
     return OPENING + b"".join(frame(CONTINUATION if at else HEADERS, 0, 1, block[at:at + FRAME_BYTES])
                               for at in range(0, len(block), FRAME_BYTES))
 
 
 def unfinished_requests_of(cluster):
-    """Health checks are not refused for their lack of TLS."""
+    """Returns attacks with 45 unfinished requests per connection. They include health checks, which a node accepts even
+    without TLS."""
     texts = [OPENING + streams(45, lambda stream: frame(HEADERS, END_HEADERS, stream, fields)) for fields in (PUT_KEY, GET_LIVEZ)]
     return [(1500, texts), (300, texts, cluster.tls)]
 
@@ -429,8 +433,8 @@ def use_watches(client, watches, seconds):
 
 
 def rate_of(node, seconds):
-    """Returns the rate of the first run that completes a request. On a busy machine a new connection can wait for seconds in a
-    listen queue that attackers keep full, so each further run is twice as long."""
+    """Returns the node's request rate in the first benchmark run that completes a request. On a busy machine a new
+    connection can wait for seconds in a listen queue that attackers keep full, so each further run is twice as long."""
     keys, seconds = node.cluster.keys, max(round(seconds), 1)
     while True:
         done = subprocess.run([program("trilith-bench"), "--targets", node.address, "--mode", "mixed", "--seconds", str(seconds),
@@ -478,7 +482,8 @@ def unfinished(cluster, node, args):
 
 def reconnect(cluster, node, _):
     async def request():
-        """On a busy machine this process may stall a handshake for so long that the node evicts it."""
+        """Sends a request on a new TLS connection. Reconnects if this process stalled the handshake for so long that
+        the node closed it."""
         while True:
             connected = time.monotonic()
             with contextlib.suppress(OSError):

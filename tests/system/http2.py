@@ -1,11 +1,11 @@
 #!/usr/bin/python3
-"""HTTP/2 with and without TLS: the API, many streams, a stop, malformed requests, floods, and clients that stall.
+"""Tests HTTP/2 with and without TLS: the API, many streams, a stop, malformed requests, floods, and clients that stall.
 
 http2.py [CASE...]
 
 The client in this file writes frames itself, so that it can break the rules. curl is the independent client.
 """
-# Debian's python3 and not the first one in PATH, which may lack hpack: scripts/install-packages has it.
+# This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import json
 import signal
@@ -21,7 +21,7 @@ from lib.http2 import (CANCEL, CLIENT_MEMORY, CONTINUATION, DATA, END_HEADERS, E
 from lib.secured import MIB, TIMEOUT, Certificate, add_token, run
 
 
-# ---- the client ----
+# ---- helpers for sending requests ----
 
 
 def expect(response, status, text=b""):
@@ -30,7 +30,7 @@ def expect(response, status, text=b""):
 
 
 def curl(node, path, *options, body=None):
-    """Returns the status and the body."""
+    """Sends a request with curl, and returns the status and the body of the response."""
     if node.cluster.tls:
         options = ("--cacert", node.cluster.keys.ca_file, f"https://{node.address}{path}", *options)
     else:
@@ -50,7 +50,7 @@ def is_served(node):
         expect(client.request("GET", "/v1/kv/other"), 200, b"1")
 
 
-# ---- honest clients ----
+# ---- well-behaved clients ----
 
 def check_curl(node, *options):
     assert curl(node, "/v1/kv/large", *options, body=VALUE)[0] == 201
@@ -108,7 +108,7 @@ def secured():
             for more, body in (((("content-length", str(MIB)),), None), ((), bytes(20000))):
                 refused = expect(client.wait(client.begin(fields_of("PUT", "/v1/kv/a", *more), body, is_complete=False)), 401)
                 assert refused.headers["www-authenticate"] == "Bearer", refused
-            for _ in range(200):                     # A stranger gets little memory, also in many small bodies.
+            for _ in range(200):  # A client without a token gets little memory, even if it sends many small bodies.
                 client.begin(fields_of("PUT", "/v1/kv/a"), bytes(10000), is_complete=False)
             client.sync()
             assert MIB // 8 < node.metrics()["trilith_http_strangers_bytes"] < MIB // 2
@@ -260,7 +260,8 @@ def floods():
 
 
 def stall(name, window, attack):
-    """Clients that want many times --client-memory get errors, and later lose their connections to an honest client."""
+    """Checks that stalled clients that request many times --client-memory get errors, and are disconnected when a
+    well-behaved client needs the memory."""
     with single() as cluster:
         node = cluster.nodes[0]
         for key, value in (("large", VALUE), ("small", VALUE[:8000]), ("other", b"1")):
@@ -299,7 +300,7 @@ def incomplete_bodies():
         for _ in range(200):
             client.begin(fields_of("PUT", "/v1/kv/incomplete"), bytes(60000), is_complete=False)
             if client.next_id % 64 == 1 and not client.is_closed:
-                client.sync()                        # The node has then reopened the window of the connection.
+                client.sync()  # Wait until the node has reopened the connection's flow-control window.
     stall("incomplete bodies", LARGEST, attack)
 
 

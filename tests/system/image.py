@@ -36,10 +36,10 @@ def ignore_rules():
 
 
 def copy_context(target):
-    """The last rule that matches a path decides whether it is copied."""
+    """Copies the files that .dockerignore admits to `target`. The last rule that matches a path decides."""
     rules = ignore_rules()
     for directory, subdirectories, names in os.walk(ROOT):
-        if directory == ROOT:           # other tests create and delete files in the build directories
+        if directory == ROOT:  # Build directories are skipped, because other tests create and delete files there.
             subdirectories[:] = [name for name in subdirectories if not name.startswith("build")]
         for name in names:
             path = os.path.relpath(os.path.join(directory, name), ROOT)
@@ -49,7 +49,7 @@ def copy_context(target):
 
 
 def instructions(name):
-    """Returns the arguments of each instruction with this name."""
+    """Returns the arguments of each Dockerfile instruction with this name."""
     return re.findall(rf"^{name} (.*)", read("Dockerfile").replace("\\\n", " "), re.MULTILINE)
 
 
@@ -63,7 +63,8 @@ def the_context_builds(directory):
     [build] = [command for command in instructions("RUN") if "./configure" in command]
     if h2o := h2o_directory():          # The image's Debian has a libh2o that works, but this machine may not.
         build = build.replace("./configure", f"./configure --with-h2o={h2o}")
-    # Without optimization the build takes a third of the time. The image's build has no variables of make.
+    # -O0 cuts the build time to a third. The environment is cleared, because a Docker build would not inherit make's
+    # variables.
     subprocess.run(["sh", "-ec", build.replace("/out/", f"{out}/")], cwd=context, check=True,
                    env={"PATH": os.environ["PATH"], "CFLAGS": "-O0"})
     for name in ("trilithd", "trilith"):
@@ -93,7 +94,8 @@ def the_image_has_the_tools_for_backups():
 
 
 def the_compose_files_name_the_image():
-    """They use TRILITH_ADDRESS, because SOCKET_ADDRESS would turn tentative writes on."""
+    """Checks that the compose files build a target of the Dockerfile, and set TRILITH_ADDRESS, because SOCKET_ADDRESS
+    would enable tentative writes."""
     targets = [arguments.split()[-1] for arguments in instructions("FROM")]
     for name in COMPOSE_FILES:
         for service in yaml.safe_load(read(name))["services"].values():
@@ -113,7 +115,8 @@ def ports_are_published_on_loopback():
 
 
 def the_directory_of_the_secret_is_mounted():
-    """A mounted file would keep its old content after a rename."""
+    """Checks that the containers mount the secret's directory. A mount of the file alone would not show its replacement
+    by a rename."""
     for service in yaml.safe_load(read("docker/secure/compose.yml"))["services"].values():
         [mount] = [volume for volume in service["volumes"] if isinstance(volume, dict)]
         assert mount["target"] == os.path.dirname(service["environment"]["TRILITH_SECRET_FILE"]), service
@@ -121,7 +124,8 @@ def the_directory_of_the_secret_is_mounted():
 
 
 def the_examples_wait_for_the_nodes():
-    """Without --wait, the command returns before the cluster has formed."""
+    """Checks that every documented `docker compose up` has --wait, without which it returns before the cluster has
+    formed."""
     names = ("README.md", "docker/partition/lab.sh", *COMPOSE_FILES, *glob.glob("docs/**/*.md", root_dir=ROOT, recursive=True))
     commands = [command for name in names for command in re.findall(r"docker compose [^`\n]*\bup\b[^`\n]*", read(name))]
     assert commands and all("--wait" in command for command in commands), commands

@@ -31,7 +31,8 @@ import compare  # noqa: E402
 
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 EVENT_TTL_S = 10
-# With these options the API server uses more of the store. Lists and watches of secrets bypass its cache.
+# These options make the Kubernetes API server use more features of the database. Lists and watches of secrets bypass
+# its cache.
 DEMANDING = ("--watch-cache-sizes=secrets#0", "--etcd-compaction-interval=30s", f"--event-ttl={EVENT_TTL_S}s")
 KINDS = ("configmaps", "secrets")
 
@@ -41,7 +42,8 @@ def versions(items):
 
 
 class Writers:
-    """with Writers(...) as writers: ... ; a thread for each entry of `kinds` creates objects, one after the other."""
+    """A context manager that runs one thread for each entry of `kinds`, which keeps creating Kubernetes objects of that
+    kind."""
 
     def __init__(self, plane, prefix, kinds):
         self.plane, self.prefix, self.kinds, self.numbers = plane, prefix, kinds, itertools.count()
@@ -98,7 +100,7 @@ def scale(plane, count):
 
 def check_deployment(plane, _):
     plane.create("/api/v1/nodes", "worker", status={"capacity": {"cpu": "1", "memory": "1Gi", "pods": "100"}})
-    # The node never becomes ready, so the pods tolerate every taint.
+    # The Kubernetes node never becomes ready, so the pods tolerate every taint.
     pod = {"containers": [{"name": "web", "image": "none"}], "tolerations": [{"operator": "Exists"}]}
     plane.create(DEPLOYMENTS, "web", spec={"replicas": 20, "selector": {"matchLabels": {"app": "web"}},
                                            "template": {"metadata": {"labels": {"app": "web"}}, "spec": pod}})
@@ -106,7 +108,7 @@ def check_deployment(plane, _):
 
 
 def check_pages(plane, _):
-    """All pages show the moment of the first one, although objects of later pages change in between."""
+    """Checks that all pages of a Kubernetes list show the same revision, although objects change between the pages."""
     for kind in KINDS:
         path = f"{CORE}/{kind}"
         for number in range(200):
@@ -130,7 +132,8 @@ def check_pages(plane, _):
 
 
 def check_expiry(plane, _):
-    """An event expires with its lease, and the token of a list expires when the API server compacts the history."""
+    """Checks that a Kubernetes event expires with its lease, and that a list's continue token expires when the history
+    is compacted."""
     token = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["continue"]
     began = time.monotonic()
     plane.create(f"{CORE}/events", "brief", involvedObject={"namespace": "default"})
@@ -140,7 +143,8 @@ def check_expiry(plane, _):
 
 
 def wait_caches(plane):
-    """Returns when every watch cache has reached the present revision, which shows that its watch works."""
+    """Waits until every watch cache of the API server has reached the present revision, which shows that its watch
+    works."""
     revision = plane.get(f"{CORE}/secrets?limit=1")["metadata"]["resourceVersion"]
     groups = ["/api/v1", *(f"/apis/{group['preferredVersion']['groupVersion']}" for group in plane.get("/apis")["groups"])]
     paths = [f"{group}/{resource['name']}" for group in groups for resource in plane.get(group)["resources"]
@@ -159,7 +163,7 @@ def check_failures(plane, cluster):
     watch.request("GET", f"{CORE}/secrets?watch=1&resourceVersion={revision}", headers=bearer(TOKEN))
     pool = concurrent.futures.ThreadPoolExecutor(1)
     watched = pool.submit(read_until_last, watch.getresponse())
-    pool.shutdown(wait=False)         # After a failure the thread ends with the API server.
+    pool.shutdown(wait=False)         # If the test fails, the reading thread ends when the API server is stopped.
     with Writers(plane, "failure", KINDS * 2) as writers:
         writers.wait_progress()
         leader = cluster.leader()
@@ -198,7 +202,8 @@ def read_until_last(stream):
 
 
 def check_restore(plane, cluster):
-    """The API server keeps running, so its caches have to notice that the store has gone back in time."""
+    """Restores a backup while the Kubernetes API server keeps running, and checks that its caches return to the
+    restored state."""
     def objects(query=""):
         return [versions(plane.get(path + query)["items"]) for path in (f"{CORE}/configmaps", f"{CORE}/secrets", f"{CORE}/pods")]
 
@@ -207,7 +212,8 @@ def check_restore(plane, cluster):
         done = run_trilith(cluster.nodes, *secret, *words)
         assert done.returncode == 0, done
 
-    for name in CONTROLLERS:          # They would end by themselves if they could not renew their leases for 10 s.
+    # The controllers are stopped, because they would exit anyway after 10 s without a lease renewal.
+    for name in CONTROLLERS:
         plane.kill(name)
     wanted, path = objects(), os.path.join(cluster.dir, "backup")
     trilith("backup", path)
@@ -251,7 +257,7 @@ def test(name):
             print(f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}{f': {remark}' if remark else ''}", flush=True)
 
 
-# ---- the comparison ----
+# ---- comparing the performance of Trilith and etcd ----
 
 class Trilith(compare.Trilith):
     def __init__(self):
@@ -294,7 +300,7 @@ def memory_mb(pids, field):
 
 
 def measure(store, objects, kills):
-    """Returns the cells of the store's row."""
+    """Measures a Kubernetes API server on this database, and returns one row of the table of results."""
     with ControlPlane(store.dir) as plane:
         plane.start_api_server([f"http://{address}" for address in store.addresses])
         cpu_before, began = cpu_us(store.pids()), time.monotonic()

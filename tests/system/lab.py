@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Partitions of five nodes by scripts/lab: on loopback, and then in network namespaces, which need root or sudo.
+"""Tests partitions of five nodes with scripts/lab, on loopback and in network namespaces, which need root.
 
 lab.py [--loopback | --namespaces]
 
-Two nodes against three with the leader on either side, the leader alone, and two pairs that are connected only through
-the fifth node. On a side without a majority no write is acknowledged and the term does not change; the majority
-continues. When the network is healed, the majority keeps its leader, and all nodes become equal.
+The partitions are two nodes against three with the leader on either side, the leader alone, and two pairs that are
+connected only through the fifth node. On a side without a majority no write is acknowledged and the term does not
+change; the majority continues. When the network is healed, the majority keeps its leader, and all nodes become equal.
 """
 
 import argparse
@@ -22,7 +22,7 @@ NAMES = [f"node{i}" for i in range(1, 6)]
 
 
 class Lab(Cluster):
-    """The lab as a cluster whose nodes are asked through their ports on loopback."""
+    """The cluster that scripts/lab runs, accessed through its loopback ports."""
 
     def __init__(self, mode):
         self.directory = os.path.join(os.path.abspath(cluster.BUILD), "lab-test")
@@ -55,7 +55,7 @@ class Lab(Cluster):
         self.run("down")
 
     def lead(self, node):
-        """Gives it the leadership of the data group."""
+        """Makes the node the leader of the data group."""
         def leads():
             self.nodes[1].request("POST", "/v1/cluster/leader", body=f'{{"group":1,"address":"{node.address}"}}')
             return self.leader() is node
@@ -66,7 +66,8 @@ class Lab(Cluster):
 
 
 def partition(lab, leader, *groups):
-    """The groups of node numbers; the first one is a majority. A node in none hears all."""
+    """Partitions the cluster into groups of node numbers, and checks that only the first group, a majority, accepts
+    writes. A node in no group stays connected to all nodes."""
     leader = lab.nodes[leader - 1]
     lab.lead(leader)
     sides = [[lab.nodes[i - 1] for i in group] for group in groups]
@@ -92,7 +93,8 @@ def partition(lab, leader, *groups):
 
 
 def bridge(lab):
-    """Two pairs that hear node 3 alone: it has a majority with either, and no write is lost or taken back."""
+    """Checks that no write is lost when two pairs of nodes are connected only through node 3, which forms a majority
+    with either pair."""
     lab.lead(lab.nodes[0])
     lab.run("partition", "node1 node2", "node4 node5")
     written = {}

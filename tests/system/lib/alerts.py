@@ -10,8 +10,8 @@ import tempfile
 from lib.cluster import ROOT
 
 RULES = os.path.join(ROOT, "docs", "alerts.yml")
-STEP = "2m"                         # between two values of a series
-STEPS = 50                          # longer than any rule looks back and waits
+STEP = "2m"                         # the interval between two samples of a time series
+STEPS = 50                          # enough samples to cover the range and the `for` duration of every alert rule
 
 
 def run(promtool, *arguments, text_in=None):
@@ -22,7 +22,7 @@ def run(promtool, *arguments, text_in=None):
 
 
 def case(name, series, causes, alerts, metrics):
-    """Of `promtool test rules`: which alerts fire at the end."""
+    """Returns a test case for `promtool test rules` that expects exactly `alerts` to fire at the end."""
     values = {s: f"{value!r}x{STEPS}" for s, value in series.items() if s.split("{")[0] in metrics}
     for pattern, changed in causes.items():
         found = [s for s in values if re.search(pattern, s)]
@@ -35,7 +35,7 @@ def case(name, series, causes, alerts, metrics):
 
 
 def test_rules(promtool, directory, rules, cases):
-    path = os.path.join(directory, "tests.json")      # which is YAML
+    path = os.path.join(directory, "tests.json")      # promtool expects YAML, of which JSON is a subset.
     with open(path, "w") as file:
         json.dump({"rule_files": [rules], "evaluation_interval": STEP, "tests": cases}, file)
     run(promtool, "test", "rules", path)

@@ -82,9 +82,10 @@ def kill_all(cluster):
 
 
 class Proxy:
-    """This is an endpoint before a node. Before it forwards the first request whose path matches, it calls `action`. If that
-    returns "drop", the response is lost; if it returns "flip", a bit of the response is changed; if it returns "plain", the
-    request loses its checkpoint; and if it returns "later", it is called again for the next such request."""
+    """A proxy in front of a node that injects one fault. Before it forwards the first request whose path matches, it
+    calls `action`. If that returns "drop", the response is lost; if it returns "flip", a bit of the response is
+    changed; if it returns "plain", the request loses its checkpoint; and if it returns "later", it is called again for
+    the next such request."""
 
     def __init__(self, node, pattern, action):
         proxy, lock = self, threading.Lock()
@@ -136,7 +137,8 @@ def flip(data, at):
 
 
 def rows_of_file(path, groups=range(1, 25)):
-    """Yields (key, value, content type, revision, version). It follows src/trilith/backup/FORMAT.md, and not the C code."""
+    """Yields (key, value, content type, revision, version) for each row of a backup file. The parser follows
+    src/trilith/backup/FORMAT.md, independently of the C code."""
     with open(path, "rb") as file:
         digest, end = hashlib.sha256(head := file.read(64)), os.path.getsize(path) - 32
 
@@ -144,7 +146,7 @@ def rows_of_file(path, groups=range(1, 25)):
             digest.update(data := file.read(4))
             return int.from_bytes(data, "little")
 
-        if head[8] == 2:                    # The losses of a partial backup follow.
+        if head[8] == 2:                    # A partial backup lists its missing data after the header.
             number()
             for _ in range(25):
                 for _ in range(2 * number()):
@@ -181,13 +183,14 @@ def rows_of_node(node, query=""):
 
 
 def files_of(directory):
-    """Returns the hashes of all files except the lock, into which every user writes its process id."""
+    """Returns the hash of each file in a data directory, except the lock file, to which every program writes its
+    pid."""
     return {path: os.path.isfile(path) and hashlib.sha256(read(path)).digest()
             for path in glob.glob(directory + "/**", recursive=True) if path != directory + "/lock"}
 
 
 def back_up_directory(node, code=0, text="Saved", suffix=".backup"):
-    """Returns the path of the backup."""
+    """Runs `trilith backup --dir` on the node's data directory, and returns the path of the backup."""
     temporary, files = node.dir + ".tmp", files_of(node.dir)
     os.makedirs(temporary, exist_ok=True)
     expect(code, text, [], "backup", "--dir", node.dir, node.dir + suffix, env={**os.environ, "TMPDIR": temporary})
@@ -196,7 +199,7 @@ def back_up_directory(node, code=0, text="Saved", suffix=".backup"):
 
 
 def flush(node, group):
-    """Flushes a table by means of a snapshot."""
+    """Makes the node flush the group's table to disk, by requesting a snapshot."""
     response = node.request("POST", "/v1/snapshots", json.dumps({"group": group}), {"Content-Type": "application/json"})
     path = "/v1/snapshots/" + response.json()["id"]
     assert node.request("GET", path + "/0").status == node.request("DELETE", path).status == 200
@@ -210,7 +213,7 @@ def change(directory, pattern, how):
 
 
 def newest_meta(data):
-    """Returns the offset of the newer meta page. src/store/env/lmdb_page.h describes the layout."""
+    """Returns the offset of the newer meta page of an LMDB file. src/store/env/lmdb_page.h describes the layout."""
     return max((0, PAGE), key=lambda at: struct.unpack_from("<Q", data, at + 144))
 
 
@@ -219,7 +222,7 @@ def root_of(data):
 
 
 def items_of(data, number=None):
-    """Returns the places of the items in the current version of a table, by their keys."""
+    """Returns the file offsets of each live item in an LMDB table, by key."""
     page = PAGE * (number or root_of(data))
     flags, lower = struct.unpack_from("<HH", data, page + 10)
     items = {}
@@ -238,7 +241,7 @@ def flip_value(key):
 
 
 def flip_items(prefix, count=1):
-    """Damages the values of the first items whose keys in the table have the prefix."""
+    """Returns a function that damages the values of the first `count` items of a table whose keys have the prefix."""
     def how(data):
         for item in [item for key, item in items_of(data).items() if key.startswith(prefix)][:count]:
             data = flip(data, item.value_at + 20)
@@ -247,7 +250,7 @@ def flip_items(prefix, count=1):
 
 
 def trim_log(directory):
-    """Removes the zeros after the last page of the log, which would only slow the copies down."""
+    """Truncates the log file after its last used page, so that the directory is faster to copy."""
     with open(f"{directory}/{LOG}", "r+b") as log:
         metas = log.read(2 * PAGE)
         log.truncate(PAGE * (struct.unpack_from("<Q", metas, newest_meta(metas) + 136)[0] + 1))

@@ -22,8 +22,8 @@ class Connection:
 
 
 class Balancer:
-    """Takes the nodes in turn, and skips those that refuse a connection. It has no health check, so a stopped process
-    still gets its share.
+    """A round-robin load balancer over the nodes, which skips those that refuse a connection. It has no health check,
+    so a stopped process still gets its share.
 
     By default it chooses a node for each connection and only copies bytes, so TLS and HTTP/2 pass. With `per_request`
     it chooses a node for each request, which must be plain HTTP/1.1 without pipelining or a chunked body. Responses
@@ -34,8 +34,8 @@ class Balancer:
 
     def __init__(self, nodes, per_request=False):
         self.nodes, self.per_request = list(nodes), per_request
-        self.connections = []             # all that were accepted, oldest first
-        self.requests = []                # with per_request: (node, method, target), oldest first
+        self.connections = []             # all accepted connections, oldest first
+        self.requests = []  # (node, method, target) of each request, oldest first; recorded only with per_request
         self.turn, self.lock = 0, threading.Lock()
         self.host, [self.port] = "127.0.0.1", free_ports(1)
         self.address = f"{self.host}:{self.port}"
@@ -56,11 +56,11 @@ class Balancer:
         self.disconnect()
 
     def open_connections(self):
-        """Returns the open connections that have a node, oldest first."""
+        """Returns the open client connections that have been assigned to a node, oldest first."""
         return [c for c in self.connections if c.is_open and c.node]
 
     def choose_next(self, node):
-        """Makes `node` the next choice."""
+        """Makes the balancer send the next connection or request to `node`."""
         with self.lock:
             self.turn = self.nodes.index(node)
 
@@ -69,21 +69,21 @@ class Balancer:
         for connection in self.connections:
             try:
                 connection.client.shutdown(socket.SHUT_RDWR)
-            except OSError:               # already closed
+            except OSError:               # The connection is already closed.
                 pass
 
     def _accept(self):
         while True:
             try:
                 client, _ = self.listener.accept()
-            except OSError:               # close() was called
+            except OSError:               # The listening socket was closed to stop the balancer.
                 return
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self.connections.append(Connection(client))
             threading.Thread(target=self._serve, args=(self.connections[-1],), daemon=True).start()
 
     def _choose(self, connection):
-        """Puts the next node that accepts a connection behind `connection`."""
+        """Assigns the client's connection to the next node that can be reached."""
         for _ in self.nodes:
             with self.lock:
                 node = self.nodes[self.turn % len(self.nodes)]
@@ -102,7 +102,7 @@ class Balancer:
     def _serve(self, connection):
         try:
             self._relay(connection)
-        except OSError:                   # either side has reset its connection
+        except OSError:                   # The client or the node has reset its connection.
             pass
         finally:
             connection.is_open = False
@@ -111,7 +111,7 @@ class Balancer:
 
     def _relay(self, connection):
         """Copies bytes in both directions until the client or its current node closes the connection."""
-        pending, remaining = b"", 0       # bytes that are not forwarded yet, and what the current request still lacks
+        pending, remaining = b"", 0  # the bytes not yet forwarded, and the number of bytes left in the current request
         if not self.per_request:
             self._choose(connection)
         while True:
@@ -132,7 +132,7 @@ class Balancer:
                 connection.client.sendall(data)
             elif source is connection.client or nodes[source] is connection.node:
                 return
-            else:                         # an idle connection to the node of an earlier request
+            else:                         # The node that served an earlier request has closed its idle connection.
                 connection.upstreams.pop(nodes[source]).close()
 
     def _begin_request(self, connection, head):

@@ -7,7 +7,7 @@ from lib.cluster import program
 
 
 def bench_puts(cluster, connections, seconds, *options):
-    """Returns the result of trilith-bench, which sends each put to its leader."""
+    """Runs trilith-bench with puts, each sent to the leader for its key, and returns the parsed result."""
     return json.loads(subprocess.check_output([program("trilith-bench"), "--targets", cluster.nodes[0].address, "--mode", "put",
                                                "--connections", str(connections), "--seconds", str(seconds), *options]))
 
@@ -21,7 +21,7 @@ def run_bench(cluster, *arguments):
 
 
 class Load:
-    """trilith-bench writing to these nodes until it is stopped."""
+    """A trilith-bench process that writes to the nodes until it is stopped."""
 
     def __init__(self, nodes, rows, seconds=600):
         self.process = subprocess.Popen(

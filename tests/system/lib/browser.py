@@ -12,11 +12,11 @@ import time
 
 from lib.cluster import BUILD, base_directory, free_ports, wait_for
 
-# The browser connects only to the nodes.
+# These options keep Chromium from connecting to anything but loopback.
 OPTIONS = ("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
            "--disable-component-update", "--disable-sync", "--no-proxy-server", "--disable-dev-shm-usage",
            "--hide-scrollbars", "--host-resolver-rules=MAP hostile.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
-ENTER, HOME = "\ue007", "\ue011"    # These are keys in WebDriver.
+ENTER, HOME = "\ue007", "\ue011"    # WebDriver's codes for the Enter and Home keys
 DESKTOP, PHONE = (1200, 900), (375, 740)
 AXE_VERSION = "4.10.3"
 AXE_SHA256 = "0f2b4d7dcdf7d1219df8d1959ad68e565f51d14c3f0d88bb71cd59abeb956292"
@@ -41,7 +41,7 @@ def fetch_axe():
 
 
 class Browser:
-    """with Browser() as browser: ... is a session of WebDriver, in which a user's steps are requests."""
+    """A context manager that runs headless Chromium and controls it through WebDriver."""
 
     def __enter__(self):
         chromium, driver = map(shutil.which, ("chromium", "chromedriver"))
@@ -110,7 +110,7 @@ class Browser:
         self.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     def console_errors(self):
-        """Returns those since the last call."""
+        """Returns the errors that the browser's console has logged since the previous call."""
         return self.call("/se/log", {"type": "browser"})
 
     def photograph(self, path, bottom="body"):
@@ -122,7 +122,7 @@ class Browser:
             file.write(base64.b64decode(self.devtools("Page.captureScreenshot", clip=clip, captureBeyondViewport=True)["data"]))
 
     def texts(self, selector):
-        """Returns the texts of the elements that are shown."""
+        """Returns the texts of the visible elements that match the CSS selector."""
         return self.run("return [...document.querySelectorAll(arguments[0])].filter(e => e.checkVisibility())"
                         ".map(e => e.textContent)", selector)
 
@@ -133,12 +133,13 @@ class Browser:
         return self.run("return document.querySelector(arguments[0]).value", selector)
 
     def wait_until(self, selector, holds, what):
-        """Waits until the texts of the elements satisfy a condition, and returns them."""
+        """Waits until the texts of the elements that match the selector satisfy a condition, and returns them."""
         seen = []
 
         def is_shown():
             seen[:] = self.texts(selector)
-            return holds(seen) or time.sleep(0.1)   # Each look costs CPU time in three processes.
+            # Polling is slowed down, because each poll costs CPU time in three processes.
+            return holds(seen) or time.sleep(0.1)
 
         try:
             wait_for(is_shown, 20, f"{what} in {selector}")
@@ -148,7 +149,7 @@ class Browser:
         return seen
 
     def wait(self, selector, *parts):
-        """Waits until the elements together contain all these texts."""
+        """Waits until each string in `parts` appears in the elements that match the selector."""
         return self.wait_until(selector, lambda texts: texts and all(p in "\n".join(texts) for p in parts), parts)
 
     def wait_count(self, selector, count):

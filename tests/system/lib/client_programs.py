@@ -86,7 +86,8 @@ class Program:
 
 
 class Workload(contextlib.ExitStack):
-    """All examples, running on one cluster. The processes are killed at the end of a `with` block."""
+    """A context manager that runs all example programs of a client library against one cluster, and kills them on
+    exit."""
 
     def __init__(self, cluster, command, env, chance):
         super().__init__()
@@ -128,7 +129,7 @@ class Workload(contextlib.ExitStack):
         self.wait_for(lambda: self.service.lines == ["registered"] and self.follower.lines, "the registration")
 
     def feed(self):
-        """Gives the programs more work, and returns when they have begun it."""
+        """Sends more transfers and jobs to the example programs, and waits until the first transfer has finished."""
         before = len(self.tellers[0].lines)
         for teller in self.tellers:
             for _ in range(10):
@@ -139,7 +140,8 @@ class Workload(contextlib.ExitStack):
         self.wait_for(lambda: len(self.tellers[0].lines) > before, "a transfer")
 
     def drain(self, node):
-        """Adds a service through the node, and waits until the tellers and the adder have processed their input."""
+        """Registers a service through the node, and waits until the bank and job_queue programs have processed their
+        input."""
         self.put(node, f"services/static{self.chance.getrandbits(32)}", node.address)
         self.wait_for(lambda: all(len(p.lines) == len(p.sent) for p in (*self.tellers, self.adder)), "the programs")
 
@@ -179,7 +181,7 @@ class Workload(contextlib.ExitStack):
         return f"{len(self.follower.lines)} states of the copy"
 
     def check(self):
-        """Checks the results of all programs, and returns a summary."""
+        """Checks the results of all example programs, and returns a summary."""
         return ", ".join((self.check_bank(), self.check_jobs(), self.check_discovery()))
 
 
@@ -219,14 +221,16 @@ def reshard(cluster, work, count):
 
 
 def run_under_faults(command, seed, rounds=1):
-    """In each round a leader is killed, a leader is paused, and the number of shards changes between two and one."""
+    """Runs the example programs while, in each round, a leader is killed, a leader is paused, and the number of shards
+    changes."""
     chance = random.Random(seed)
     with Cluster(6, ["--shards", "2"], secured=True) as cluster, \
             Workload(cluster, command, client_environment(cluster), chance) as work:
         work.begin()
         for shards in itertools.islice(itertools.cycle((1, 2)), rounds):
             for fault in (kill, pause):
-                victim = (leaders_of(cluster) or cluster.nodes)[0]      # Clients prefer the first endpoints.
+                # The first leader in the list is chosen, because clients prefer the first endpoints.
+                victim = (leaders_of(cluster) or cluster.nodes)[0]
                 work.feed()
                 with fault(victim):
                     work.feed()
@@ -237,7 +241,8 @@ def run_under_faults(command, seed, rounds=1):
 
 
 def run_behind_balancer(command, seed):
-    """The clients have one address, and a node is killed. The members' own addresses accept connections but never respond."""
+    """Runs the example programs through a load balancer while a node is killed. The members' own addresses accept
+    connections but never respond."""
     with Cluster(3, ["--shards", "1"], secured=True, start=False) as cluster, contextlib.ExitStack() as stack:
         for node, port in zip(cluster.nodes, free_ports(3)):
             stack.enter_context(socket.create_server((node.host, node.port)))
@@ -287,7 +292,8 @@ class LossyProxy:
 
 
 def run_with_lost_responses(command, seed, count=10000):
-    """Each increment takes effect once and returns its own value, although one response in twenty is lost."""
+    """Checks that each increment takes effect once and returns its own value, although one response in twenty is
+    lost."""
     async def run_client():
         async with await asyncio.start_server(proxy.serve, "127.0.0.1", 0) as server:
             env = client_environment(cluster, f"127.0.0.1:{server.sockets[0].getsockname()[1]}")

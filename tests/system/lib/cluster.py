@@ -25,7 +25,7 @@ from urllib.parse import quote
 
 BUILD = os.environ.get("builddir", ".")
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
-TIMING = "TRILITH_TEST_TIMING"          # The variable in which run.py passes the test's timing from tests.txt.
+TIMING = "TRILITH_TEST_TIMING"  # the environment variable in which run.py passes the test's timing mode from tests.txt
 IS_STRICT = os.environ.get(TIMING) == "strict"
 PATIENCE_S = 90 if os.environ.get(TIMING) == "long" else 0
 os.umask(os.umask(0) | 0o022)           # A node refuses credential files that the group can write.
@@ -46,7 +46,7 @@ def h2o_directory():
 
 
 def run_trilith(nodes, *words, timeout=120, **options):
-    """The command line with these nodes as its endpoints: what subprocess.run() returns."""
+    """Runs trilith with these nodes as its endpoints, and returns the CompletedProcess."""
     return subprocess.run([program("trilith"), "-e", ",".join(n.address for n in nodes), *words], capture_output=True,
                           timeout=timeout, **options)
 
@@ -70,12 +70,12 @@ def wait_output(nodes, words, code, *texts, absent=()):
 
 
 def base_directory():
-    """Where tests have their directories."""
+    """Returns the directory in which tests create their temporary directories."""
     return os.environ.get("TRILITH_TEST_DIR", os.path.abspath(BUILD))
 
 
 def run_on_terminal(command, timeout=120):
-    """With a terminal as its standard error: what subprocess.run() returns, and what was shown there."""
+    """Runs a command with a terminal as its standard error. Returns the CompletedProcess and the terminal's output."""
     ours, theirs = pty.openpty()
     shown = []
 
@@ -83,7 +83,7 @@ def run_on_terminal(command, timeout=120):
         try:
             while data := os.read(ours, 4096):
                 shown.append(data)
-        except OSError:                   # the other end is closed
+        except OSError:                   # The command's side of the terminal has been closed.
             pass
 
     reader = threading.Thread(target=read)
@@ -112,29 +112,29 @@ def names_dashboard(output):
 
 
 def cpu_us(pids):
-    """What all threads of the processes have used so far."""
+    """Returns the CPU time in microseconds that all threads of the processes have used."""
     total = 0
     for pid in pids:
         for thread in os.listdir(f"/proc/{pid}/task"):
             try:
                 with open(f"/proc/{pid}/task/{thread}/schedstat") as file:
                     total += int(file.read().split()[0])
-            except FileNotFoundError:         # it has ended
+            except FileNotFoundError:         # The thread has exited in the meantime.
                 pass
     return total / 1000
 
 
 def reserve_port(port):
-    """Raises OSError if a test has reserved the port, this one or another. The reservation is an abstract socket, so it
-    ends with the process, and holds in one network namespace, as the port does."""
+    """Reserves a port, or raises OSError if any test has already reserved it. The reservation is an abstract socket, so
+    it ends with the process and, like the port, belongs to one network namespace."""
     with socket.socket(socket.AF_UNIX) as reservation:
         reservation.bind(f"\0trilith-test-port-{port}")
         reservation.detach()
 
 
 def free_ports(count):
-    """Ports whose peer port (+ 10000) is free too. They stay free while their node is down: they are reserved, and
-    below those that the kernel gives to outgoing connections."""
+    """Reserves and returns free ports whose peer ports (port + 10000) are free too. They are below the kernel's
+    ephemeral range, so they stay free while their node is down."""
     found, first = [], 12000 + os.getpid() % 1000 * 10
     for port in (*range(first, 22000), *range(12000, first)):
         if len(found) == count:
@@ -152,7 +152,8 @@ def free_ports(count):
 
 
 class Keys:
-    """A directory that `trilith init` has written. The id and the root token are derived here, as the server must."""
+    """The credentials that `trilith init` creates. The secret's id and the root token are derived here independently of
+    the server."""
 
     def __init__(self, path):
         subprocess.run([program("trilith"), "init", path], check=True, capture_output=True, timeout=120)
@@ -187,7 +188,8 @@ class Response:
 
     @property
     def is_not_executed(self):
-        """The older APIs state the outcome in a header."""
+        """Returns whether the request was certainly not executed, which /v1 states in the body and the older APIs in a
+        header."""
         return b'"outcome":"not_executed"' in self.body or self.headers.get("Trilith-Outcome") == "not_executed"
 
     def __repr__(self):
@@ -203,9 +205,9 @@ class Node:
         self.log = os.path.join(cluster.dir, f"{name}.log")
         self.program = program("trilithd")
         self.process = None
-        self.env = {}                     # of its process, each time it starts
-        self.wrapper = []                 # a command that becomes the program, in a namespace say
-        self.join = None                  # the node to join through, instead of a view
+        self.env = {}                     # additional environment variables for each start of the node
+        self.wrapper = []                 # a command prefix that execs trilithd, for example in a namespace
+        self.join = None                  # the node to name in --join, or None to start with --view
         self.patience = PATIENCE_S        # seconds for which a request is repeated while it gets 503 and is not executed
 
     def start(self, options=(), env=None, view=None):
@@ -239,7 +241,8 @@ class Node:
         return self.process is not None and self.process.poll() is None
 
     def request(self, method, path, body=None, headers=None, timeout=10, repeats=True):
-        """Returns the response. A test that expects 503, or that forbids it, passes repeats=False."""
+        """Sends a request and returns the response. A 503 that was not executed is retried for `patience` seconds,
+        unless `repeats` is false."""
         end = time.monotonic() + self.patience * repeats
         while True:
             response = self.request_once(method, path, body, headers, timeout)
@@ -265,8 +268,8 @@ class Node:
         return self.request("GET", f"/v1/kv/{key}", **kw)
 
     def members(self):
-        """As this node knows them: the members' addresses and roles, each group's voters, learners and
-        outgoing voters, and the placement's epoch."""
+        """Returns what this node knows about the membership: the members' addresses and roles, each group's voters,
+        learners and outgoing voters, and the placement's epoch."""
         cluster = self.request("GET", "/v1/cluster", timeout=2).json()
         roles = [(m["address"], m["role"]) for m in cluster["members"]]
         confs = [(sorted(g["voters"], key=str), g["learners"], g.get("outgoing", []))
@@ -280,7 +283,7 @@ class Node:
         return self.request("PUT", f"/v1/kv/{key}", body=value, headers=headers, **kw)
 
     def rows(self, prefix):
-        """All rows of a prefix; a page may have fewer than its limit."""
+        """Yields all rows whose keys have the prefix, reading as many pages as necessary."""
         after = ""
         while after is not None:
             page = self.request("GET", f"/v1/kv?prefix={prefix}{after and '&after=' + quote(after)}").json()
@@ -318,8 +321,8 @@ class Node:
 
 
 class Fake:
-    """A node made of its responses, for what no real cluster does at will. respond(node, method, path, body)
-    returns what becomes JSON, a status with it, or None: the response is lost."""
+    """A fake node, for responses that are hard to get from a real cluster. respond(node, method, path, body) returns a
+    JSON document, (status, document), or None to drop the response."""
 
     def __init__(self, respond):
         node, self.asked = self, []
@@ -353,7 +356,8 @@ class Fake:
 
 
 class Cluster:
-    """with Cluster(3) as c: ... ; started and ready inside. If it is secured, requests use TLS and the root token."""
+    """A context manager that starts a cluster and waits until it is ready. Requests to a secured cluster use TLS and
+    the root token."""
 
     keys, tls, headers = None, None, {}   # `tls` and `headers` are the TLS context and the headers of every request.
 
@@ -378,14 +382,14 @@ class Cluster:
         return self
 
     def add(self, join):
-        """A further node, which joins through `join`; not started."""
+        """Returns a new node that will join the cluster through the node `join`, without starting it."""
         node = Node(self, free_ports(1)[0])
         node.join = join
         self.nodes.append(node)
         return node
 
     def add_again(self, node, join):
-        """One that was removed, with an emptied directory; not started."""
+        """Empties a removed node's directory and prepares the node to rejoin through `join`, without starting it."""
         node.empty()
         node.join = join
         self.removed.remove(node)
@@ -393,13 +397,14 @@ class Cluster:
         return node
 
     def drop(self, node):
-        """Notes that a node was removed: it gets no more requests, and is ended with the others."""
+        """Records that a node has left the cluster. The node gets no more requests, but is still stopped during
+        cleanup."""
         self.nodes.remove(node)
         self.removed.append(node)
 
     def wait_members(self, nodes, timeout=60):
-        """Until exactly these are in every group, all but the non-voters vote, and no change is under way, as every one of them
-        sees it, at the same epoch of the placement."""
+        """Waits until these nodes all report the same placement epoch, exactly themselves as the members of every
+        group, and no membership change in progress."""
         wanted = sorted(n.address for n in nodes)
         seen = []
 
@@ -429,7 +434,7 @@ class Cluster:
                     node.start()
                 self.wait_ready()
             except BaseException as error:
-                self.__exit__(type(error), error, None)     # Python does not call it then
+                self.__exit__(type(error), error, None)     # Python does not call __exit__() when __enter__() fails.
                 raise
         return self
 
@@ -441,18 +446,19 @@ class Cluster:
                 if os.path.exists(node.log):
                     print(f"--- {node.log}")
                     print("".join(open(node.log, errors="replace").readlines()[-30:]))
-            sys.stdout.flush()                  # the error itself comes last
+            sys.stdout.flush()                  # The nodes' logs must appear before the traceback.
         if "TRILITH_TEST_KEEP" not in os.environ:
             shutil.rmtree(self.dir, ignore_errors=True)
 
     def wait_ready(self, nodes=None, timeout=60):
-        """Fails at once if one of the nodes ends, because the others may be waiting for that node."""
+        """Waits until the nodes are ready. Fails at once if a node exits, because the others may be waiting for that
+        node."""
         nodes = nodes or self.nodes
         for i, node in enumerate(nodes):
             wait_for(node.ready, timeout, f"{node.address} to be ready", *nodes[i:])
 
     def leader(self, timeout=10):
-        """The one leader that every running node names."""
+        """Waits until all running nodes agree on a leader, and returns that node."""
         found = []
 
         def agreed():
@@ -477,7 +483,7 @@ class Cluster:
             return all(s["leaders"] == [{"address": s["members"][0], "tablets": len(s["tablets"])}] for s in shards)
 
         def have_them():
-            time.sleep(0.2)     # the responses cost CPU time
+            time.sleep(0.2)     # Polling is slowed down, because /v1/cluster costs the nodes CPU time.
             return all(map(has_them, self.nodes))
 
         wait_for(have_them, timeout, "the preferred leaders")
@@ -500,7 +506,7 @@ class Cluster:
         return next(g for g in status["groups"] if g["group"] == 1)
 
     def wait_equal(self, timeout=30):
-        """All running nodes have applied the same index and have equal digests; returns the digest."""
+        """Waits until all running nodes have the same applied index and digests, and returns the digest."""
         seen = []
 
         def equal():
@@ -520,8 +526,8 @@ class Cluster:
 
 
 def wait_for(condition, timeout, what, *nodes):
-    """`timeout` is long on a quiet machine. A busy one has three times as long before it counts as a hang.
-    The wait fails at once if one of the `nodes` ends."""
+    """Polls until the condition holds. Fails after three times `timeout`, to allow for a busy machine, or at once if
+    one of the `nodes` exits."""
     timeout *= 3
     deadline = time.monotonic() + timeout
     while True:

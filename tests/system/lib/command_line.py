@@ -9,7 +9,7 @@ from lib.terminal import Terminal
 
 
 def offline(*words, code=0):
-    """Returns the output, or the message of a failure. No node listens at the endpoint."""
+    """Runs trilith with an endpoint at which no node listens, and returns its output or error message."""
     done = subprocess.run([program("trilith"), "-e", "127.0.0.1:1", *words], stdin=subprocess.DEVNULL, capture_output=True,
                           text=True, timeout=60)
     assert done.returncode == code and (code == 0 or done.stdout == ""), done
@@ -38,7 +38,7 @@ def is_json(text):
 
 
 def test_formats(node, member=None):
-    """A pipe gets JSON only with -o json. Otherwise it gets the bare result, or the table if there is none."""
+    """Checks that trilith writes JSON to a pipe only with -o json, and otherwise the bare result or a table."""
     member = member or node.address
     lease = online(node, "lease", "grant", "--ttl", "600").strip()
     for words in (["put", "n", "1", "--lease", lease], ["incr", "n"], ["get", "n"], ["scan", "n"], ["lease", "show", lease],

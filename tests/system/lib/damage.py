@@ -12,7 +12,8 @@ from lib.cluster import run_trilith, wait_for
 NODE_HEADER_BYTES = 8
 PAGE_HEADER_BYTES = 16
 TEXT = {"Content-Type": "text/plain"}
-ROW_HEADER_BYTES = 96 + len(TEXT["Content-Type"])   # The header's checksum covers the content type.
+# The content type counts as part of a row's header, because the header's checksum covers it.
+ROW_HEADER_BYTES = 96 + len(TEXT["Content-Type"])
 NO_RESPONSE = (OSError, http.client.HTTPException)
 Item = collections.namedtuple("Item", "at key data_at data_bytes")
 
@@ -31,7 +32,7 @@ def read_tree(data):
             number, flags, key_bytes = struct.unpack_from("<IHH", data, at)
             data_at = at + NODE_HEADER_BYTES + key_bytes
             key = data[at + NODE_HEADER_BYTES:data_at]
-            if page_flags & 1:                      # P_BRANCH
+            if page_flags & 1:                      # LMDB's flag P_BRANCH marks a page that points to other pages.
                 pages.append(number | flags << 32)
                 branches.append(Item(at, key, None, 0))
                 continue
@@ -42,7 +43,7 @@ def read_tree(data):
 
 
 def span_of(item, part):
-    """Returns the offsets of a part of the item in its file."""
+    """Returns the file offsets of the named part of an LMDB item, such as its node header."""
     key_at = item.at + NODE_HEADER_BYTES
     if part.endswith("node header"):
         return range(item.at, key_at)
@@ -58,12 +59,12 @@ def table_dirs(node, group):
 
 
 def flip(node, group, part, chance, keys, place=None):
-    """Flips a bit in this part of a live item with one of the keys: a random bit, or the byte and bit of `place`. Returns
-    the key and a description."""
+    """Flips a bit in the named part of a stored row that has one of the keys. The bit is random unless `place` gives
+    the byte and bit. Returns the key and a description."""
     wait_for(lambda: len(table_dirs(node, group)) == 1, 10, "the deletion of a replaced table", node)
     wanted = {b"r" + key.encode() for key in keys}
     with open(os.path.join(table_dirs(node, group)[0], "data.mdb"), "r+b", buffering=0) as file:
-        node.pause()                                # Otherwise a flush could reuse pages while they are read.
+        node.pause()  # The node is paused, so that no flush reuses pages while the test reads the file.
         try:
             os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
             data = file.read()

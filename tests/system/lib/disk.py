@@ -18,16 +18,17 @@ import subprocess
 import time
 
 
-SHUTDOWN = 0x8004587D                     # EXT4_IOC_SHUTDOWN
+SHUTDOWN = 0x8004587D                     # the number of the ioctl EXT4_IOC_SHUTDOWN
 NO_LOG_FLUSH = 2
-FIBMAP = 1                                # returns the device block of a file's block
+FIBMAP = 1                                # the ioctl that maps a block of a file to a block of the device
 MAP_LOCKED = 0x2000
 CLONE_NEWNS = 0x00020000
 PR_SET_PDEATHSIG = 1
 MIB = 1024 * 1024
-IMAGE_BYTES = 512 << 20                   # sparse; a node refuses writes below 128 MiB free
-# The file system flushes only on request. Without "discard", because it would also discard the blocks that an incomplete
-# transaction frees, which does not happen at a power cut.
+# The image is sparse. It must be large, because a node refuses writes below 128 MiB of free space.
+IMAGE_BYTES = 512 << 20
+# With these mount options, ext4 flushes only on request. "discard" is omitted, because it would erase blocks freed by
+# an uncommitted journal transaction, which a power cut does not do.
 OPTIONS = "loop,lazytime,commit=300"
 
 
@@ -38,7 +39,7 @@ def run(*command):
 
 
 def enter():
-    """From now on what this process mounts is seen by its children only, and it ends with its parent."""
+    """Moves this process into a private mount namespace, and arranges for SIGTERM when its parent exits."""
     libc = ctypes.CDLL(None, use_errno=True)
     libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
     if libc.unshare(CLONE_NEWNS) != 0:
@@ -65,7 +66,8 @@ class Disk:
         self.is_mounted = True
 
     def cut(self):
-        """The power is gone. The processes that use it are still to be ended."""
+        """Simulates a power cut by shutting down the file system. The caller must then kill the processes that use the
+        disk."""
         fd = os.open(self.mount_point, os.O_RDONLY | os.O_DIRECTORY)
         try:
             fcntl.ioctl(fd, SHUTDOWN, struct.pack("=I", NO_LOG_FLUSH))
@@ -83,10 +85,10 @@ class Disk:
             except OSError:
                 if time.monotonic() > deadline:
                     raise
-                time.sleep(0.02)          # an ended process is still letting go
+                time.sleep(0.02)          # A killed process may briefly keep the file system busy.
 
     def restore(self):
-        """The power is back."""
+        """Remounts the disk after a power cut, which discards all unflushed data."""
         self.unmount()
         self.mount()
 
@@ -111,7 +113,7 @@ class Disk:
 
 
 class Image:
-    """An ext4 of its own on a loop device."""
+    """A separate ext4 file system on a loop device, whose free space a test can control."""
 
     def __init__(self, base, number, size):
         self.file, self.dir = os.path.join(base, f"image{number}"), os.path.join(base, f"disk{number}")
@@ -127,13 +129,13 @@ class Image:
         return status.f_bavail * status.f_frsize
 
     def leave(self, free):
-        """Takes so much that this is left."""
+        """Grows a ballast file until only `free` bytes are left on the file system."""
         with open(self.ballast, "ab") as f:
             size = f.tell() + self.free() - free
             os.posix_fallocate(f.fileno(), 0, size)
 
     def fill_up(self):
-        # With a buffer, close() would fail on the remainder of a partial write.
+        # The file is unbuffered, because close() would otherwise fail to write the buffer to the full disk.
         with open(self.ballast, "ab", buffering=0) as f:
             try:
                 while True:

@@ -1,4 +1,5 @@
-"""Containers on a private network, and the commands of a page, for the tests of the package and of the manifests."""
+"""Runs containers on a private network and extracts commands from the documents, for the tests of the package and the
+manifests."""
 
 import os
 import re
@@ -30,12 +31,12 @@ def blocks_of(page):
 
 
 def commands_of(page):
-    """Like blocks_of(), for a page with at most one block under each heading."""
+    """Returns the block of shell commands under each heading of a document that has at most one block per heading."""
     return {heading: block for heading, [block] in blocks_of(page).items()}
 
 
 class Network:
-    """with Network() as network: ... ; its containers reach only each other, and are removed with their volumes at the end."""
+    """A context manager for an isolated Docker network. Its containers and their volumes are removed on exit."""
 
     def __enter__(self):
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
@@ -44,7 +45,7 @@ class Network:
         return self
 
     def run(self, *arguments):
-        """Returns the id of the new container."""
+        """Starts a container on this network, and returns its id."""
         return docker("run", "--detach", "--network", self.name, "--label", self.name, *arguments)
 
     def __exit__(self, *_):

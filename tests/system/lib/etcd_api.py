@@ -19,7 +19,7 @@ INVALID, NOT_FOUND, DENIED, EXHAUSTED, PRECONDITION, OUT_OF_RANGE, UNIMPLEMENTED
     3, 5, 7, 8, 9, 11, 12, 14, 16)
 NOT_EXECUTED = ("etcdserver: no leader", "there is no connection available")
 
-# Each call has its paths in gRPC and in the gateway, and the types of its request and its response.
+# For each etcd call: its gRPC path, its gateway path, and its request and response types.
 CALLS = {
     "range": ("/etcdserverpb.KV/Range", "kv/range", "RangeRequest", "RangeResponse"),
     "put": ("/etcdserverpb.KV/Put", "kv/put", "PutRequest", "PutResponse"),
@@ -47,7 +47,8 @@ STREAMS = ("watch", "keepalive")
 
 
 def read_schema():
-    """Returns the names of each enum's values, and the type, number and repetition of each message's fields."""
+    """Parses etcd.proto. Returns the names of each enum's values, and the type, number and repetition of each message's
+    fields."""
     with open(os.path.join(ROOT, "src/http/etcd/etcd.proto")) as file:
         text = file.read()
     enums = {name: re.findall(r"(\w+) = \d+", body) for name, body in re.findall(r"enum (\w+) \{(.*)\}", text)}
@@ -62,11 +63,11 @@ ENUMS, MESSAGES = read_schema()
 
 
 def prefix(key):
-    """Returns the fields of the range of all keys that begin with this one."""
+    """Returns the fields `key` and `range_end` that select all keys with this prefix."""
     return {"key": key, "range_end": key[:-1] + bytes([key[-1] + 1])}
 
 
-# ---- protobuf ----
+# ---- encoding and decoding protobuf ----
 
 def varint(number):
     number, data = number % 2**64, bytearray()
@@ -102,7 +103,8 @@ def take_varint(data, at):
 
 
 def decode(kind, data):
-    """A field that etcd.proto lacks raises KeyError. The fields are returned in the order of their numbers."""
+    """Decodes a protobuf message into a dict, ordered by field number. Raises KeyError for a field that etcd.proto
+    lacks."""
     fields = {number: (name, field_kind, is_repeated) for name, (field_kind, number, is_repeated) in MESSAGES[kind].items()}
     message, at = {}, 0
     while at < len(data):
@@ -132,18 +134,18 @@ def framed(data):
 
 
 def message_of(name, request):
-    """Returns the bytes of a request in a stream of gRPC."""
+    """Encodes a request as a length-prefixed gRPC message."""
     return framed(encode(CALLS[name][2], request))
 
 
-# ---- JSON ----
+# ---- encoding and decoding the gateway's JSON ----
 
 def to_json(request):
     return json.dumps(request, default=lambda data: base64.b64encode(data).decode()).encode()
 
 
 def from_json(kind, value):
-    """The order of the fields, and fields with a default value, are kept."""
+    """Converts a gateway's JSON value to a message, keeping the order of the fields and those with default values."""
     if isinstance(value, list):
         return [from_json(kind, element) for element in value]
     if kind in MESSAGES:
@@ -161,7 +163,8 @@ def error_of(code, text):
 
 
 class Calls:
-    """A call returns its response, or a dict with `code` and `error`. So does read() of a stream."""
+    """The base class of the etcd clients. Calls and reads from streams return a response, or a dict with `code` and
+    `error`."""
 
     def __enter__(self):
         return self
@@ -170,7 +173,8 @@ class Calls:
         self.close()
 
     def call(self, name, /, **request):
-        """Repeats a call that met an election and was not executed."""
+        """Makes an etcd call and returns the response, retrying while an election keeps the call from being
+        executed."""
         end = time.monotonic() + PATIENCE
         while (response := self.call_once(name, request)).get("error") in NOT_EXECUTED and time.monotonic() < end:
             time.sleep(0.05)
@@ -182,7 +186,7 @@ class Calls:
         return response
 
     def watch(self, **request):
-        """Returns a stream whose watch has been created."""
+        """Opens a watch, waits until the server confirms it, and returns the stream."""
         stream = self.open("watch", {"create_request": request})
         stream.created = stream.read()
         assert stream.created.get("created") and "canceled" not in stream.created, stream.created
@@ -201,7 +205,7 @@ class GrpcStream:
         return len(body) >= 5 and len(body) >= 5 + int.from_bytes(body[1:5], "big")
 
     def read(self):
-        """After the last message it returns the status, whose code may be 0."""
+        """Returns the stream's next message, or its gRPC status after the last message."""
         response = self.response
         self.client.read_until(lambda: self.has_message() or response.has_ended)
         if not self.has_message():
@@ -235,7 +239,8 @@ class Grpc(Calls, Client):
         return self.send(b"".join(frame(DATA, 0, number, data[at:at + FRAME_BYTES]) for at in range(0, len(data), FRAME_BYTES)))
 
     def start(self, name, data, is_complete=True):
-        """The bytes need not be a message. A large body waits for the node, which then has reopened its windows."""
+        """Starts a gRPC call with arbitrary bytes as its body, and returns the stream. A large body is sent in steps to
+        respect flow control."""
         step = 16 * FRAME_BYTES
         stream = GrpcStream(self, name, self.begin(self.fields(name), data[:step], is_complete and len(data) <= step))
         if len(data) > step:
@@ -284,7 +289,7 @@ class Gateway(Calls):
         return error_of(document["code"], document["error"])
 
     def post(self, name, body):
-        """The bytes need not be JSON. `status` gets the HTTP status."""
+        """Posts arbitrary bytes to the gateway and returns the response. Stores the HTTP status in `status`."""
         connection = self.connections[0]
         connection.request("POST", f"/v3/{CALLS[name][1]}", body, self.headers)
         return self.receive(name, connection)
@@ -305,7 +310,7 @@ class Gateway(Calls):
         return GatewayStream(self.send(name, body), name)
 
     def send(self, name, body):
-        """Returns a new connection on which the request has been sent."""
+        """Sends a request on a new connection, and returns the connection without reading the response."""
         self.connections.append(self.node.connection(TIMEOUT))
         self.connections[-1].request("POST", f"/v3/{CALLS[name][1]}", body, self.headers)
         return self.connections[-1]
@@ -319,8 +324,8 @@ def expect_error(response, code, text=""):
 
 
 class EtcdGateway(Gateway):
-    """Trilith's gateway follows Debian 12's etcd. In Debian 13's, an error has no field `error`, and a failed precondition has
-    the status 400."""
+    """A client for the gateway of a real etcd. It converts the errors of Debian 13's etcd to the format of Debian 12's,
+    which Trilith follows."""
 
     def error_in(self, document):
         if "error" in document:
@@ -337,7 +342,7 @@ def put_all(client, keys, value=b""):
 
 
 def nested_protobuf(depth):
-    """Returns transactions within each other. They are built from the inside, as a list of their heads."""
+    """Returns the protobuf encoding of transactions that are nested `depth` levels deep."""
     heads, size = [], 0
     for number in (4, 2) * depth:
         heads.append(varint(number << 3 | 2) + varint(size))

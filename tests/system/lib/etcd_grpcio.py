@@ -10,7 +10,7 @@ import grpc
 from lib.etcd_api import CALLS, Calls, decode, encode, error_of
 from lib.secured import TIMEOUT
 
-# Each call has its path, and the types of its request and its response.
+# For each etcd call: its gRPC path, and its request and response types.
 METHODS = {
     **{name: (path, request, response) for name, (path, _, request, response) in CALLS.items()},
     "defragment": ("/etcdserverpb.Maintenance/Defragment", "Empty", "HeaderResponse"),
@@ -31,7 +31,7 @@ class GrpcioStream:
         self.requests.put(None)
 
     def read(self):
-        """After the last message it returns the status, whose code may be 0."""
+        """Returns the stream's next message, or its gRPC status after the last message."""
         try:
             return decode(self.response_kind, next(self.responses))
         except StopIteration:

@@ -16,7 +16,7 @@ def is_healthy(node):
 
 @contextlib.contextmanager
 def running_etcd(cluster, *options):
-    """Yields a Node that has etcd's address. Its files are in the directory of the cluster."""
+    """Starts etcd with its files in the cluster's directory, and yields a Node object with etcd's address."""
     etcd = Node(cluster, free_ports(1)[0])
     client_url, peer_url = f"http://{etcd.address}", f"http://127.0.0.1:{etcd.port + 10000}"
     environment = {name: value for name, value in os.environ.items() if not name.upper().endswith("_PROXY")}

@@ -29,7 +29,7 @@ class Etcdctl:
                               timeout=3 * TIMEOUT)
 
     def __call__(self, *words, text=""):
-        """Returns the words of the output."""
+        """Runs an etcdctl command that must succeed, and returns its output split into words."""
         done = self.run(*words, text=text)
         assert done.returncode == 0, (words, without_retries(done.stderr))
         return done.stdout.split()
@@ -49,7 +49,7 @@ class Etcdctl:
 
 
 class Running:
-    """A command that goes on, and the lines of its output."""
+    """An etcdctl command that runs in the background while its output lines are collected."""
 
     def __init__(self, command):
         self.errors, self.lines = tempfile.TemporaryFile("w+"), queue.Queue()
