@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""libtrilith as a program uses it: installed, found by pkg-config, and linked as a shared and as a static library."""
+"""Tests libtrilith as a program uses it: installed, found by pkg-config, and linked as a shared and as a static
+library."""
 
 import concurrent.futures
 import os
@@ -39,7 +40,8 @@ def exports_the_header_only(installation):
 
 
 def the_example_transfers(installation, cluster):
-    """Eight transfers of 30 race for an overdraft of 100. The listing then has more than one page."""
+    """Tests examples/transfer.c with eight concurrent transfers of 30 against an overdraft limit of 100, and with a
+    listing of several pages."""
     shared, static = (installation.compile("examples/transfer.c", name, name == "static") for name in ("shared", "static"))
     variables = {**os.environ, "LD_LIBRARY_PATH": installation.libdir,
                  "TRILITH_ENDPOINTS": ",".join(node.address for node in cluster.nodes)}

@@ -18,7 +18,7 @@ import time
 from lib.limits import FIGURES
 from lib.needs import SKIPPED
 
-# Each test and its arguments: long enough for a percentile to mean something.
+# The tests to measure, with arguments that make them run long enough for meaningful percentiles.
 MEASURING = (
     ("basic",),
     ("failover", "--tries", "20"),

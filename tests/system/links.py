@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Slow links: a token bucket per directed link, between nodes in network namespaces of their own.
+"""Tests clusters whose nodes are connected by links of limited bandwidth.
 
 links.py [--rates MBIT,...] [--nodes N,...] [--etcd] [--build DIR]
 
-A measurement, with limits for a quiet machine (limits.py). At each rate, with each number of nodes:
+The limits apply to a quiet machine (see limits.py). These parts run at each rate and number of nodes:
   large values   values of 1 and 2 MiB are written through the leader and through a follower: each is
                  acknowledged, and there is no election
   load           clients write large and small values for some seconds: there is no election
@@ -37,8 +37,8 @@ MIB = 1024 * 1024
 MISSED_VALUES = 15
 MISSED_VALUE_BYTES = 1_000_000
 PORT = 8080
-HOST = "10.77.0.{}"             # of a node, on its loopback device
-MANAGE = "10.78.{}.{}"          # of a node, for the test: a link without a token bucket
+HOST = "10.77.0.{}"             # a node's address, which is assigned to its loopback device
+MANAGE = "10.78.{}.{}"          # the addresses of the unthrottled link between the test and a node
 
 
 def run(*command):
@@ -56,7 +56,7 @@ class Network:
                                           "sh", "-c", "echo; exec sleep 100000"],
                                          stdout=subprocess.PIPE) for _ in range(count)]
         for holder in self.holders:
-            holder.stdout.readline()    # then its namespace exists
+            holder.stdout.readline()    # The child prints a line once its network namespace exists.
 
     def inside(self, i):
         return ["nsenter", f"--net=/proc/{self.holders[i].pid}/ns/net", "--"]
@@ -79,7 +79,8 @@ class Network:
         for holder in self.holders:
             holder.kill()
             holder.wait()
-        for i in range(self.count):     # the other end is deleted with its namespace, but later
+        # The links are deleted explicitly, because the kernel removes a namespace's devices only after a delay.
+        for i in range(self.count):
             subprocess.run(["ip", "link", "del", f"m{i}"], stderr=subprocess.DEVNULL)
 
     def manage(self, i):
@@ -131,7 +132,7 @@ class Trilith(Cluster):
 
 
 class Etcd:
-    """The part of Cluster's interface that this test uses."""
+    """An etcd cluster, with the methods of Cluster that this test needs."""
     name = "etcd"
 
     def __init__(self, network, _):
@@ -260,7 +261,7 @@ def large_values(system, report):
 
 
 def load(system, report, seconds=10):
-    """Eight clients of large values and eight of small ones."""
+    """Runs eight clients that write large values and eight that write small values, and counts the elections."""
     term = system.term()
     until = time.monotonic() + seconds
     counts, slowest = {"ok": 0, "failed": 0}, [0.0]
@@ -315,7 +316,8 @@ def put_until_accepted(system, nodes, limit):
 
 
 def catch_up_once(system, mbit, victim_leads, delay):
-    """Returns (bytes missing at the death, seconds until a write, elections)."""
+    """Kills a node while a follower catches up. Returns the bytes that the follower still lacked, the seconds until a
+    write succeeded, and the number of elections."""
     leader, followers = system.leader(), system.followers()
     spare = (len(system.nodes) - 3) // 2
     lagging, down = followers[0], followers[1:1 + spare]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The clients of watches, expiring keys, leases and locks: the command line and the shell."""
+"""Tests watches, expiring keys, leases and locks through the command line and the shell."""
 
 import argparse
 import contextlib
@@ -46,13 +46,14 @@ class Process:
         return [int(word) for word in self.line(0).split()[:2]]
 
     def end(self, code, message=""):
-        """Waits for the end of the process and of everything that has its output."""
+        """Waits until the process and all children that share its output have exited, and checks the exit code and
+        error message."""
         self.until(lambda: self.process.poll() is not None and not any(r.is_alive() for r in self.readers), "the end")
         assert self.process.returncode == code and message in "\n".join(self.errors), (self.process, self.errors)
 
 
 class Setting(Cluster):
-    """A cluster, and the client processes that end with it."""
+    """A cluster that also starts client processes, and kills them during its cleanup."""
 
     def __init__(self, count, *options, **more):
         super().__init__(count, ["--enable-fault-injection", *options], **more)
@@ -105,7 +106,7 @@ def events_of(lines):
     return [event for line in list(lines) for event in json.loads(line)["events"]]
 
 
-# ---- verbs ----
+# ---- the commands for expiring keys, leases and watches ----
 
 def check_expiry(c):
     watch = c.start("watch", "--prefix", "e/", "--previous", "--limit", "3")
@@ -126,7 +127,7 @@ def check_expiry(c):
 
 def check_leases(c):
     lease = c.run("lease", "grant", "--ttl", "600")
-    for batch in range(9):                # The keys fill more than one page.
+    for batch in range(9):                # The lease gets more keys than fit on one page of its listing.
         puts = [{"op": "put", "key": f"l/{batch}/{i}", "value": "", "lease": lease} for i in range(120)]
         c.run("txn", json.dumps({"then": puts}))
     c.run("append", "l/x", "v", "--lease", lease)
@@ -139,7 +140,7 @@ def check_leases(c):
     for words in (["lease", "renew"], ["lease", "keep"], ["lease", "show"], ["lease", "revoke"], ["put", "k", "v", "--lease"]):
         c.run(*words, lease, code=3, message="no_lease")
 
-    # The kept lease outlives a key that was written later with the same TTL.
+    # A lease that `trilith lease keep` renews must outlive a key that is written later with the same TTL.
     kept = c.run("lease", "grant", "--ttl", "3")
     keeper = c.start("lease", "keep", kept)
     c.run("put", "l/clock", "", "--ttl", "3")
@@ -175,7 +176,7 @@ def check_export(c):
 
     text = export()
     c.run("del", "--all")
-    c.run("put", "x/ttl", "v")            # It has the same value, but has to get its TTL.
+    c.run("put", "x/ttl", "v")            # The import must restore this key's TTL although the value is unchanged.
     c.run("import", "-", input=text)
     export()
     c.run("import", "-", input='{"key":"a","value":"b","ttl":0}\n{"keys":1}\n', code=1, message="ttl")
@@ -266,7 +267,7 @@ def test_shards(_):
         check_without_queue(c, "a/lock")
 
 
-# ---- one holder ----
+# ---- a lock with a single holder ----
 
 def check_command(c):
     assert c.run("lock", "k", "--", "sh", "-c", 'cat; echo "$@"; exit 7', "sh", "--ttl", "--", *"x" * 40, input="in", code=7) == "in--ttl --" + " x" * 40
@@ -299,7 +300,7 @@ def check_deaths(c):
     holder = c.start("lock", "killed", "--ttl", "600", "--", *SLEEPER, start_new_session=True)
     holder.line(0)
     os.killpg(holder.process.pid, signal.SIGKILL)
-    holder.end(-signal.SIGKILL)           # The command and its child had the output too.
+    holder.end(-signal.SIGKILL)  # The output closes only when the command under the lock and its child have ended too.
 
     holder = c.start("lock", "unguarded", "--ttl", "600", "--", *SLEEPER)
     holder.line(0)
@@ -322,7 +323,7 @@ def check_stops(c):
     holder.end(128 + signal.SIGKILL, "not renewed in time")
     assert holder.lines[1:] == ["term"]
 
-    # The renewal hangs for longer than this test would wait.
+    # The holder must stop its command when the lease runs out, even though its renewal request is still hanging.
     holder = c.start("lock", "hanging", "--ttl", "3", "--timeout", "600", "--", *STUBBORN)
     pid = holder.pids()[0]
     c.nodes[0].pause()
@@ -337,7 +338,7 @@ def check_terminal(c):
     shell = c.spawn("setsid", "--ctty", "sh", "-c", script, program("trilith"), stdin=theirs)
     os.write(ours, b"one\n")
     assert shell.line(0) == "got one"
-    os.write(ours, b"\x1atwo\nthree\n")   # It begins with Ctrl-Z.
+    os.write(ours, b"\x1atwo\nthree\n")   # The input begins with Ctrl-Z, which suspends the foreground job.
     shell.end(0)
     assert shell.lines == ["got one", "got two", "then three"], shell.lines
     os.close(ours)
@@ -350,7 +351,7 @@ def test_holder(_):
             check(c)
 
 
-# ---- the queue of waiters ----
+# ---- the queue of clients that wait for a lock ----
 
 def queue_of(c, key):
     """Returns the entries of a lock's queue in their order."""
@@ -391,14 +392,15 @@ def check_hundred_waiters(c):
     expect_order(c, "many", waiters)
     count = log_length(c) - first
     print(f"100 waiters: {count} log entries", flush=True)
-    assert count <= 800                   # Each needs six, and a renewal for each 30 s that it waits.
+    assert count <= 800  # Each waiter needs six log entries, plus one renewal for every 30 s of waiting.
 
 
 def check_departures(c):
     c.run("put", "d", "")
     killed, quitter, paused, patient, revoked, last = (enqueue(c, "d", ttl=ttl) for ttl in (3, 600, 3, 9, 600, 600))
     place = next(row for row in queue_of(c, "d") if f" {patient.process.pid} " in row["value"])
-    c.run("put", "d-clock", "", "--ttl", "9")    # The patient waiter outlives this key only by renewals.
+    # This key is a timer: a waiter that is still queued when it expires must have renewed its lease.
+    c.run("put", "d-clock", "", "--ttl", "9")
     quitter.process.terminate()
     quitter.end(128 + signal.SIGTERM)
     assert quitter.process.pid not in pids_in_queue(c, "d")
@@ -412,13 +414,13 @@ def check_departures(c):
     wait_for(lambda: len(queue_of(c, "d")) == 4, 20, "the paused waiter to join again")
     c.run("lease", "revoke", queue_of(c, "d")[1]["lease"])
     c.run("del", "d")
-    revoked.end(0)                        # It joins the queue again, before or after the paused waiter's turn.
+    revoked.end(0)  # The waiter whose lease was revoked rejoins the queue, so its position is not checked.
     expect_order(c, "d", [patient, last, paused])
     expect_order(c, "d", [last, revoked])
 
 
 def check_other_keys(c):
-    """Neither the keys of users nor the entries of other locks are taken for entries."""
+    """Checks that a lock's queue ignores similarly named keys that belong to users or to other locks."""
     lease = c.run("lease", "grant", "--ttl", "600")
     c.run("put", "o~waiter~0", "")
     c.run("put", "o~waiter~1", "", "--lease", lease)
@@ -432,7 +434,7 @@ def check_other_keys(c):
 
 
 def check_loop(c):
-    """A client that releases the lock and wants it again does not overtake a waiter, however slow that is."""
+    """Checks that a client that releases a lock and at once requests it again does not overtake a slow waiter."""
     shell = c.start("shell", stdin=subprocess.PIPE)
     again = "lock 'loop' --ttl 600 -- printenv TRILITH_FENCE"
     print(f"{again}; until [ -e {c.dir}/go ]; do sleep 0.05; done\n{again}", file=shell.process.stdin, flush=True)
@@ -476,7 +478,7 @@ def test_queue_departures(_):
         check_without_queue(c, "k" * 480)
 
 
-# ---- failures ----
+# ---- watches and locks during node failures ----
 
 def test_watch_failover(_):
     with Setting(3) as c:
@@ -496,7 +498,8 @@ def test_watch_failover(_):
             node.kill()
             advance()
             c.restart(node)
-        c.set_links(c.nodes[0], "fail")   # The watch is back at this node, which now has to end it.
+        # Isolate the node that now serves the watch. The node must end the watch, so that the client moves on.
+        c.set_links(c.nodes[0], "fail")
         advance()
         c.set_links(c.nodes[0], "fix")
         writer.process.stdin.close()
@@ -508,7 +511,8 @@ def test_watch_failover(_):
 
 
 def test_contention(chance):
-    """flock(1) fails if two commands run at once. The kernel releases its lock only when a command has ended."""
+    """Checks that no two commands ever run under the same lock at once. Each command also takes a flock(1), which
+    detects an overlap."""
     with Setting(3) as c:
         fences, overlaps = f"{c.dir}/fences", f"{c.dir}/overlaps"
         open(fences, "w").close()
@@ -534,7 +538,7 @@ def test_contention(chance):
 
         @contextlib.contextmanager
         def held():
-            """Keeps the command of the present holder running until it is killed."""
+            """Yields the process that holds the lock, and keeps its command running during the `with` block."""
             open(f"{c.dir}/hold", "w").close()
             wait_for(lambda: os.path.exists(f"{c.dir}/held.{entries()[-1][1]}"), 20, "a holder")
             yield holders[entries()[-1][1]].process
@@ -578,7 +582,8 @@ def test_contention(chance):
 
 
 def test_hanging_node(_):
-    """The holder renews at another node in time, although its own accepts connections and never responds."""
+    """Checks that a lock's holder renews its lease through another node in time when its first node stops
+    responding."""
     with Setting(3) as c:
         leader = c.leader()
         first, second = (node for node in c.nodes if node is not leader)
@@ -600,7 +605,7 @@ def test_compacted(_):
         watch = c.start("watch")
         watch.line(0)
         watch.process.send_signal(signal.SIGSTOP)
-        node.kill()                       # The watch has to resume, and its position is then too old.
+        node.kill()  # The restart forces the watch to resume from a position that is no longer in the history.
         c.restart(node)
         for _ in range(24):
             assert node.put("filler", b"x" * 1000000).status in (200, 201)
@@ -609,7 +614,7 @@ def test_compacted(_):
 
 
 def test_balancer(_):
-    """The clients have one address, and the node behind their connections is stopped."""
+    """Checks that clients behind a load balancer keep their locks and leases when the node that serves them hangs."""
     with Setting(3) as c, Balancer(c.followers()[:1]) as balancer:
         [stopped], leader = balancer.nodes, c.leader()
         at = ("-e", balancer.address)
@@ -635,7 +640,8 @@ def test_balancer(_):
 
 
 def test_replaced_cluster(_):
-    """The new cluster has passed the revision at which the watch resumes."""
+    """Checks that a watch does not silently resume in a new cluster at the same address, even if that cluster has a
+    higher revision."""
     with Setting(1) as c:
         node = c.nodes[0]
         for i in range(5):
@@ -655,7 +661,8 @@ def test_replaced_cluster(_):
 
 
 def test_flood(_):
-    """Plain keys have taken all the records that they may take, and keep them for a minute."""
+    """Checks that locks and leases still work while requests with an Idempotency-Key have used up their share of the
+    idempotency records."""
     with Setting(1, "--idempotency-records", "256") as c:
         node = c.nodes[0]
 
@@ -696,7 +703,7 @@ def main():
         tests[name](random.Random(arguments.seed))
         print(f"{name}: ok in {time.monotonic() - begin:.1f} s", flush=True)
 
-    with ThreadPoolExecutor(3) as pool:   # The tests mostly wait for elections and TTLs.
+    with ThreadPoolExecutor(3) as pool:   # The cases run concurrently, because they mostly wait for elections and TTLs.
         list(pool.map(run_test, [arguments.only] if arguments.only else tests))
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A damaged log entry that the table contains stops no node, and a damaged page of the log never causes a crash at every start.
+"""Checks that damage to an already flushed log entry stops no node, and that a damaged log page causes no crash loop.
 
 log_damage.py [--only CASE] [--seed N] [--all-pages]
 """
@@ -82,7 +82,7 @@ def scrub(node):
 def leader_and_replaced_disk():
     with Cluster(3) as cluster:
         fill(cluster)
-        stop(cluster)   # After a restart, old entries are only on the disk.
+        stop(cluster)   # The restart removes old log entries from memory, so that they must be read from disk.
         start(cluster)
         assert scrub(cluster.nodes[0])[0] == 0
         replaced = next(node for node in reversed(cluster.nodes) if node is not cluster.leader())
@@ -113,7 +113,8 @@ def every_log():
 
 
 def single_node(options=()):
-    """The last entry is damaged too, and the table has not been flushed."""
+    """Checks that a single node repairs damaged log entries, including the last entry, before its table has been
+    flushed."""
     with Cluster(1, options=list(options)) as cluster:
         fill(cluster)
         node = cluster.nodes[0]
@@ -145,7 +146,8 @@ def overwrite(node, page, data):
 
 
 def survives(node):
-    """Starts the node, and returns whether it writes and verifies its logs. Otherwise it must have left the mark."""
+    """Starts the node, and returns whether it accepts writes and verifies its logs. A node that exits instead must have
+    written the file `damaged`."""
     node.start()
     wait_for(lambda: node.ready() or not node.running, 30, "the node to be ready or to exit", node)
     try:
@@ -159,7 +161,8 @@ def survives(node):
 
 
 def rebuilt(options=()):
-    """A single node repairs a zeroed page of flushed entries, but not one of entries that only the log has."""
+    """Checks that a single node repairs a zeroed log page if its entries were flushed to the table, but not
+    otherwise."""
     def erase(node, value):
         with open(log_path(node), "rb") as file:
             for at in pages_with(file.read(16 << 20), value):
@@ -184,7 +187,8 @@ def rebuilt(options=()):
         start(cluster)
         assert node.put("last", b"only-in-the-log").status == 201
         node.kill()
-        for table in tables:    # A flush may have happened.
+        # The tables are discarded, because a flush may have saved the entries that must exist only in the log.
+        for table in tables:
             shutil.rmtree(table)
             os.rename(node.dir + os.path.basename(table), table)
         erase(node, b"only-in-the-log")
@@ -196,7 +200,8 @@ def rebuilt_tail():
 
 
 def pages(nodes_count, args):
-    """Overwrites one page at a time. A node of a cluster recovers; a single node may instead exit with code 4."""
+    """Overwrites one page of the log at a time. A node of a cluster recovers; a single node may instead exit with code
+    4."""
     rng = random.Random(args.seed)
     with Cluster(nodes_count) as cluster:
         fill(cluster)

@@ -34,7 +34,7 @@ def fill(node, entries):
 
 
 def blocks_are_a_chain(cluster):
-    """Pages read from one node, each block naming the hash of the one before, the same on another."""
+    """Checks that each log entry contains the hash of its predecessor, and that two nodes report the same hashes."""
     a, b, _ = cluster.nodes
     start = a.request("GET", "/v1/log?limit=1").json()["first"]
     previous, index, hashes = None, start, {}
@@ -50,7 +50,7 @@ def blocks_are_a_chain(cluster):
         assert block["hash"] == hashes[index], (index, block)
     a.put("chain/key", "block")
     cluster.wait_equal()
-    def is_decided():  # a follower hears so a little later
+    def is_decided():  # A follower learns slightly later than the leader that an entry is committed.
         newest = a.request("GET", "/v1/log?limit=1").json()["blocks"][0]
         assert newest["operation"]["key"] == "chain/key" and newest["operation"]["value"] == "block", newest
         return newest["status"] == "decided"
@@ -62,7 +62,7 @@ def blocks_are_a_chain(cluster):
 
 
 def verified_everywhere(cluster):
-    """All chains whole and equal; writes go on meanwhile."""
+    """Checks that the hash chains of all nodes are intact and equal, while writes continue."""
     stop, latencies = threading.Event(), []
 
     def write():
@@ -94,7 +94,8 @@ def shown_on_the_command_line(cluster):
     assert code == 0 and len(out.splitlines()) == 6 and "decided" in out, out
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--group", "0", "--from", "1")
     assert code == 0 and json.loads(out)["blocks"][0]["type"] == "genesis", out
-    code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1500")  # two pages
+    # Showing 1,500 entries requires two requests.
+    code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1500")
     page = json.loads(out)
     assert code == 0 and [b["index"] for b in page["blocks"]] == list(range(page["last"] - 1499, page["last"] + 1))
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1001", "--from", str(page["first"]))
@@ -107,7 +108,7 @@ def shown_on_the_command_line(cluster):
 
 
 def shown_whatever_bytes_a_key_has(cluster):
-    """The newest entry, so that the comparison of the nodes asks for its hash."""
+    """Checks that `log show` and `log verify` work when the newest entry has NUL and control characters in its key."""
     assert cluster.nodes[0].put("nul/%00/%1B%5B2J", b"a\0b").status == 201
     cluster.wait_equal()
     code, out, _ = trilith(*on(cluster), "-o", "table", "log", "show", "--limit", "1")
@@ -120,11 +121,12 @@ def shown_whatever_bytes_a_key_has(cluster):
 
 
 def shown_over_pages_that_are_cut(cluster):
-    """A page ends after four megabytes, but the command line requests pages until it has all entries."""
+    """Checks that `trilith log show` prints all requested entries, although a node limits each response to four
+    megabytes."""
     first = cluster.nodes[0].request("GET", "/v1/log?limit=1").json()["last"] + 1
     for number in range(6):
         assert cluster.nodes[0].put(f"large/{number}", b"x" * (1 << 20)).status == 201
-    cluster.wait_equal()                  # it shows its own log, which may lack the newest
+    cluster.wait_equal()  # Each node shows its own log, so all nodes must first receive the newest entries.
     wanted = [str(first + i) for i in range(6)]
     code, out, _ = trilith("-e", cluster.nodes[0].address, "-o", "table", "log", "show", "--limit", "6")
     lines = [line.split()[0] for line in out.splitlines()]
@@ -134,7 +136,8 @@ def shown_over_pages_that_are_cut(cluster):
 
 
 def a_flipped_byte_is_named(cluster):
-    """In the middle of a stopped node's log."""
+    """Flips a byte in the middle of a stopped node's log, and checks that the index of the damaged entry is
+    reported."""
     victim = cluster.nodes[2]
     marker = b"flipped-by-the-test"
     index = None
@@ -157,7 +160,7 @@ def a_flipped_byte_is_named(cluster):
         data = file.read()
         places = [m.start() for m in re.finditer(marker + b"150;", data)]
         assert places, "the value is not in the log"
-        for at in places:  # LMDB may have left an older copy of the page
+        for at in places:  # Every match is damaged, because LMDB may have left an older copy of the page.
             file.seek(at + 3)
             file.write(bytes([data[at + 3] ^ 1]))
     code, out, err = trilith("inspect", victim.dir)
@@ -166,7 +169,8 @@ def a_flipped_byte_is_named(cluster):
     damage = json.loads(trilith("-o", "json", "inspect", victim.dir)[1])["damage"]
     assert [(d["group"], d["index"]) for d in damage] == [(1, index)], damage
 
-    os.mkdir(os.path.join(victim.dir, "set-aside"))     # This folder keeps the node from replacing its store.
+    # An existing set-aside folder keeps the node from replacing its damaged data.
+    os.mkdir(os.path.join(victim.dir, "set-aside"))
     logged = len(victim.log_text())
     victim.start()
     named = rf"event=(start_failed|storage_failed|log_entry_damaged) .*group=1 index={index}\b"
@@ -179,7 +183,8 @@ def a_flipped_byte_is_named(cluster):
 
 
 def a_differing_node_is_named():
-    """Nodes that respond as if one had other entries from an index on: no real cluster gets there."""
+    """Checks that `log verify --cluster` names a node whose log diverges, and the index. The nodes are fakes, because
+    real logs do not diverge."""
     first, last, differs_from = 1000, 9000, 4321
 
     def respond(node, _, path, __):
@@ -208,7 +213,7 @@ def a_differing_node_is_named():
     assert [n["differs_from"] for n in result["nodes"]] == [None, differs_from, None], result
     assert not result["agree"] and (result["common_first"], result["common_last"]) == (first, last), result
     assert sum(len(n.asked) for n in nodes) < 100, "found by bisection"
-    for node in nodes:                    # a long log: no response for most of the time there is
+    for node in nodes:  # Slow responses imitate a long log, whose verification takes most of the timeout.
         node.delay = 2
     code, out, err = trilith("-e", ",".join(addresses), "--timeout", "3", "-o", "json", "log", "verify")
     assert code == 0 and json.loads(out)["last"] == last, (code, out, err)

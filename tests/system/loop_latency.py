@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Measures the CPU time of a turn of a node's loop under large requests, and checks that they cause no election.
+"""Measures the CPU time of a turn (one iteration) of a node's event loop under large requests, and checks that they
+cause no election.
 
 loop_latency.py [--seconds N] [--only LOAD] [--connections N]
 
@@ -8,7 +9,8 @@ put    16 connections with puts of 1 MiB
 get    64 connections with gets of 1 MB, at all three nodes
 mixed  64 connections with small puts and gets
 
-Under each load every response must be correct. On a quiet machine there is no election, and the 99.9th percentile of the
+Under each load every response must be correct. On a quiet machine there is no election, and the 99.9th percentile of
+the
 CPU time of a turn, as trilith_loop_turn_cpu_seconds counts it, is at most CPU_MS_MAX on every node, or TXN_CPU_MS_MAX
 for transactions.
 """
@@ -25,8 +27,8 @@ from lib.cluster import Cluster, program
 from lib.limits import at_most, quantile, turns
 
 MB = 1000 * 1000
-CPU_MS_MAX = 5.12                # a bound of the histogram's buckets
-TXN_CPU_MS_MAX = 7.168           # higher, because one log entry is not divided among turns
+CPU_MS_MAX = 5.12                # The limit must equal a bucket boundary of the histogram.
+TXN_CPU_MS_MAX = 7.168  # Transactions get a higher limit, because a log entry is applied within one loop iteration.
 
 
 class Connection:
@@ -51,7 +53,7 @@ class Connection:
             pass
 
     def receive(self, buffer):
-        """The status of a response that has arrived whole, or None."""
+        """Reads the available bytes. Returns the HTTP status once a response is complete, and otherwise None."""
         try:
             count = self.socket.recv_into(buffer)
         except BlockingIOError:
@@ -74,7 +76,8 @@ class Connection:
 
 
 def drive(connections, seconds):
-    """Returns the number of responses with each status. A busy machine gets a further minute for the first response."""
+    """Sends requests on the connections for `seconds`, and returns the number of responses by status. Waits up to a
+    minute longer for the first response."""
     buffer = bytearray(MB)
     statuses = {}
     with selectors.DefaultSelector() as selector:
@@ -159,7 +162,8 @@ def main():
     parser.add_argument("--connections", type=int, default=250, help="of the load txn")
     parser.add_argument("--only")
     args = parser.parse_args()
-    with Cluster(3, ["--client-memory", "1GiB"]) as cluster:  # the responses of txn are more than the default
+    # The responses to the transactions exceed the default --client-memory.
+    with Cluster(3, ["--client-memory", "1GiB"]) as cluster:
         for i in range(3):
             response = cluster.nodes[0].put(f"large{i}", b"v" * MB, {"Content-Type": "text/plain"})
             assert response.status == 201, response

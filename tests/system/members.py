@@ -20,12 +20,13 @@ import time
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.linear import Load
 
-# The seconds between a client's operations in the parts that mostly wait for the replacement of a store.
+# The pause in seconds between a client's operations. It saves CPU time in the cases that mostly wait for a node's
+# replacement.
 PAUSE = 0.02
 
 
 class Killer(threading.Thread):
-    """kill -9 of one of the nodes every two seconds, and its start at once."""
+    """A thread that kills a random node with SIGKILL every two seconds, and restarts it at once."""
 
     def __init__(self, cluster, seed):
         super().__init__(daemon=True)
@@ -50,7 +51,7 @@ class Killer(threading.Thread):
 
 
 class NoKiller:
-    """In place of Killer when all nodes stay alive."""
+    """A substitute for the Killer thread that kills no nodes, for --no-kills."""
     lock, kills = threading.Lock(), 0
 
     def __enter__(self):
@@ -82,7 +83,8 @@ def more_writes(load, count=50):
 
 
 def assert_waits(cluster, emptied):
-    """The emptied nodes report for which nodes they wait, have formed no cluster, and accept no writes."""
+    """Checks that nodes with emptied directories report which nodes they wait for, form no cluster, and accept no
+    writes."""
     reasons = ", ".join(f"{n.address} (its cluster has no leader that could add this store)" if n.running
                         else f"{n.address} (no reply)" for n in cluster.nodes if n not in emptied)
     for node in (n for n in emptied if n.running):
@@ -98,7 +100,7 @@ def assert_waits(cluster, emptied):
 
 
 def change(cluster, method, path, body=None, timeout=60):
-    """Repeats the request until the response is definite: the leader may change meanwhile."""
+    """Requests a membership change, retrying on all nodes until the outcome is known, because the leader may change."""
     response = []
 
     def asked():
@@ -118,21 +120,22 @@ def change(cluster, method, path, body=None, timeout=60):
 def remove(cluster, node, killer):
     with killer.lock:
         response = change(cluster, "DELETE", "/" + node.address)
-        assert response.status in (200, 202, 404), response  # 404: by a request whose response was lost
+        # 404 means that an earlier attempt removed the node but its response was lost.
+        assert response.status in (200, 202, 404), response
     rest = [n for n in cluster.nodes if n is not node]
     with killer.lock:
         cluster.drop(node)
     cluster.wait_members(rest)
     wait_for(lambda: not node.running, 30, f"{node.address} to end")
     assert node.process.returncode == 3, node.process.returncode
-    node.start()                          # it is refused again
+    node.start()                          # A removed node must exit again when it is restarted.
     assert node.wait(30) == 3, node.process.returncode
     assert "was removed from its cluster" in node.log_text()
 
 
 def grow_and_shrink(cluster, killer):
-    """3 -> 5 -> 3 members: adds a new node, and one that was removed before, if there is one; then removes the
-    leader and one of the others."""
+    """Grows the cluster from three members to five, reusing a removed node if possible, and then removes the leader and
+    another member."""
     for number in range(2):
         with killer.lock:
             join = random.choice(cluster.nodes)
@@ -146,7 +149,7 @@ def grow_and_shrink(cluster, killer):
         try:
             leader = cluster.leader()
         except AssertionError:
-            pass                          # kills: there was no leader at that moment
+            pass                          # The random kills may leave the cluster without a leader at this moment.
     remove(cluster, leader, killer)
     remove(cluster, random.choice(cluster.nodes), killer)
 
@@ -174,8 +177,8 @@ def come_and_go(kills, rounds, seed):
 
 
 def emptied(seed):
-    """rm -rf of a node's directory under load, leader or not, stopped or running: a new store replaces the
-    old one. A running node ends at its next commit, and is started again as by a supervisor."""
+    """Deletes the data directory of a leader or follower, stopped or running, under load, and checks that the node
+    rejoins. A running node exits at its next commit, and the test restarts it."""
     with Cluster(3) as cluster, Load(cluster, seed=seed, pause=PAUSE) as load:
         for runs in (False, True):
             for leads in (True, False):
@@ -206,8 +209,8 @@ def emptied(seed):
 
 
 def orders(seed):
-    """All nodes are stopped and one is emptied, which is then started before, between and after the other
-    two. The first time it is the node that forms the cluster of this view."""
+    """Stops all nodes, empties one, and checks that no new cluster forms whether the empty node starts first, second or
+    last. The first round empties the node that originally formed the cluster."""
     with Cluster(3) as cluster, Load(cluster, clients=4, seed=seed, pause=PAUSE) as load:
         identity = cluster.nodes[0].request("GET", "/v1/cluster").json()["cluster_id"]
         for place in range(3):
@@ -269,7 +272,8 @@ def refused():
         assert r.status == 404 and r.json()["error"]["code"] == "unknown_member", r
         c.start()
         assert c.wait(30) == 3, c.process.returncode
-        # One of two voters cannot be replaced. The emptied node reports that, and no cluster is formed.
+        # With only two voters, there is no quorum to replace an emptied node. The node must report this and must not
+        # form a new cluster.
         b.kill()
         b.empty()
         b.start()
@@ -278,7 +282,8 @@ def refused():
 
 
 def old_copy():
-    """A directory restored from an old copy: refused, and taken as a new member once it is emptied."""
+    """Checks that a node restored from an old copy of its directory is refused, and is accepted as a new member once
+    emptied."""
     with Cluster(3) as cluster:
         node = cluster.followers()[0]
         rest = [n for n in cluster.nodes if n is not node]
@@ -309,15 +314,15 @@ def local_rows(cluster, node):
 
 
 def tentative_rows(node):
-    """The puts that stand in the node's log and that it does not know to be committed."""
+    """Returns the keys and values of the puts in the node's log that the node does not know to be committed."""
     blocks = node.request("GET", "/v1/log?group=1").json()["blocks"]
     return {b["operation"]["key"]: b["operation"]["value"] for b in blocks
             if b["status"] == "tentative" and b["type"] == "command"}
 
 
 def two_emptied(which):
-    """Two emptied while the third is down: they wait and form nothing, also when it is back. Its data
-    can be read, and taken into a new cluster."""
+    """Checks that two emptied nodes of three never form a new cluster, and that the third node's data can be read and
+    moved to a new cluster."""
     rows = {f"kept/{number:03}": str(number) for number in range(150)}
     with Cluster(3) as cluster:
         for key, value in rows.items():
@@ -331,7 +336,8 @@ def two_emptied(which):
         identity = cluster.nodes[0].request("GET", "/v1/cluster").json()["cluster_id"]
         third = cluster.nodes[which]
         two = [n for n in cluster.nodes if n is not third]
-        for node in (third, *two):      # a vote after the leader's death would write the commit index, too
+        # The surviving node is killed first, because voting in an election would also save its commit index.
+        for node in (third, *two):
             node.kill()
         for node in two:
             node.empty()
@@ -368,16 +374,18 @@ def two_emptied(which):
 
 
 def inspected():
-    """A stopped node's directory says which cluster it is of, the log's beginning gone or not."""
+    """Checks that `trilith inspect` reports the cluster id of a stopped node, even after the start of its log was
+    deleted."""
     with Cluster(3, options=["--log-retain", "0"]) as cluster:
         a = cluster.nodes[0]
         identity = a.request("GET", "/v1/cluster").json()["cluster_id"]
         node = cluster.add(join=a).start()
         cluster.wait_members(cluster.nodes)
         fill = [program("trilith-bench"), "--targets", a.address, "--fill", "--keys", "5000"]
-        subprocess.check_output(fill)     # a log of a few pages is not shortened
+        subprocess.check_output(fill)  # The log must grow first, because a log of only a few pages is never truncated.
         wait_for(lambda: a.request("GET", "/v1/status").json()["groups"][0]["flushed"] > 2, 30, "a flush")
-        remove(cluster, node, NoKiller())   # what is appended lets what is flushed go
+        # The removal appends log entries, which triggers the deletion of flushed entries.
+        remove(cluster, node, NoKiller())
         wait_for(lambda: a.request("GET", "/v1/log?group=0").json()["first"] > 2, 30,
                  "the genesis to be deleted from the log")
         a.kill()

@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
-"""Moves of tablets respect the free space of real file systems, and say what they wait for.
+"""Checks that moves of tablets respect the free space of real file systems, and say what they wait for.
 
 moves.py [--only PART]
 
-refused   six nodes with 137 MiB free: a reshard that does not fit is refused, and writes go on; a removal avoids a full node
+refused   six nodes with 137 MiB free: a reshard that does not fit is refused, and writes go on; a removal avoids a full
+          node
 rescued   four nodes without a free block admit two new nodes, and give them tablets
-waiting   a target becomes full or dies: reshard, status and shards name it; the removal is canceled, and the reshard undone
+waiting   a target becomes full or dies: reshard, status and shards name it; the removal is canceled, and the reshard
+          undone
 """
 
 import argparse
@@ -20,7 +22,7 @@ from lib.disk import MIB, Image
 from lib.shards import replicas
 
 KEYS = 240
-VALUE = os.urandom(100_000)     # about 1 MB for each tablet
+VALUE = os.urandom(100_000)     # With values of this size, each tablet holds about 1 MB.
 OPTIONS = ["--shards", "2", "--log-retain", "1MiB", "--enable-fault-injection"]
 
 
@@ -42,7 +44,7 @@ def wait_flushed(cluster):
 
 @contextlib.contextmanager
 def filled_cluster(count):
-    """Yields a cluster whose keys are all in the tables, and the file system of each node."""
+    """Yields a cluster whose keys have all been flushed to the tables, and the file system of each node."""
     with Cluster(count, OPTIONS, start=False) as cluster:
         images = {}
         try:
@@ -65,7 +67,7 @@ def filled_cluster(count):
 
 
 def leave(cluster, images, nodes, free):
-    """Fills the file systems, and waits until every node knows of it."""
+    """Fills the nodes' file systems until `free` bytes remain, and waits until every node knows the new free space."""
     for node in nodes:
         images[node].leave(free)
 
@@ -129,7 +131,7 @@ def rescued():
 
 
 def expect_named(cluster, node, reason):
-    """Expects that status and shards name the node that a move waits for."""
+    """Checks that `trilith status` and `trilith shards` name the node that blocks a tablet move, and the reason."""
     wait_for(lambda: [w["address"] for w in view(cluster.nodes[1])["waiting_for"]] == [node.address], 30, "the obstacle")
     for verb in ("status", "shards"):
         wait_for(lambda: re.search(rf"cannot move to {node.address}, which {reason}.*`trilith ", trilith(cluster, verb).stdout),
@@ -138,8 +140,8 @@ def expect_named(cluster, node, reason):
 
 @contextlib.contextmanager
 def slow_disk(node, leader):
-    """The node is up meanwhile, but needs seconds for each new replica. Another node is made the leader of group 0,
-    because with such a disk a change of the placement would take as long as the request's timeout."""
+    """Slows the node's disk, so that creating a replica takes seconds. First makes `leader` lead group 0, because
+    placement changes would time out on the slow disk."""
     def set_delay(ms):
         assert node.request("POST", "/v1/faults/slow-disk", body=json.dumps({"ms": ms})).status == 200
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`trilith` without endpoints on a machine with /etc/trilith/trilith.conf. The test has an /etc and a network of its own."""
+"""Tests how `trilith` without endpoints uses /etc/trilith/trilith.conf. The test has a private /etc and network."""
 
 import json
 import os
@@ -19,7 +19,7 @@ UNPRIVILEGED = ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
 
 
 def trilith(*words, code=0, env=None, wrapper=(), input=""):
-    """Returns all output."""
+    """Runs trilith, checks its exit code, and returns its standard output and standard error together."""
     done = subprocess.run([*wrapper, "./trilith", *words], cwd=BUILD, env={**os.environ, **(env or {})}, input=input,
                           capture_output=True, text=True, timeout=120)
     assert done.returncode == code, done
@@ -37,7 +37,7 @@ def settings_of(cluster):
 
 
 def test_default_endpoint():
-    """Without a file, and with that of a package that was only installed, the endpoint is the one of the quickstart."""
+    """Checks that trilith uses 127.0.0.1:8081 if trilith.conf is missing or has no address."""
     assert "127.0.0.1:8081" in trilith("get", "k", code=5)
     configure(SECURED)
     assert "127.0.0.1:8081" in trilith("get", "k", code=5)
@@ -56,7 +56,7 @@ def test_mistakes():
                           (["address = a:1", "secret-file = /etc/absent"], "No such file"), (["view = " + "a:1," * 9999], "too long")):
         configure(*lines)
         assert reason in trilith("status", code=2), lines
-    # These commands do not read the file.
+    # Offline commands and commands with explicit endpoints do not read trilith.conf.
     trilith("init", "/etc/keys")
     trilith("inspect", "/etc/keys", code=3)
     trilith("-e", "127.0.0.1:1", "get", "k", code=5)
@@ -68,7 +68,8 @@ def test_mistakes():
 
 
 def test_instances(cluster):
-    """The files of trilithd@.service are used if trilith.conf has no address, and only if they describe one cluster."""
+    """Checks that the files of trilithd@.service are used if trilith.conf has no address, and only if they describe one
+    cluster."""
     def instance(name, *lines, mode=0o644):
         replace(f"{INSTANCES}/{name}", *lines)
         os.chmod(f"{INSTANCES}/{name}", mode)
@@ -116,7 +117,8 @@ def test_verbs(cluster):
 
 
 def test_other_endpoints(cluster):
-    """The file's token goes to no endpoint that the user names, not even to a node of the file."""
+    """Checks that the credentials from trilith.conf are never sent to an explicitly given endpoint, even if the file
+    names the same node."""
     configure(*settings_of(cluster))
     node = cluster.nodes[0]
     assert "only over TLS" in trilith("-e", f"http://{node.address}", "get", "stone", code=1)
@@ -148,7 +150,8 @@ def test_ordinary_user(cluster):
 
 
 def test_own_certificates(cluster, authority, certificates):
-    """Each node has a certificate of its own. The third one is still that of the secret."""
+    """Tests trilith.conf with a cluster in which two nodes use certificates from an external CA, and the third uses the
+    cluster's own CA."""
     cluster.tls = trusting(authority.file, cluster.keys.ca_file)
     for node, certificate in zip(cluster.nodes, certificates):
         node.kill(signal.SIGTERM)
@@ -171,7 +174,8 @@ def test_own_certificates(cluster, authority, certificates):
 
 
 def test_open_node(secret):
-    """While a cluster is being closed, the nodes that have not been restarted yet have no TLS."""
+    """Checks that trilith reaches a node without TLS while the secret file still has the line `open`, as during the
+    change to a secured cluster."""
     with Cluster(1) as cluster:
         replace(SECRET, "open", secret)
         for lines in ([], [SECURED]):

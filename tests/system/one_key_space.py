@@ -2,8 +2,8 @@
 """Checks the table "One key space" of docs/older-apis.md on a node. Each value is written as its row says and read as
 its columns say, and the responses must match the cells.
 
-A cell is a status, unless it is 200, and in code spans the body, or the member `"value":…` of a larger one, and the
-Content-Type where it is given. %FF is a byte.
+A cell has the HTTP status, unless that is 200, followed by code spans with the body and optionally the Content-Type. A
+span that begins with `"value":` is only a part of the body. %FF stands for a byte.
 """
 
 import os
@@ -16,13 +16,13 @@ PAGE = os.path.join(ROOT, "docs", "older-apis.md")
 
 
 def read_table():
-    """Its cells, with the heading: each a status and the code spans."""
+    """Parses the table "One key space", including its heading. Each cell becomes (HTTP status, list of code spans)."""
     with open(PAGE) as file:
         section = re.search(r"^## One key space\n(.*?)^## ", file.read(), re.DOTALL | re.MULTILINE)[1]
     rows = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("|")]
     cells = [[(int((re.findall(r"^ *(\d{3})\b", cell) or [200])[0]), re.findall(r"`([^`]+)`", cell)) for cell in row]
              for row in rows]
-    del cells[1]                          # the line below the heading
+    del cells[1]                          # The second row of a Markdown table is only a separator.
     return cells
 
 
@@ -34,7 +34,7 @@ def write(node, request, *content_type_and_body):
 
 
 def check(response, status, body="", content_type=None):
-    """Whether the response is the one of the cell."""
+    """Returns whether the response has the documented status, body and content type."""
     wanted = urllib.parse.unquote_to_bytes(body)
     is_valid = wanted in response.body if body.startswith('"value":') else wanted == response.body
     return is_valid and response.status == status and content_type in (None, response.headers["Content-Type"])

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Any node shows the whole cluster: /v1/overview, its history, /v1/events, and faults on other nodes.
+"""Checks that any node shows the whole cluster: /v1/overview, its history, /v1/events, and faults on other nodes.
 
 overview.py [PART...]
 overview.py --cost SECONDS    prints the CPU time of each node without dashboards and with 20
@@ -30,7 +30,7 @@ def overview(node):
 
 
 def events(node, kind, *words):
-    """Returns the events of a kind whose text has all the words."""
+    """Returns the node's cluster events of this kind whose text contains all the words."""
     return [e for e in get(node, "/v1/events?limit=1000")["events"]
             if e["kind"] == kind and all(word in e["text"] for word in words)]
 
@@ -41,7 +41,7 @@ def wait_event(node, kind, *words):
 
 
 def wait_connected(cluster):
-    """A node is ready once it follows the leader, which can be before it is connected to the other followers."""
+    """Waits until all nodes are connected to each other. Readiness only requires a connection to the leader."""
     wait_for(lambda: all(member["live"] for node in cluster.nodes for member in get(node, "/v1/cluster")["members"]), 10,
              "the connections between all nodes")
 
@@ -64,7 +64,7 @@ def total(node, name):
 
 
 def failover():
-    """A follower shows the traffic of all nodes, the loss of the leader, a full disk and a new member."""
+    """Checks that a follower shows the traffic of all nodes, the loss of the leader, a full disk and a new member."""
     with Cluster(3, ENABLED) as cluster:
         old = cluster.leader()
         via, other = cluster.followers()
@@ -81,7 +81,7 @@ def failover():
             body = via.request("GET", path).body
             assert not any(word in body for word in (b"hidden", b"chain_hash", b"_digest")), body
 
-        # The number of requests does not affect the number of inquiries.
+        # Frequent requests for /v1/overview must not make the node query its peers more often.
         connects, began = via.metrics()["trilith_peer_connects_total"], time.monotonic()
         for _ in range(100):
             overview(via)
@@ -130,7 +130,8 @@ def failover():
 
 
 def restarts():
-    """Events survive a rolling restart, in which no node counts as failed. A damaged file costs only its events."""
+    """Checks that cluster events survive a rolling restart, in which no node counts as failed, and that a damaged event
+    file loses only its own events."""
     with Cluster(3, ENABLED) as cluster:
         first, second, third = cluster.nodes
         assert first.put("key", "value").status == 201
@@ -153,7 +154,7 @@ def restarts():
         wait_for(lambda: len(events(first, "started")) == 6, 10, "both starts of each node")
         assert [len(events(first, kind)) for kind in ("disk_full", "stopped", "member_down", "member_up")] == [3, 3, 0, 0]
 
-        third.kill()                    # A crash after a planned stop is a failure again.
+        third.kill()  # A crash must be reported as a failure, even if the node's previous stop was planned.
         wait_event(first, "member_down", third.address)
         with open(os.path.join(third.dir, "events"), "r+b") as file:
             file.seek(9)
@@ -167,7 +168,7 @@ def restarts():
 
 
 def pause():
-    """Stopped processes keep their connections. After they continue, they do not blame the node that was running."""
+    """Checks that nodes that resume after SIGSTOP do not report the node that kept running as failed."""
     with Cluster(3) as cluster:
         running = cluster.followers()[0]
         stopped = [node for node in cluster.nodes if node is not running]
@@ -188,7 +189,8 @@ def pause():
 
 
 def partition():
-    """One node shows both sides of a partition with their different logs, and ends the partition."""
+    """Checks that one node's overview shows the diverged logs on both sides of a partition, and that the node can heal
+    the partition."""
     with Cluster(5, ENABLED) as cluster:
         old = cluster.leader()
         companion, *majority = cluster.followers()
@@ -196,8 +198,8 @@ def partition():
         links = [(a, b) for a in (companion, old) for b in majority]
 
         def write():
-            # A write whose entry has reached the other side never completes, and leaves no diverged tail. So each write
-            # has its own thread, and the next write does not wait for it.
+            # Each write has its own thread. A write that has already reached the majority's side hangs without making
+            # the logs diverge, and must not delay the next write.
             while not done.wait(0.05) and cluster.data_group(old)["role"] == "leader":
                 writers.append(threading.Thread(target=old.put, args=("split", "minority"), kwargs={"repeats": False}))
                 writers[-1].start()
@@ -236,7 +238,7 @@ def partition():
 
 
 def reshard():
-    """The elections and moves of 24 tablets make a few sentences."""
+    """Checks that the elections and moves of 24 tablets are summarized in a few cluster events."""
     with Cluster(4, ["--shards", "1"]) as cluster:
         via = cluster.nodes[3]
         wait_event(via, "election", "tablets.")
@@ -257,7 +259,8 @@ def shown(via, *words, code=0):
 
 
 def non_voter():
-    """A non-voter has its own role, and counts neither for `can_lose` nor as a replica to fill."""
+    """Checks that a non-voting member is reported with its role, and counts neither for `can_lose` nor as an incomplete
+    replica."""
     with Cluster(3).spread_over("a", "a", "b") as cluster:
         via = cluster.nodes[0]
         added = cluster.add(via).start(["--non-voting", "--zone", "c"])
@@ -278,7 +281,7 @@ def non_voter():
 
 
 def large():
-    """A cluster of more than 16 nodes is summarised by zone and shard, also after the loss of a zone."""
+    """Checks that a cluster of more than 16 nodes is summarised by zone and shard, also after the loss of a zone."""
     with Cluster(18, ["--shards", "6", "--election-timeout", "1s"]).spread_over("a", "b", "c") as cluster:
         via = cluster.nodes[0]
         wait_output([via], ["status"], 0, "Shards 1-6 can lose 1 node.")
@@ -305,7 +308,7 @@ def large():
 
 
 def secured():
-    """A token without rights sees the cluster, but no names of tokens, and cannot inject faults."""
+    """Checks that a token without rights sees the cluster, but no names of tokens, and cannot inject faults."""
     with Cluster(3, ENABLED, secured=True) as cluster:
         via, other, paused = cluster.nodes
         headers = bearer(add_token(via, "hidden-name"))
@@ -324,7 +327,7 @@ def secured():
 
 
 def poll(node, offset_s, end):
-    """Polls once a second on one connection, as a dashboard does."""
+    """Polls /v1/overview once a second on one connection, as a dashboard does."""
     connection = node.connection(10)
     time.sleep(offset_s)
     while (began := time.monotonic()) < end:

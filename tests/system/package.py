@@ -27,7 +27,7 @@ FILES = ("/usr/share/man/man1/trilith.1.gz", "/usr/share/man/man8/trilithd.8.gz"
          "/usr/share/doc/trilith/docs/grafana.json", "/usr/share/doc/trilith/docs/operations/install.md")
 
 
-# ---- the packages ----
+# ---- building and checking the Debian packages ----
 
 
 def make_older(package, directory):
@@ -47,7 +47,7 @@ def make_older(package, directory):
     return older
 
 
-# ---- the manual ----
+# ---- running the procedures of the operations manual ----
 
 
 def install(manual, package):
@@ -65,7 +65,8 @@ def install(manual, package):
 
 
 def use_the_service(manual):
-    """A reload keeps the process, the sandbox allows the background work, and the node returns after a boot."""
+    """Checks that a reload keeps the node's process, that systemd's sandbox permits background jobs, and that the node
+    starts at boot."""
     _, second, third = manual.cluster
     pids = manual.each("MainPID")
     second.run("sudo systemctl reload trilith")
@@ -124,9 +125,11 @@ def replace_the_secret(manual):
 
 
 def back_up_on_schedule(manual):
-    """The remote is redefined as a directory here. backup_s3.py tests the timers and an S3 server."""
+    """Follows the manual's steps for scheduled backups, with a local directory as the rclone remote. backup_s3.py tests
+    the timers and S3."""
     first = manual.cluster[0]
-    for machine in manual.cluster:      # The machines share no directory, so db1 has to make the backup.
+    # The timers are stopped so that db1 makes the backup, because the machines share no directory.
+    for machine in manual.cluster:
         machine.run("systemctl is-active trilith-backup.timer; sudo systemctl stop trilith-backup.timer")
     assert ".backup.zst " in manual.follow("backup.md", "Backups on a schedule")
     manual.follow("backup.md", OBJECT_STORAGE, 1)
@@ -198,7 +201,7 @@ def use_the_library(machine, packages):
 
 
 def run_the_sessions(machine):
-    """Runs the examples that need other kinds of clusters, with the installed programs."""
+    """Runs the documents' examples that start their own clusters, with the installed programs."""
     machine.receive(f"{ROOT}/tests", f"{ROOT}/docs", f"{ROOT}/README.md")
     machine.run(f"sudo apt-get install -y {SESSION_TOOLS}; sudo chown admin: /srv")
     pages = " ".join(f"docs/operations/{page}" for page in PAGES)
@@ -223,7 +226,7 @@ def remove(manual):
 
 
 def run_several_nodes(manual, older, newer):
-    """Takes the services trilithd@NAME from the installation to the purge, on machines that have nothing of Trilith."""
+    """Tests several nodes per machine as services trilithd@NAME, from installing the package to purging it."""
     def each(name):
         return [machine.run(f"systemctl show --value --property {name} trilithd@{node}") for machine in manual.cluster for node in "12"]
 
@@ -288,7 +291,7 @@ def check(manual, suite, older, newer, libraries):
                 machine.wait_booted()
                 machine.receive(older if machine in manual.cluster else newer)
             manual.follow("install.md", "Install", each=machines)
-            # The checks of the unit mostly wait for its restarts.
+            # The checks of the systemd unit run concurrently, because they mostly wait for restarts.
             in_parallel(lambda task: task(), [lambda: operate(manual, older, newer),
                                               lambda: package_unit.check_failures_and_signals(first_single),
                                               lambda: package_unit.check_late_files_and_mistakes(second_single)])

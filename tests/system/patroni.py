@@ -51,7 +51,8 @@ class Member:
         self.group.start(self.name, ["/usr/bin/patroni", self.file], env=environment, **self.group.account)
 
     def kill(self):
-        """PostgreSQL outlives Patroni. SIGQUIT ends it like a crash, except that it releases its shared memory."""
+        """Kills Patroni and its PostgreSQL server. PostgreSQL gets SIGQUIT, which acts like a crash but releases shared
+        memory."""
         if self.name in self.group.processes:
             self.group.processes[self.name].kill()
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
@@ -61,7 +62,7 @@ class Member:
                 wait_for(lambda: not os.path.exists(f"/proc/{pid}/cwd"), 30, "PostgreSQL to end")
 
     def api(self, path, method="GET", document=None):
-        """Returns an empty object if Patroni does not respond with success."""
+        """Calls Patroni's REST API and returns the parsed response, or an empty dict on failure."""
         request = urllib.request.Request(f"http://127.0.0.1:{self.api_port}{path}", document and json.dumps(document).encode(),
                                          method=method)
         try:
@@ -71,14 +72,14 @@ class Member:
             return {}
 
     def sql(self, statement):
-        """Returns None if the statement fails."""
+        """Runs an SQL statement with psql and returns its output, or None on failure."""
         done = subprocess.run([f"{POSTGRESQL}/psql", "-XAt", "-h", "127.0.0.1", "-p", str(self.port), "-U", "postgres", "-c", statement],
                               capture_output=True, text=True, timeout=TIMEOUT)
         return done.stdout.strip() if done.returncode == 0 else None
 
 
 class Group(Programs):
-    """The members. `store` is the section etcd3 of their configuration."""
+    """A Patroni cluster. `store` is the etcd3 section of its members' configuration."""
 
     def __init__(self, cluster):
         super().__init__(tempfile.mkdtemp(prefix="trilith-patroni-"))
@@ -110,7 +111,7 @@ class Group(Programs):
         return [member for member in self.members if member.name in self.processes]
 
     def wait_for(self, condition, timeout, what):
-        """Most conditions start psql, so they are tried at most five times a second."""
+        """Waits for the condition, polling at most five times a second, because most conditions run psql."""
         super().wait_for(lambda: condition() or time.sleep(0.2), timeout, what)
 
     def ask_store(self, call, **request):
@@ -125,7 +126,8 @@ class Group(Programs):
         return rows[0]
 
     def wait_primary(self, timeline):
-        """Returns the one primary, once a new row has reached all members. Each promotion begins a timeline."""
+        """Waits until there is exactly one PostgreSQL primary, on this timeline, and a new row has reached all members.
+        Returns the primary."""
         found = []
 
         def has_primary():
@@ -143,7 +145,8 @@ class Group(Programs):
         return primary
 
     def wait_progress(self):
-        """Returns when the leader has renewed its lease, and the watches of all members have reported a new write."""
+        """Waits until Patroni's leader has renewed its lease, and the watches of all members have reported a new
+        write."""
         lease, left = self.leader_row()["lease"], []
 
         def is_renewed():
@@ -160,7 +163,7 @@ class Group(Programs):
 
 
 def check_bootstrap(group):
-    """The members start together, so they race for the right to initialize the database."""
+    """Starts all Patroni members at once, and checks that only one of them initializes the database."""
     for member in group.members:
         member.start()
     group.wait_primary(1)
@@ -181,7 +184,8 @@ def check_switchover(group):
 
 def check_rolling_restart(group):
     def state():
-        """A demotion restarts PostgreSQL, and Patroni replaces a lease that it believes to have expired."""
+        """Returns the primary's name, start time and lease, which would change if Patroni demoted it or lost the
+        lease."""
         primary = group.wait_primary(2)
         return primary.name, primary.sql("select pg_postmaster_start_time()"), group.leader_row()["lease"]
 
@@ -191,7 +195,8 @@ def check_rolling_restart(group):
 
 
 def check_new_terms(group):
-    """When Patroni 4 sees a higher term than its watch has reported, it interrupts the watch and opens another."""
+    """Checks that Patroni keeps its primary across Raft elections. Patroni 4 reopens its watch whenever it sees a
+    higher term."""
     before = group.wait_primary(2)
     for _ in range(5):
         done = run_trilith(group.cluster.nodes, *(["--secret-file", group.cluster.keys.secret_file] if group.cluster.keys else []),

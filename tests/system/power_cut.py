@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Power cuts under load: the disks of one node, several or all lose what was not flushed. No
+"""Tests power cuts under load: the disks of one node, several or all lose what was not flushed. No
 acknowledged write may be lost, and a node must be able to start from whatever a cut leaves.
 
 The test runs a series of clusters, several at a time. Each loses power during its bootstrap and then under load,
@@ -12,8 +12,8 @@ The clusters of every third worker have tablets, so that the cuts meet the share
 A failure names its cluster as W.L (worker and sequence number). --seed S --life W.L repeats that cluster's plan.
 
 power_cut.py [--cuts N] [--seed S] [--workers N] [--life W.L]
-power_cut.py --expect-loss 40|41      planted: 40 the table's, 41 the log's flush is missing (sync_shim.c)
-power_cut.py --cache                  a page in the cache alone is not taken for durable
+power_cut.py --expect-loss 40|41      omits the flush of the table (40) or log (41), and expects a loss (sync_shim.c)
+power_cut.py --cache                  checks that a page that is only in the cache is not treated as durable
 """
 
 import argparse
@@ -33,10 +33,10 @@ from lib.power_cut import OPTIONS, Loss, PowerCluster, alone, end_all, fork
 from lib.shards import replicas
 from lib.shim import Shim
 
-LIFE_CUTS = 30                            # of one cluster, about
+LIFE_CUTS = 30                            # the approximate number of power cuts for each cluster
 LARGE_KEYS = 16
 LARGE_BYTES = 1 << 20
-# How often, and how many cuts one of it is.
+# For each kind of step: its relative frequency, and the number of power cuts that it makes.
 KINDS = {"one": (10, 1), "all": (4, 1), "two": (2, 1), "snapshot": (3, 2), "member": (2, 2)}
 
 
@@ -47,12 +47,13 @@ def large_body(number):
 
 
 class LargeClient(Client):
-    """Puts large values of rising numbers into keys of its own, and deletes some."""
+    """A client that writes large, increasingly numbered values to its own keys, and sometimes deletes a key."""
 
     def __init__(self, cluster, number, seed):
         super().__init__(cluster, number, seed)
         self.acked, self.tried = [0] * LARGE_KEYS, [0] * LARGE_KEYS
-        self.deletes = [set() for _ in range(LARGE_KEYS)]   # the numbers that are deletions
+        # For each key, the sequence numbers of the operations that were deletes.
+        self.deletes = [set() for _ in range(LARGE_KEYS)]
 
     def key(self, i):
         return f"large/{self.number}/{i}"
@@ -93,7 +94,7 @@ class LargeClient(Client):
 
 
 class HeldSharer(linear.Sharer):
-    """A Sharer that can pause."""
+    """A client of the shared keys that the test can pause between operations."""
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -114,7 +115,7 @@ class Load(linear.Load):
         self.sharers.append(HeldSharer(cluster, 0, seed, self.history))
 
     def hold(self):
-        """No client begins anything new."""
+        """Tells all clients to pause after their current operation."""
         for client in self.clients + self.sharers:
             if client.may_go.is_set():
                 client.idle.clear()
@@ -134,7 +135,7 @@ class Load(linear.Load):
                 raise AssertionError(f"client {client.number} has had no response for 30 s")
 
     def check_held(self):
-        """When a quorum runs: what is there is what was acknowledged."""
+        """Pauses the clients, checks that all acknowledged writes are present, and resumes. Requires a quorum."""
         self.hold()
         self.wait_held()
         self.check_clients()
@@ -158,11 +159,11 @@ class Load(linear.Load):
             o.outcome == "done" and o.kind != "get" for o in self.history.operations)
 
 
-# ---- clusters on disks ----
+# ---- querying the state of nodes ----
 
 
 def transfer_under_way(node):
-    """Whether it is getting a snapshot of the data group."""
+    """Returns whether the node is receiving a snapshot of the data group."""
     try:
         transfers = node.request("GET", "/v1/status", timeout=1).json()["transfers"]
     except (OSError, http.client.HTTPException, ValueError):
@@ -175,10 +176,11 @@ def range_of(node):
     return next((g["first"], g["last"]) for g in groups if g["group"] == 1)
 
 
-# ---- a life ----
+# ---- the sequence of power cuts for one cluster ----
 
 def plan_of(life, cuts, kinds):
-    """Steps (kind, numbers in [0, 1) that choose): fixed by the life's name."""
+    """Returns the steps for one cluster, derived from the seed `life`. Each is a kind, and random numbers in [0, 1)
+    that select nodes and delays."""
     chooser = random.Random(life)
 
     def step(kind):
@@ -206,7 +208,8 @@ class Life:
         self.cluster.cut(nodes)
 
     def victims(self, kind, pick):
-        """The leader as often as all followers together."""
+        """Returns the nodes that lose power in a step of this kind. Unless all nodes do, the leader is included half of
+        the time."""
         nodes = list(self.cluster.nodes)
         if kind == "all":
             return nodes
@@ -218,7 +221,7 @@ class Life:
         return [leader] if pick < 0.5 else [follower]
 
     def bootstrap(self, at):
-        """Any of them, at any moment of the first start."""
+        """Cuts the power of random nodes at a random moment while the cluster is forming."""
         nodes = self.cluster.nodes
         time.sleep(at[0] * 0.7)
         chosen = [n for n, a in zip(nodes, at[1:]) if a < 0.5] or nodes
@@ -253,7 +256,7 @@ class Life:
             self.check_last()
 
     def write_last(self):
-        """One write after which nothing is written: no later flush helps it."""
+        """Pauses the load and makes one final write, so that no later flush can hide a missing flush of that write."""
         leader = self.cluster.leader(30)
         self.load.hold()
         self.load.wait_held()
@@ -273,7 +276,8 @@ class Life:
         last = range_of(away)[1]
         self.cut("snapshot", [away])
         rest = [n for n in self.cluster.nodes if n is not away]
-        for node in rest:                 # a stop flushes; the log goes with its flush only
+        # The nodes are restarted to flush their tables, because only flushed entries are deleted from the log.
+        for node in rest:
             wait_for(lambda: range_of(node)[1] > last + 8, 60, "writes")
             node.kill(signal.SIGTERM)
             node.start()
@@ -294,7 +298,8 @@ class Life:
         self.settle(True)
 
     def wait_members(self):
-        """On a busy machine writes may outrun the snapshot of a new member, as the log is short: then they pause."""
+        """Waits for a membership change to finish. Pauses the load if necessary, because its writes can make a new
+        member's snapshots obsolete."""
         try:
             self.cluster.wait_members(self.cluster.nodes, 20)
         except AssertionError:
@@ -357,7 +362,7 @@ class Life:
 
 
 class Remover:
-    """Asks for a removal until it is done: the node that is asked may be cut meanwhile."""
+    """Repeats the request to remove a member until it succeeds, because the contacted node may lose power."""
 
     def __init__(self, cluster, gone):
         self.cluster, self.gone = cluster, gone
@@ -375,7 +380,7 @@ class Remover:
 
 
 def live(seed, name, cuts, directory):
-    """One life; what it was like."""
+    """Runs one cluster through its planned power cuts, and returns statistics of the run."""
     life_seed = f"{seed}.{name}"
     has_tablets = int(name.split(".")[0]) % 3 == 2
     plan = plan_of(life_seed, cuts, ["one", "all", "two"] if has_tablets else list(KINDS))
@@ -390,10 +395,11 @@ def live(seed, name, cuts, directory):
                 "nodes": life.nodes_cut, "transfers": life.transfers_cut}
 
 
-# ---- workers ----
+# ---- running several clusters in worker processes ----
 
 def work(seed, worker, cuts, directory, out):
-    """In a process of its own: lives until so many cuts are made."""
+    """Runs one cluster after another until `cuts` power cuts are done, and writes each result to the descriptor
+    `out`."""
     done, number = 0, 0
     while done < cuts:
         name = f"{worker}.{number}"
@@ -436,10 +442,10 @@ def summary(lives):
             f"{total['transfers']} while a snapshot was on its way), {total['acked']} writes acknowledged")
 
 
-# ---- planted bugs ----
+# ---- checking that the test detects missing flushes ----
 
 def expect_loss(number, seed, directory):
-    """All nodes lose their power until what a missing flush costs is seen."""
+    """Disables one kind of flush, and cuts the power of all nodes until the test detects the resulting data loss."""
     env = {"LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
            "TL_SHIM_PLANT": str(number)}
     with PowerCluster(3, directory, env=env) as cluster:
@@ -463,12 +469,11 @@ def expect_loss(number, seed, directory):
     raise AssertionError(f"planted bug {number} was not seen in {cluster.cuts} power cuts")
 
 
-# ---- the page cache ----
+# ---- data that is only in the page cache ----
 
 def in_cache_only(directory):
-    """A follower's log has its newest meta page in the cache, clean, and not on its disk: the flush has
-    failed, and the process has ended. What the next process reads there it must not take for durable:
-    after it has acknowledged, its power goes, and the leader's disk is lost."""
+    """Checks that a restarted follower does not trust a log page that a failed flush left only in the page cache. After
+    the follower acknowledges the entry, it loses power and the leader loses its disk."""
     with PowerCluster(3, directory) as cluster:
         leader, follower = None, None
         cluster.start_all(cluster.nodes)
@@ -489,11 +494,11 @@ def in_cache_only(directory):
         shim.set("lose", 0)
         before = shim.get("commits")
         follower.start(env=shim.env)
-        writer.join()                            # with an entry that is in the follower's cache only
+        writer.join()  # The write completes with the entry that the follower has found only in its page cache.
         commits = shim.get("commits") - before
         cluster.cut([leader, follower])
         assert responses and responses[0].status == 201, responses
-        cluster.nodes.remove(leader)             # its disk is lost
+        cluster.nodes.remove(leader)             # The leader is never restarted, as if its disk were lost.
         cluster.removed.append(leader)
         cluster.start_all([follower, third])
         cluster.wait_started()

@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
-"""scripts/quickstart with the programs of this build, and the errors of the scripts that it calls.
+"""Tests scripts/quickstart with the programs of this build, and the errors of the scripts that it calls.
 
 - If another program uses a port, the script names the port, starts nothing, and sends no request to that program.
-- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running, also after it has reported a
+- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running, also after it has
+  reported a
   node that was killed. After SIGTERM, and a second one, no process and no file is left.
-- It passes --allow-any-fs exactly if the server refuses the file system, as it does with tmpfs, and says so in one line.
+- It passes --allow-any-fs exactly if the server refuses the file system, as it does with tmpfs, and says so in one
+  line.
 - It reports a node that exits during the start, with its log, and not the node that waits for it.
 - scripts/build refuses a path with a blank.
 - Without apt, scripts/install-packages names all that is required and missing, and does not fail for what is optional.
@@ -90,12 +92,13 @@ def output_of(directory):
 
 
 def is_stopping(directory):
-    """Whether a node has got its signal: its log goes with the rest."""
+    """Returns whether a node of the quickstart has logged that it is stopping. The logs may already have been
+    deleted."""
     return subprocess.run(f"grep -qs event=stopping {directory}/build/quickstart.*/*.log", shell=True).returncode == 0
 
 
 def node_at(session, port):
-    """Returns the pid and the arguments of the node."""
+    """Returns the pid and the command line of the node that listens on this port."""
     for pid in processes_of(session):
         with contextlib.suppress(OSError), open(f"/proc/{pid}/cmdline") as file:
             if f"127.0.0.1:{port}" in (arguments := file.read().split("\0")):
@@ -108,14 +111,15 @@ def leaves_others_alone():
         with checkout() as directory, socket.create_server(("127.0.0.1", port)) as other, quickstart(directory) as process:
             assert process.wait(30) == 1
             other.settimeout(1)
-            connection, _ = other.accept()      # the one that has found out
+            # This is the connection with which the script detected that the port is in use.
+            connection, _ = other.accept()
             assert connection.recv(1) == b"", "it was asked something"
             connection.close()
             assert f"port {port} " in output_of(directory), output_of(directory)
 
 
 def leaves_no_files():
-    """Returns whether the nodes needed --allow-any-fs."""
+    """Checks that a complete quickstart leaves no files. Returns whether the nodes needed --allow-any-fs."""
     with checkout() as directory, quickstart(directory) as process:
         wait_for(lambda: "stays until" in output_of(directory) or process.poll() is not None, 60, "the demonstration")
         text = output_of(directory)
@@ -141,7 +145,8 @@ def leaves_no_files():
 
 
 def reports_exit():
-    """The last two nodes get an invalid option, so the first node never becomes ready."""
+    """Checks that the quickstart reports the nodes that exit because of an invalid option, and not the node that waits
+    for them."""
     with checkout() as directory:
         wrapper = os.path.join(directory, "build", "trilithd")
         os.rename(wrapper, os.path.join(directory, "trilithd"))
@@ -188,7 +193,7 @@ def names_missing_packages():
     done = install_without(["jq"], "--no-tests", "jq")
     assert done.returncode == 1 and "Debian package jq" in done.stderr, done.stderr
 
-    # This machine may lack something else that is required, such as Criterion.
+    # The result is compared with a baseline run, because this machine may lack a required package such as Criterion.
     before, done = install_without([]), install_without(["etcdctl", "pyflakes3"])
     assert (done.returncode, done.stderr) == (before.returncode, before.stderr), done.stderr
     assert done.returncode != 0 or re.fullmatch(r".*optional.* etcd-client pyflakes3.*\n", done.stdout), done.stdout

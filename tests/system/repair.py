@@ -34,7 +34,7 @@ SCAN_ROWS = 20
 UNAVAILABLE = (None, 429, 503, 504)
 
 
-# ---- clusters ----
+# ---- setting up clusters with data ----
 
 
 @contextlib.contextmanager
@@ -49,7 +49,7 @@ def filled_cluster(count, chance, rows_count, *options):
             wait_for(lambda: all(g["flushed"] == g["applied"] for n in cluster.nodes for g in data_groups(n).values()),
                      30, "the flushes")
         else:
-            trilith(0, cluster.nodes, "defrag")     # It flushes at once.
+            trilith(0, cluster.nodes, "defrag")     # Defragmenting flushes all rows to the table files at once.
         yield cluster, rows
 
 
@@ -86,7 +86,8 @@ class Prober(Caller):
         path = f"/v1/kv?start={keys[0]}&end={keys[-1]}0&consistency={self.level()}{'&reverse=true' * (step < 0)}"
 
         def is_valid(response):
-            """A page may end early when its time is up; `next` is then its last key."""
+            """Returns whether a scan has the expected rows. A scan that ran out of time may return fewer, with its last
+            key in `next`."""
             page = response.json()
             found = [(i["key"], i["value"]) for i in page["items"]]
             if page["next"] is None:
@@ -99,7 +100,8 @@ class Prober(Caller):
         self.expect("PUT", f"/v1/kv/{key}", lambda r: r.status == 412, "wrong", {"If-None-Match": "*"})
 
     def probe_node(self, node, key):
-        """Sends some requests for the key to this node, in random order. Without any, only the scrub finds the damage."""
+        """Sends a random subset of the requests for the key to this node. If the subset is empty, only the scrub can
+        find the damage."""
         for probe in self.random.sample(self.probes, self.random.randrange(len(self.probes) + 1)):
             self.hang_up()
             self.connection = http.client.HTTPConnection(node.host, node.port, timeout=8)
@@ -115,7 +117,8 @@ class Prober(Caller):
 
 @contextlib.contextmanager
 def verified_load(cluster, rows, seed):
-    """Runs readers and writers, and yields a prober for the caller. At the end it checks all responses and all rows."""
+    """Runs readers and writers during a `with` block, and yields a client for additional requests. Afterwards checks
+    all responses and rows."""
     reader, own = (Prober(cluster, rows, number, seed) for number in (100, 101))
     reader.wrong = own.wrong
     with Load(cluster, 2, seed) as load:
@@ -140,11 +143,12 @@ def await_repairs(cluster):
     cluster.wait_ready()
 
 
-# ---- parts ----
+# ---- test cases ----
 
 def flip_rows(args, chance):
     with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
-        keys = sorted(rows)[40:-40]                 # The load does not rewrite the pages of these rows.
+        # Only middle rows are damaged, because the load may rewrite the pages at either end.
+        keys = sorted(rows)[40:-40]
         leaders_count = 0
         for number in range(args.flips):
             leader = cluster.leader()
@@ -181,8 +185,9 @@ def restart_until_healthy(cluster, node, what):
 
 
 def flip_structure(args, chance):
-    """A flip may be harmless: a changed branch key may still separate its pages. A changed page number in a branch
-    node can lead to an outdated copy of a page, which no checksum reveals. Responses may then be wrong until the scrub."""
+    """Flips bits in the structure of LMDB's tree. A flip may be harmless: a changed branch key may still separate its
+    pages. A changed page number in a branch node can lead to an outdated copy of a page, which no checksum reveals.
+    Responses may then be wrong until the scrub."""
     parts = ("branch key", "leaf node header", "branch node header")
     flips = [(parts[n % len(parts)], None) for n in range(max(args.flips // 3, len(parts)))]
     flips.append(("leaf node header", (4, 2)))      # F_DUPDATA makes LMDB follow a null pointer.
@@ -193,7 +198,8 @@ def flip_structure(args, chance):
             wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
             before = table_dirs(node, 1)
             key, what = flip(node, 1, part, chance, sorted(rows)[40:-40], place)
-            if place is None:                       # Otherwise the thread of the scrub is to cause the crash.
+            # No requests follow the flip that crashes LMDB, so that the crash happens in the scrub's thread.
+            if place is None:
                 prober.probe_node(node, key)
             restarts_count += restart_until_healthy(cluster, node, what)
             repairs_count += table_dirs(node, 1) != before
@@ -214,7 +220,7 @@ def two_flips(args, chance):
         lines = trilith(1, cluster.nodes, "scrub")
         assert lines.count("1 damaged table found") == 2 and f"{cluster.nodes[2].address}: no damage" in lines, lines
         await_equal(cluster)
-        cluster.nodes[2].kill()                     # The two repaired nodes must have everything.
+        cluster.nodes[2].kill()  # With the third node down, the two repaired nodes must serve all rows.
         for node in cluster.nodes[:2]:
             check_rows(node, rows)
         assert "not checked: the node does not respond" in trilith(1, cluster.nodes, "scrub")
@@ -303,7 +309,8 @@ def alone(args, chance):
             assert "1 waiting without a healthy peer" in trilith(1, [node], "scrub")
             assert table_dirs(node, 1) == [directory] and os.path.exists(os.path.join(directory, "data.mdb"))
         node.kill()
-        os.truncate(os.path.join(directory, "damaged"), 0)      # A crash inside LMDB leaves this mark.
+        # An empty file `damaged` is what a crash inside LMDB leaves.
+        os.truncate(os.path.join(directory, "damaged"), 0)
         node.start()
         wait_for(is_damaged, 10, "a damaged table", node)
         wait_for(lambda: refuses_as_damaged(node, intact[0]), 10, "the refusal of an unusable table", node)
@@ -316,12 +323,13 @@ def unappliable(args, chance):
         node.patience = 0
         assert node.put(first, "new").status == 200 and node.put(last, "new").status == 200
         flip(node, 1, "header", chance, [first])
-        for _ in range(2):                          # The second start finds the mark.
+        for _ in range(2):  # The second restart begins with the table already marked as damaged.
             node.kill()
             node.start()
             wait_for(lambda: refuses_as_damaged(node, first), 10, "the refusal of the damaged key", node)
             response = node.get(last)
-            if response.body != b"new":             # It is served only if the writes were flushed before the flip.
+            # The new value is available only if it was flushed before the table was damaged.
+            if response.body != b"new":
                 check_damaged(response)
     print("repair: a node that cannot apply an acknowledged write serves no older value")
 
@@ -333,7 +341,7 @@ def all_damaged(args, chance):
         for number, (node, part) in enumerate(zip(cluster.nodes, ("value", "header", "key"))):
             flip(node, 1, part, chance, [keys[10 * number + 10]], (-1, 0))
             flip(node, 1, "value", chance, [keys[-1]])
-        for _ in range(2):                          # The second start finds the marks.
+        for _ in range(2):  # The second restart begins with the tables already marked as damaged.
             for node in cluster.nodes:
                 node.kill()
             for node in cluster.nodes:
@@ -352,11 +360,11 @@ def all_damaged(args, chance):
 
 
 def defrag(args, chance):
-    compact_bytes = 10 << 20                        # A table keeps 8 MiB of history, which has deleted values.
+    compact_bytes = 10 << 20  # Even a defragmented table keeps 8 MiB of history, which includes deleted values.
     with filled_cluster(3, chance, 200) as (cluster, rows):
         large = {f"large/{n}": bytes(512 << 10) for n in range(48)}
         put_all(cluster, large)
-        trilith(0, cluster.nodes, "defrag")         # It flushes the large values.
+        trilith(0, cluster.nodes, "defrag")         # Defragmenting flushes the large values to the table files.
         for key in large:
             assert cluster.nodes[0].request("DELETE", f"/v1/kv/{key}").status == 200
         await_equal(cluster)
@@ -382,7 +390,7 @@ def automatic_defrag(args, _):
     with Cluster(3, ["--defrag-after", "1s"]) as cluster:
         rows = {f"cold/{n}": "x" for n in range(10)}
         put_all(cluster, {**rows, **{f"large/{n}": bytes(512 << 10) for n in range(128)}})
-        trilith(0, cluster.nodes, "defrag")         # It flushes the large values.
+        trilith(0, cluster.nodes, "defrag")         # Defragmenting flushes the large values to the table files.
         trilith(0, cluster.nodes, "delete", "--prefix", "large/")
         with verified_load(cluster, rows, args.seed):
             for node in cluster.nodes:

@@ -38,14 +38,14 @@ from lib.namespaces import Network, enter
 from lib.older_apis import DIALECTS, SUCCESS, Store, await_view, waits
 
 WRITES = 600
-SHARES = {2: (226, 374), 3: (151, 249)}     # of the keys, in each of so many shards
+SHARES = {2: (226, 374), 3: (151, 249)}     # the minimum and maximum number of keys per shard, by number of shards
 PATH = "/key-value-store-shard"
-TIMEOUT = 70                                # a change that takes longer than a minute is served before
+TIMEOUT = 70                                # A node responds to a reshard request after a minute at the latest.
 VALUE_BYTES = 256
-CHANGES = 7                                 # that are measured; each takes only a few seconds
+CHANGES = 7                                 # the number of reshards to measure, each of which takes only a few seconds
 
 
-# ---- /key-value-store ----
+# ---- resharding through /key-value-store ----
 
 def start_one_by_one(store):
     for node in store.nodes:
@@ -57,7 +57,8 @@ def start_one_by_one(store):
 
 
 def write_round_robin(store):
-    """The time of the slowest write."""
+    """Writes keys through the nodes in turn, and reads each from the next node. Returns the duration of the slowest
+    write."""
     metadata, slowest = "", 0
     for i in range(WRITES):
         writer, reader, path = store.nodes[i % 6], store.nodes[(i + 1) % 6], f"/key-value-store/key{i}"
@@ -74,7 +75,7 @@ def write_round_robin(store):
 
 
 class Shards:
-    """What a store with so many shards says of them, the same on every node."""
+    """The shard ids and members that /key-value-store-shard reports. The constructor checks that all nodes agree."""
 
     def __init__(self, store, dialect, count):
         self.store, self.dialect = store, dialect
@@ -90,7 +91,8 @@ class Shards:
                 (node.address, shard)
 
     def listed(self, value):
-        """A list of a response, in either form."""
+        """Converts a response field to a list. Depending on the list format, the field is an array or a comma-separated
+        string."""
         assert isinstance(value, str if self.dialect == "string" else list), value
         return value.split(",") if self.dialect == "string" else value
 
@@ -106,7 +108,8 @@ class Shards:
         return sorted(len(members) for members in self.members.values())
 
     def check_keys(self):
-        """Each key is read from another node than the one before it, and counted by all of them."""
+        """Reads all keys through the nodes in turn, and checks that the shards are balanced and that every node reports
+        their key counts."""
         counts = Counter()
         for i in range(WRITES):
             node = self.store.nodes[i % len(self.store.nodes)]
@@ -122,7 +125,7 @@ class Shards:
 
 
 def change(node, path, body, status, message):
-    """Returns how long the response took."""
+    """Sends a PUT below /key-value-store-shard, checks the response, and returns the elapsed seconds."""
     began = time.monotonic()
     response = node.ask("PUT", f"{PATH}/{path}", body, timeout=TIMEOUT)
     assert response == (status, {"message": message}), (node.address, path, body, response)
@@ -144,7 +147,7 @@ def add_member(node, shard, member):
 
 
 def add_seventh(store, dialect):
-    """A node that knows all seven and no number of shards."""
+    """Starts a seventh node with the full VIEW but without SHARD_COUNT, and adds it to a shard."""
     seventh = store.make_node(len(store.nodes))
     del store.env["SHARD_COUNT"]
     store.nodes.append(seventh)
@@ -161,7 +164,7 @@ def add_seventh(store, dialect):
 
 
 def change_counts(store, dialect):
-    """How long it took to have three shards, and then two, three and two without a pause."""
+    """Reshards to three shards, and then to two, three and two in quick succession. Returns the durations."""
     refuse_reshard(store.nodes[1], 10)
     times = [reshard(store.nodes[2], 3)]
     at_most("seven nodes, two shards: until there are three", times[0], 10, " s")
@@ -183,7 +186,7 @@ def restart_each(store, dialect):
 
 
 def replace_dead(store, dialect):
-    """Shards of four nodes and two: one of the two is dead."""
+    """Shrinks a shard to two nodes, kills one of them, and checks that the dead node can be replaced."""
     smaller = min(Shards(store, dialect, 2).members.values(), key=len)
     leaving, dead, asked = smaller
     status, response = asked.ask("DELETE", "/key-value-store-view", {"socket-address": leaving.address}, timeout=TIMEOUT)
@@ -219,10 +222,10 @@ def use_shards(network, dialect, variables):
           f"{', '.join(f'{t:.1f}' for t in times)} s; a dead node replaced after {replaced:.1f} s", flush=True)
 
 
-# ---- /kvs ----
+# ---- adding and removing nodes through /kvs ----
 
 def update_view(asked, kind, node, partitions_count):
-    """Returns how long the response took."""
+    """Adds or removes a node with /kvs/view_update, and returns the elapsed seconds."""
     began = time.monotonic()
     status, response = asked.ask("PUT", "/kvs/view_update", ip_port=node.address, type=kind)
     if kind == "add":
@@ -232,7 +235,8 @@ def update_view(asked, kind, node, partitions_count):
 
 
 def expect_partitions(store, count):
-    """All keys together, whichever node of each partition is asked."""
+    """Checks that there are `count` partitions, that each partition's nodes agree on its number of keys, and that no
+    key is missing."""
     keys, members = defaultdict(set), Counter()
     for node in store.nodes:
         partition = node.ask("GET", "/kvs/get_partition_id")[1]["partition_id"]
@@ -260,7 +264,7 @@ def remove(store, node, partitions_count):
 
 
 def add_and_remove(network):
-    """Four nodes become seven and four again."""
+    """Grows a /kvs cluster from four nodes to seven and back, and checks the partitions after each step."""
     with shards.Partitions(network, 4, 2) as store:
         first, _, third, _ = store.nodes
         added, removed = [], []
@@ -279,7 +283,7 @@ def add_and_remove(network):
 
 
 def remove_dead(network):
-    """Of three partitions one node is dead and removed; then both nodes of another one are, alive."""
+    """Removes a dead node from one of three partitions, and then both running nodes of another partition."""
     with shards.Partitions(network, 6, 2) as store:
         (dead, _), victims, _ = store.partitions
         dead.kill()
@@ -291,10 +295,10 @@ def remove_dead(network):
           f"{times[1]:.1f} and {times[2]:.1f} s", flush=True)
 
 
-# ---- under load ----
+# ---- resharding under load ----
 
 class Resharder(Caller):
-    """Asks, through whichever node responds, for three shards and for two in turn."""
+    """A client that keeps switching the cluster between three shards and two."""
 
     def __init__(self, cluster, seed):
         super().__init__(cluster, 0, seed)
@@ -316,7 +320,7 @@ class Resharder(Caller):
 
 
 def find_holders(cluster):
-    """The nodes that each tablet's leader replicates it to; None while that changes."""
+    """Returns the addresses of each Raft group's replicas according to its leader, or None while a tablet is moving."""
     holders = {}
     for node in cluster.nodes:
         for group in node.request("GET", "/v1/cluster").json()["groups"]:
@@ -330,18 +334,18 @@ def find_holders(cluster):
 
 
 def tables_of(node):
-    """Those in its directory, and those that its process has open."""
+    """Returns the tables in the node's data directory, and the tables that its process has open."""
     opened = set()
     for name in os.listdir(f"/proc/{node.process.pid}/fd"):
         try:
             opened.update(re.findall(r"/(kv\.\d+\.\d+)/", os.readlink(f"/proc/{node.process.pid}/fd/{name}")))
-        except FileNotFoundError:   # closed meanwhile
+        except FileNotFoundError:   # The node has closed the descriptor in the meantime.
             pass
     return sorted(name for name in os.listdir(node.dir) if name.startswith("kv.")), sorted(opened)
 
 
 def wait_tidy(cluster):
-    """Until each node has the tables of the tablets that it replicates, and nothing of another one."""
+    """Waits until each node has tables for exactly the tablets that it replicates."""
     wrong = {}
 
     def is_tidy():
@@ -389,7 +393,8 @@ def storm(seed, kills):
         at_most("shards change and a node is killed each second: a client's longest time without a write", gap, 3, " s")
         cluster.nodes[0].patience = 20
         load.check(cluster.nodes[0])
-        settle(cluster, 2)      # a node that was dead when the shards were made belongs to none yet
+        # Reshard once more, because a node that was dead during the last reshard belongs to no shard.
+        settle(cluster, 2)
         wait_tidy(cluster)
         shards.wait_equal(cluster, len(cluster.nodes) // 2)
         print(f"resharding: eight nodes, {shards.CLIENTS + shards.SHARERS} clients, and {kills} nodes killed and "
@@ -398,14 +403,15 @@ def storm(seed, kills):
               f"none lost, the longest gap {gap:.1f} s; {scanner.scans} scans complete; {load.judged()}", flush=True)
 
 
-# ---- many rows ----
+# ---- measuring a reshard with many rows ----
 
 def count(cluster, metric):
     return sum(node.metrics()[metric] for node in cluster.nodes)
 
 
 def measure_rates(cluster, run):
-    """Writes a second and bytes of snapshots a second while run() does, and how long that took."""
+    """Calls run(), and returns the writes per second and snapshot bytes per second during the call, and its
+    duration."""
     metrics = 'trilith_writes_total{outcome="ok"}', "trilith_snapshot_bytes_sent_total"
     began, before = time.monotonic(), [count(cluster, metric) for metric in metrics]
     run()
@@ -415,11 +421,12 @@ def measure_rates(cluster, run):
 
 
 def measure_change(cluster, rows):
-    """From 2 to 3 shards under writes: the MB/s that are copied, and the percentage of their rate that clients keep."""
+    """Reshards from two shards to three under load. Returns the copy rate in MB/s, and the write rate as a percentage
+    of the earlier rate."""
     settle(cluster, 2)
     wait_tidy(cluster)
     with Bench(cluster.nodes, rows):
-        time.sleep(5)           # until tables are flushed, as they are from then on
+        time.sleep(5)           # Let the load reach its steady state, which includes table flushes.
         before, _, _ = measure_rates(cluster, lambda: time.sleep(5))
         during, copied, took = measure_rates(cluster, lambda: settle(cluster, 3))
     wait_tidy(cluster)

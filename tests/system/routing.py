@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Clients send each key to the leader of its tablet.
+"""Checks that clients send each key to the leader of its tablet.
 
 - The load generator and libtrilith reach the leaders from one endpoint, also with TLS and a token.
 - A leader that hangs or dies causes no error.
@@ -16,7 +16,7 @@ import threading
 from lib.cluster import Cluster, Fake, program, run_trilith, wait_for
 
 WRITES = 60
-# A transaction writes a key only once, so each of these lines is at least one request.
+# All lines of this import write the same key, so they cannot share a transaction and each needs its own request.
 LINES = "".join(json.dumps({"key": "stone", "value": str(i)}) + "\n" for i in range(WRITES))
 LINES += json.dumps({"keys": WRITES}) + "\n"
 
@@ -26,7 +26,8 @@ def tablets(node):
 
 
 def places(cluster):
-    """Returns the leader of "stone", which is in tablet 10, and a node of the other shard that leads nothing."""
+    """Returns the leader for the key "stone", which is in tablet 10, and a node of the other shard that leads
+    nothing."""
     shards = cluster.nodes[0].request("GET", "/v1/cluster").json()["shards"]
     own, other = shards if 10 in shards[0]["tablets"] else reversed(shards)
     by_address = {node.address: node for node in cluster.nodes}
@@ -39,7 +40,8 @@ def served(node, family):
 
 
 def bench(target, *words):
-    """A busy machine may stall for the whole measured second. Such a run has no result, and is repeated."""
+    """Runs trilith-bench for one second and returns its result. Repeats a run in which a busy machine completed no
+    request."""
     command = [program("trilith-bench"), "--targets", target.address, "--keys", "500", "--seconds", "1", *words]
     for _ in range(5):
         done = subprocess.run(command, stdout=subprocess.PIPE, timeout=120)
@@ -55,7 +57,8 @@ def import_lines(endpoint, *words):
 
 
 def check_bench(cluster, entry, *credentials):
-    """A few requests may be forwarded, because a busy machine can cause an election."""
+    """Checks that trilith-bench sends most requests directly to the tablets' leaders. An election may cause a few to be
+    forwarded."""
     before = served(entry, "kv")
     for words in (["--fill"], ["--mode", "get", "--connections", "1"], ["--mode", "mixed", "--family", "kvs"]):
         result = bench(entry, *credentials, *words)
@@ -76,7 +79,7 @@ def check_import(leader, entry, *credentials):
 
 
 class Proxy:
-    """It forwards requests to a node, and names `leader` in place of the true one."""
+    """A proxy in front of a node that names `leader` in the Trilith-Leader header instead of the real leader."""
 
     def __init__(self, node, leader):
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -162,7 +165,8 @@ def check_hot_tag(leader, entry):
 
 
 def check_failures(cluster, leader, entry):
-    """client_load fails if a request fails, or if an increment does not take effect exactly once."""
+    """Checks that a libtrilith client sees no error, and that each increment is applied once, when a leader hangs or
+    dies."""
     def wait_successor(old):
         wait_for(lambda: tablets(entry)[9]["leader"] not in (None, old.address), 30, "another leader")
         return next(node for node in cluster.nodes if node.address == tablets(entry)[9]["leader"])

@@ -28,14 +28,16 @@ from lib import needs
 from lib.cluster import BUILD, ROOT, TIMING
 from lib.table import read_table
 
-ELECTION_TIMEOUT = "1s"                 # The election timeout of the timing `long`.
-JOBS = min(len(os.sched_getaffinity(0)), 4) + 2     # Tests spend about half of their time waiting.
-MEMORY_GIB = 6                          # The free space that the data of all concurrent tests may take.
+ELECTION_TIMEOUT = "1s"                 # the election timeout for tests whose timing in tests.txt is `long`
+# More tests run at once than there are cores, because tests spend about half of their time waiting.
+JOBS = min(len(os.sched_getaffinity(0)), 4) + 2
+MEMORY_GIB = 6                          # the free space in /dev/shm that the data of all concurrent tests needs
 TEST_SECONDS_MAX = 1200                 # The time after which a test of a batch counts as hung.
 STOP_SECONDS_MAX = 60                   # The time that an interrupted test has for its cleanup.
-TESTS_FAILED = 3                        # The exit code of a batch that has reported failures. Python itself uses 1 and 2.
-OWNER = "TRILITH_TEST_OWNER"            # UID:GID of the user for whom a test runs under sudo.
-# The log of sudo and the list of processes show the variables that are passed on, so only those of the tests are.
+TESTS_FAILED = 3                        # the exit code of a batch with failed tests; Python itself uses 1 and 2
+OWNER = "TRILITH_TEST_OWNER"  # the environment variable with the UID:GID of the user who started a test under sudo
+# Only the environment variables that tests need are passed to sudo, because they appear in its log and in the process
+# list.
 PASSED_ON = re.compile(r"builddir|PATH|LD_PRELOAD|(TRILITH|TL|LAB)_\w+|\w+SAN_OPTIONS")
 
 
@@ -54,7 +56,7 @@ def data_directory(test, is_measuring):
     is_in_memory = "memory" in test.needs or (not prefers_disk and needs.check_memory(MEMORY_GIB) is None)
     default = needs.MEMORY_DIRECTORY if is_in_memory else BUILD
     path = tempfile.mkdtemp(prefix="trilith-", dir=os.path.abspath(os.environ.get("TRILITH_TEST_DIR", default)))
-    os.chmod(path, 0o755)               # Some tests start programs as another user.
+    os.chmod(path, 0o755)  # The directory must be accessible, because some tests start programs as another user.
     try:
         yield path
     finally:
@@ -62,7 +64,7 @@ def data_directory(test, is_measuring):
             print(f"{test.name}: the data is in {path}")
         else:
             shutil.rmtree(path, ignore_errors=True)
-        if OWNER in os.environ:         # Root leaves no file that the user cannot delete.
+        if OWNER in os.environ:         # A test that ran under sudo must leave no file that the user cannot delete.
             for left in (path, *glob.glob(os.path.join(glob.escape(BUILD), "lab-test"))):
                 needs.succeeds("chown", "-R", "--from=0", os.environ[OWNER], left)
 
@@ -92,7 +94,7 @@ def supervise(command, environment):
 
 
 def run_one(test, arguments, is_measuring):
-    """Returns the test's exit code, or needs.SKIPPED if all or a part of it could not run."""
+    """Runs one test. Returns its exit code, or needs.SKIPPED if all or part of the test could not run."""
     os.environ["builddir"] = os.path.abspath(BUILD)
     if os.geteuid() != 0 and any(needs.wants_root(need.rstrip("?")) for need in test.needs):
         rerun_as_root()
@@ -119,7 +121,7 @@ def run_one(test, arguments, is_measuring):
 
 
 def run_batch(tests, label):
-    """Returns TESTS_FAILED if a test has failed, and otherwise 0."""
+    """Runs the tests concurrently. Returns TESTS_FAILED if any has failed, and otherwise 0."""
     def has_passed(test):
         name = f"{test.name}-{label}" if label else test.name
         command = [os.path.join(ROOT, "tests", "run"), "--timeout", str(TEST_SECONDS_MAX), name, os.path.abspath(__file__), test.name]

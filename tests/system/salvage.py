@@ -27,14 +27,14 @@ SAMPLE_COUNT = 20
 UNSHARE = [*NAMESPACES, *USER_NAMESPACE * has_user_namespaces()]
 
 
-# ---- damage ----
+# ---- damaging tables and logs ----
 
 
 def with_page(data, at, page):
     return data[:at] + page + data[at + PAGE:]
 
 
-# ---- the directory ----
+# ---- creating the data directory to salvage ----
 
 
 def by_key(rows):
@@ -60,14 +60,15 @@ def encoded(text):
 
 
 def compare_range(node, start, end, key, **comparison):
-    """Writes to the key whether a comparison holds, which it must. Only etcd's API compares ranges."""
+    """Runs an etcd transaction that compares a range of keys, and stores the result in `key`. The comparison must
+    succeed."""
     then, otherwise = ([{"request_put": {"key": encoded(key), "value": encoded(value)}}] for value in ("right", "wrong"))
     compare = [{"key": encoded(start), "range_end": encoded(end), **comparison}]
     assert post(node, "/v3/kv/txn", json.dumps({"compare": compare, "success": then, "failure": otherwise})).json()["succeeded"]
 
 
 class Source:
-    """This is the directory of a stopped node, with an earlier version of its table that the log continues."""
+    """The data directory of a stopped node, plus an earlier copy of its table onto which the log can be replayed."""
 
     def __init__(self, cluster, generator):
         self.node, self.generator = cluster.nodes[0], generator
@@ -117,11 +118,13 @@ class Source:
         post(node, "/v1/kv/counter?op=incr")
         transact(node, [{"key": "counter", "value": "11"}], [put_op("follower", "right")], [put_op("follower", "wrong")])
         assert node.put("condition", "wrong", {"If-None-Match": "*"}).status == 412
-        etag = node.put("etag", "first").headers["ETag"]        # Its revision is uncertain if the request before is skipped.
+        # If the salvage skips the previous request, it cannot know the revision of this write.
+        etag = node.put("etag", "first").headers["ETag"]
         assert node.put("etag", "second", {"If-Match": etag}).status == 200
         self.values["etag"].add(b"first")
         transact(node, [{"key": "guard", "exists": True}], [put_op("then", "right")], [put_op("else", "wrong")])
-        revision = node.put("stamp", "1").revision              # This revision is uncertain too.
+        # If the salvage skips an earlier request, it cannot know the revision of this write.
+        revision = node.put("stamp", "1").revision
         compare_range(node, "compared/", "compared0", "all_compared", target="VALUE", value=encoded("10"))
         compare_range(node, "stamp", "stamq", "all_stamped", target="MOD", mod_revision=revision)
         assert node.request("DELETE", "/v1/kv?prefix=range/").status == 200
@@ -165,7 +168,7 @@ class Source:
 
 
 class Salvage:
-    """Salvages a directory, and checks that the file presents nothing wrong as right."""
+    """Salvages a data directory, and checks that each key in the backup is either correct or declared as uncertain."""
 
     def __init__(self, directory, wanted, values):
         self.directory, self.path = directory, directory + ".backup"
@@ -235,7 +238,7 @@ def test_items(source, _):
     saved = source.salvage(TABLE, flip_items(b"m"))
     assert saved.rows == source.wanted and saved.is_truncated and "state row" in saved.messages, saved.messages
 
-    for at in (17, 40):                 # the format and the store id
+    for at in (17, 40):  # These offsets in the identity file belong to the format version and the store id.
         saved = source.salvage("identity", lambda data, at=at: data[:at] + bytes([data[at] ^ 2]) + data[at + 1:])
         assert saved.is_complete() and "identity is ignored" in saved.messages, saved.messages
     report = json.loads(expect(1, "", [], "-o", "json", "inspect", saved.directory).stdout)
@@ -243,7 +246,7 @@ def test_items(source, _):
 
 
 def test_table_file(source, _):
-    # The other meta page describes the previous flush, which the log continues.
+    # If the newest meta page is lost, the salvage uses the older meta page and replays the log from there.
     assert source.salvage(TABLE, lambda data: with_page(data, newest_meta(data), bytes(PAGE))).is_complete()
 
     assert source.salvage(TABLE, lambda data: with_page(data, PAGE * root_of(data), bytes(PAGE))).is_complete()
@@ -269,7 +272,8 @@ def test_log(source, _):
     def damage_entry(data):
         return data.replace(b"y" * 256, b"x" + b"y" * 255)
 
-    assert source.salvage(LOG, damage_entry).is_complete()      # The table contains the entry.
+    # A damaged log entry loses nothing if the table already contains its effect.
+    assert source.salvage(LOG, damage_entry).is_complete()
     saved = source.salvage(LOG, damage_entry, is_early=True)
     assert saved.is_truncated and saved.rows["replaced"][0] == b"12" and saved.rows["bench/0000000100"][0] != b"y" * 256
     expect(0, "later entries may be lost", [], "verify", saved.path)
@@ -282,10 +286,11 @@ def test_log(source, _):
 
 
 def test_replay(source, arguments):
-    """The log has requests that depend on a lost item. Only what they may have written is lost with it."""
-    # A skipped request makes later revisions uncertain, and with them the conditions on these revisions.
+    """Checks that, when logged requests depend on a damaged row, the salvage loses only that row and the keys that
+    those requests may write."""
+    # When the salvage skips a request, later revisions become uncertain, and so do writes that are conditional on them.
     uncertain = {"etag", "all_stamped", *RANDOM_KEYS}
-    # If a row that may expire is lost, revocations and expiries are skipped.
+    # If a row that may expire is lost, the salvage skips lease revocations and expiries.
     ending = ["revoked/a", "revoked/b", "expiring"]
     for key, dependents in (("append", ()), ("counter", ["follower"]), ("condition", ()), ("guard", ["then"]),
                             ("compared/b", ["all_compared"]), ("replaced", ()), ("revoked/a", ending),
@@ -306,7 +311,7 @@ def sample(source, choices, arguments):
 
 
 def test_pages(source, arguments):
-    """Overwrites a page with zeros or garbage, or changes a bit in it."""
+    """Tests the salvage after a page of the table or log is zeroed, overwritten with garbage, or has a bit flipped."""
     generator = source.generator
     for pattern, path in ((TABLE, source.early_table), (LOG, f"{source.node.dir}/{LOG}")):
         data = read(path)
@@ -350,7 +355,7 @@ def test_lost_lease(source, _):
 
 
 def test_three_disks(*_):
-    """A different row is damaged on each disk of a cluster with shards."""
+    """Tests the salvage of a sharded cluster in which a different row is damaged on each of three nodes."""
     with filled_cluster(3, 200, "--shards", "1") as old:
         for i in range(3):
             assert old.nodes[0].put(f"key{i}", f"precious{i}").status == 201
@@ -363,7 +368,8 @@ def test_three_disks(*_):
         for i, node in enumerate(old.nodes):
             change(node.dir, "kv.*/data.mdb", lambda data, i=i: data.replace(b"precious%d" % i, b"prebious%d" % i))
             if i == 0:
-                assert Salvage(node.dir, wanted, values).is_complete()      # The log begins with its first entry.
+                # The salvage recovers everything, because the log is still complete.
+                assert Salvage(node.dir, wanted, values).is_complete()
             shutil.rmtree(node.dir + "/log")
             assert Salvage(node.dir, wanted, values).rows.keys() == wanted.keys() - {f"key{i}"}
         with new_cluster(1) as new:

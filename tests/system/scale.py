@@ -1,16 +1,22 @@
 #!/usr/bin/env python3
-"""Large clusters, zones, the replacement of dead members, and members that do not vote.
+"""Tests large clusters, zones, the replacement of dead members, and members that do not vote.
 
-scale.py [--only PART[,PART...]] [--shards N] [--spares N] [--idle SECONDS] [--replace-after SECONDS] [--nodes N] [--old DIR]
+scale.py [--only PART[,PART...]] [--shards N] [--spares N] [--idle SECONDS] [--replace-after SECONDS] [--nodes N] [--old
+DIR]
 
-  zones        Shards of three nodes in three zones, with default timeouts. The cluster forms, and stays --idle. Under load, one zone is
-               killed and restarted. Then one node is killed, is replaced, and returns. With a spare, the replacement is paused first.
+  zones        Shards of three nodes in three zones, with default timeouts. The cluster forms, and stays --idle. Under
+               load, one zone is
+               killed and restarted. Then one node is killed, is replaced, and returns. With a spare, the replacement is
+               paused first.
   non_voting   A cluster without shards gets a member that does not vote.
   growth       A cluster grows from six nodes to --nodes, and shrinks again, under load.
-  upgrade      Fifteen nodes of the previous version are upgraded, get zones, and become 21, under load. See upgrade.py for --old.
+  upgrade      Fifteen nodes of the previous version are upgraded, get zones, and become 21, under load. See upgrade.py
+               for --old.
 
-The load consists of puts, appends, reads and transactions across tablets. No acknowledged write may be lost or repeated.
-By default the first two parts run at once, with ten nodes. `make check-scale` runs all parts, and the first one with 72 nodes.
+The load consists of puts, appends, reads and transactions across tablets. No acknowledged write may be lost or
+repeated.
+By default the first two parts run at once, with ten nodes. `make check-scale` runs all parts, and the first one with 72
+nodes.
 """
 
 import argparse
@@ -72,7 +78,7 @@ def write_probes(nodes, value):
     return seconds
 
 
-# ---- zones ----
+# ---- the loss of a zone or a node ----
 
 def replacements(cluster):
     return [line for node in cluster.nodes for line in node.log_text().splitlines() if "event=member_replaced" in line]
@@ -86,7 +92,7 @@ def leader_of_members(cluster):
 
 
 def wait_obstacle(cluster, obstacle):
-    """Waits until a replacement is due, and the leader of group 0 reports this reason for not making it."""
+    """Waits until the leader of group 0 reports `obstacle` as its reason for not replacing a dead member."""
     def is_reported():
         time.sleep(0.1)
         assert not replacements(cluster), replacements(cluster)
@@ -142,7 +148,7 @@ def lose_zone(cluster, wait_progress):
 
 
 def lose_node(cluster, wait_progress):
-    """Kills a member of the last zone, which also has the spares."""
+    """Kills a member in the zone that has the spare nodes, and checks that the member is replaced."""
     first = cluster.nodes[0]
     before = view_of(first)
     spares = [node.address for node in cluster.nodes if member_of(before, node)["shard"] is None]
@@ -207,7 +213,8 @@ def check_watch(watched, writer):
 
 
 def non_voting(_):
-    """Two voters are used because a third one would raise can_lose, and would keep the quorum when one of them is down."""
+    """Checks that a non-voting member counts neither for the quorum nor for can_lose. With two voters, a third vote
+    would change both."""
     with Cluster(2) as cluster:
         voters = list(cluster.nodes)
         first, second = voters
@@ -248,7 +255,7 @@ def non_voting(_):
     say("a non-voting member serves reads and watches, and counts for no quorum")
 
 
-# ---- growth ----
+# ---- growing and shrinking a cluster ----
 
 def growth(args):
     with Cluster(6, ["--shards", "2"], start=False) as cluster:
@@ -273,7 +280,7 @@ def growth(args):
             say(f"growth: back to 6 nodes in {time.monotonic() - began:.0f} s")
 
 
-# ---- upgrade ----
+# ---- upgrading a large cluster ----
 
 def upgrade(args):
     old = os.path.join(args.old or build_old(REVISION), "trilithd")
@@ -311,7 +318,8 @@ def main():
     parser.add_argument("--shards", type=int, default=3)
     parser.add_argument("--spares", type=int, default=1)
     parser.add_argument("--idle", type=int, default=0)
-    # Members that report slowly count as down 2 s later than others. With a time that short, a lost zone first looks like one dead node.
+    # Some members are detected as down 2 s later than others. The default must exceed that, or a lost zone would look
+    # like one dead node.
     parser.add_argument("--replace-after", type=int, default=5)
     parser.add_argument("--nodes", type=int, default=36)
     parser.add_argument("--old", help="directory of the old trilithd")

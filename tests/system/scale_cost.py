@@ -19,8 +19,8 @@ from lib.limits import at_most
 from lib.scale import wait_leaders
 
 IDLE_RATIO_MAX = 1.5
-PUT_RATIO_MAX = 1.25            # times 1/N
-KEYS = 10000                    # of each shard
+PUT_RATIO_MAX = 1.25  # With N shards, the busiest node's CPU time per put may be 1.25/N of that with one shard.
+KEYS = 10000                    # the number of keys per shard
 
 
 def cluster_of(shards):
@@ -28,11 +28,11 @@ def cluster_of(shards):
 
 
 def idle_share(shards, seconds):
-    """Returns the mean share of a core that a node uses, in per cent."""
+    """Returns the mean CPU usage of a node in an idle cluster, in percent of a core."""
     with cluster_of(shards) as cluster:
         wait_leaders(cluster)
         cluster.wait_flushed()
-        time.sleep(12)          # Members that have exchanged a request report at the high rate for ten seconds.
+        time.sleep(12)          # After exchanging a request, members send status reports more often for ten seconds.
         pids = [node.process.pid for node in cluster.nodes]
         began, before = time.monotonic(), cpu_us(pids)
         time.sleep(seconds)
@@ -46,7 +46,7 @@ def measure_idle(args):
 
 
 def put_cost(shards, args):
-    """Returns the microseconds of the busiest node for a put. The time after the load is left out, because it is mostly idle."""
+    """Returns the busiest node's CPU time per put in microseconds, measured only while the load runs."""
     with cluster_of(shards) as cluster:
         wait_leaders(cluster)
         before = [cpu_us([node.process.pid]) for node in cluster.nodes]
@@ -59,7 +59,8 @@ def put_cost(shards, args):
 
 
 def plot(ratios):
-    """Returns an SVG image of the ratios by the number of shards, with the curves 1/N and the target."""
+    """Returns an SVG image of the relative CPU cost of a put by the number of shards, with the curves 1/N and the
+    target."""
     last = max(ratios)
 
     def x(shards):

@@ -8,7 +8,7 @@ import time
 from lib.browser import Browser
 from lib.cluster import Cluster, Node, program
 
-FIRST_PORT = 8080                       # The lab has the same ports.
+FIRST_PORT = 8080                       # The screenshots show the same ports that scripts/lab uses.
 LOAD_S = 25
 
 
@@ -29,7 +29,7 @@ def start_load(nodes, *options):
 
 
 def take_overview(browser):
-    """The picture shows a cluster under load, some time after its leader was killed."""
+    """Takes a screenshot of the dashboard under load, some time after the leader was killed."""
     with Lab(5) as cluster:
         leader, followers = cluster.leader(), cluster.followers()
         browser.open(f"http://{followers[0].address}/ui/")
@@ -67,7 +67,7 @@ def take_shards(browser):
 
 
 def take_large(browser):
-    """The picture shows a large cluster under load, some time after a node was killed."""
+    """Takes a screenshot of the dashboard of 24 nodes under load, some time after a node was killed."""
     with Lab(24, options=["--shards", "8"]).spread_over("a", "b", "c") as cluster:
         browser.open(f"http://{cluster.nodes[0].address}/ui/")
         with start_load(cluster.nodes[:3], "-m", "mixed", "-c", "2", "-k", "20000", "-s", str(2 * LOAD_S + 15)):

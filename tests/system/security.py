@@ -1,5 +1,6 @@
 #!/usr/bin/python3
-"""A cluster with a secret: tokens, TLS for clients, certificate files, browser rules, and changes of the secret under load.
+"""Tests a cluster with a secret: tokens, TLS for clients, certificate files, browser rules, and changes of the secret
+under load.
 
 security.py [CASE...]
 """
@@ -34,10 +35,11 @@ UNKNOWN_TOKEN = "trl_" + "0" * 64
 DURATION_MAX = 3650 * 86400
 
 
-# ---- rights ----
+# ---- the permissions of tokens ----
 
 def requests_for(key):
-    """Returns the reads and the writes of a key in every family. The key is percent-encoded, and has no slash."""
+    """Returns the requests that read and that write a key in each HTTP API. The key must be percent-encoded and have no
+    slash."""
     reads = [("GET", f"/v1/kv/{key}"), ("GET", f"/keys/{key}"), ("GET", f"/key-value-store/{key}"),
              ("GET", f"/kvs?key={key}")]
     writes = [("PUT", f"/v1/kv/{key}", b"1"), ("POST", f"/v1/kv/{key}?op=incr"), ("POST", f"/v1/kv/{key}?op=append", b"1"),
@@ -60,14 +62,14 @@ def check_access(session, is_allowed, *request):
 
 
 def check_keys(root, session):
-    """The token may write w_ and p%41, and read r_."""
+    """Checks the access to keys with a token that may write the prefixes w_ and p%41, and read the prefix r_."""
     for key, may_read, may_write in (("w_a", True, True), ("%77%5Fb", True, True), ("w_", True, True),
                                      ("p%2541", True, True), ("r_a", True, False), ("x_a", False, False),
                                      ("w", False, False), ("W_a", False, False), ("p%41", False, False),
                                      ("%2577_a", False, False), ("x_w_", False, False)):
         revision = root.request("PUT", f"/v1/kv/{key}", b'["first"]', JSON).revision
         reads, writes = requests_for(key)
-        if "%" in unquote(key):                               # /kvs has no such keys.
+        if "%" in unquote(key):                               # /kvs does not allow % in keys.
             reads, writes = ([each for each in requests if not each[1].startswith("/kvs")] for requests in (reads, writes))
         for request in reads:
             check_access(session, may_read, *request)
@@ -88,7 +90,7 @@ def check_ranges(root, session):
                            ("&reverse&after=z", inside[::-1]), ("&reverse&after=a", []), ("&after=r_a", inside[1:])):
             page = check_access(session, True, "GET", f"/v1/kv?{query}{rest}").json()
             found = [item["key"] for item in page["items"]]
-            if page["next"] is not None:                      # A page may end early on a busy machine.
+            if page["next"] is not None:  # On a busy machine, a scan may return fewer rows than its limit.
                 assert page["next"].startswith("r_"), page
                 keys = keys[:len(found)]
             assert found == keys, (query, rest, page)
@@ -100,7 +102,7 @@ def check_ranges(root, session):
 
 
 def check_transactions(root, session):
-    """The tag puts all keys into one tablet."""
+    """Checks that a transaction is refused if any condition or operation uses a key that the token may not access."""
     def op(name, key):
         return {"op": name, "key": key + "{t}", **({"value": "1"} if name in ("put", "append") else {})}
 
@@ -143,7 +145,7 @@ def rights_with_shards():
         check_rights(cluster)
 
 
-# ---- tokens ----
+# ---- creating, rotating and removing tokens ----
 
 def check_token_requests(root):
     for body in (b"", b"{", b"[]", b'"a"', b"null", b'{"name":"a"} x', b'{"name":"a\\u0000b"}', b'{"name":"a","read":["\xff"]}',
@@ -209,7 +211,7 @@ def check_audit(node, admin):
 
 
 def check_audit_of_actions(node, writer):
-    """The lines have the client's address, and name dry runs and deletions of all keys."""
+    """Checks that audit log lines have the client's address, and identify dry runs and deletions of all keys."""
     everything, since = {"key": b"\0", "range_end": b"\0"}, len(node.log_text())
     reader = add_token(node, "reader", read=[""])
     with Session(node, node.cluster.tls, node.cluster.headers) as root, Grpc(node, writer) as grpc, \
@@ -299,12 +301,13 @@ def at_most_1000_tokens():
 
 
 def status_with(node, token):
-    """Returns the status of a request that needs no quorum."""
+    """Returns the HTTP status of GET /v1/status with this token. That request needs no quorum."""
     return ask(node, bearer(token), "GET", "/v1/status").status
 
 
 def check_removal(cluster):
-    """A node that the response does not name as lagging refuses the very next request."""
+    """Checks that a removed token is refused at once by every node that the removal's response does not list as
+    lagging."""
     confirmed = 0
     for node in cluster.nodes * 2:
         token = add_token(node, "short", read=[""])
@@ -331,7 +334,8 @@ def revocation():
 
         def refuses():
             status = status_with(third, removed)
-            if status == 200:                                 # This is right only if the node has waited in vain.
+            # The node may accept the removed token only if it has logged that it could not confirm its tokens.
+            if status == 200:
                 wait_logged(third, "event=tokens_unconfirmed")
             return status == 401
 
@@ -365,7 +369,7 @@ def listed(node, name):
 
 
 def rotate_token(node, name, **fields):
-    """Returns the new text of a token, once every node has it."""
+    """Rotates a token, waits until every node knows the new token string, and returns that string."""
     text = expect(ask(node, node.cluster.headers, "POST", f"/v1/tokens/{name}/rotate", fields), 200).json()["token"]
     for each in node.cluster.nodes:
         wait_for(lambda: status_with(each, text) == 200, 20, "the new text", each)
@@ -373,7 +377,7 @@ def rotate_token(node, name, **fields):
 
 
 def check_end(node, token, end_ms, message):
-    """The token is refused from the given time on, also on open connections and in watches."""
+    """Checks that the token is refused from the given time on, also on open connections and in watches."""
     with Session(node, node.cluster.tls, bearer(token)) as session, Session(node, node.cluster.tls) as watcher, \
             Grpc(node, token) as grpc:
         watcher.sock.sendall(head("GET", "/v1/watch?prefix=shop/", f"Authorization: Bearer {token}", "Connection: close"))
@@ -425,7 +429,7 @@ def token_rotation():
 
         texts += [rotate_token(first, "shop", overlap=DURATION_MAX) for _ in range(4)]
         expect(root.request("POST", path, {"overlap": 1}), 409, "cannot_rotate")
-        for text in texts:                                    # All texts have the same name and the same rights.
+        for text in texts:  # The old and new strings of a rotated token have the same identity and permissions.
             headers = {**bearer(text), "Idempotency-Key": "same"}
             assert ask(second, headers, "POST", "/v1/kv/shop/n?op=incr").json()["value"] == 1
             expect_denial(ask(second, headers, "PUT", "/v1/kv/other"), 403, "forbidden")
@@ -456,13 +460,14 @@ def joining_by_snapshot():
             return first.request("GET", "/v1/status").json()["groups"]
 
         def is_cut():
-            """A log is cut by its next write, up to what the table has."""
+            """Writes to both Raft groups to trigger log truncation, and returns whether the earlier entries have been
+            deleted."""
             first.request("DELETE", "/v1/tokens/absent")
             first.put("other", b"")
             return all(group["first"] > before["applied"] for group, before in zip(groups(), written))
 
         written = groups()
-        stop(first)                                           # This flushes the tables.
+        stop(first)  # A clean stop flushes the tables, after which the log can be truncated.
         cluster.wait_ready([first.start()])
         wait_for(is_cut, 10, "both logs to be cut", first)
         node = cluster.add(first).start()
@@ -531,7 +536,8 @@ def check_handshakes(cluster, node):
 
 
 def check_single_bytes(cluster, node, authorization):
-    """Every byte of the handshake and of the request is a TCP segment, and every byte of the request is a record."""
+    """Checks that a TLS request succeeds when each byte is sent in its own TCP segment, and each request byte in its
+    own TLS record."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     tls = cluster.tls.wrap_bio(incoming, outgoing, server_hostname=node.host)
     with connect(node) as sock:
@@ -587,7 +593,7 @@ def check_streams(cluster, node, authorization):
             sock.sendall(head("GET", "/v1/kv/n", *lines, "Connection: close"))
             assert read_to_end(sock).split()[1] == status
     with connect(node, cluster.tls) as sock:
-        sock.unwrap()                                         # It returns when the server has sent its own close_notify.
+        sock.unwrap()  # unwrap() returns only when the server has sent its own close_notify.
 
 
 def tls():
@@ -604,7 +610,7 @@ def tls():
             stop(node)
 
 
-# ---- files ----
+# ---- secret and certificate files ----
 
 def fails_to_start(node, options, text, env=None, code=2):
     since = len(node.log_text()) if os.path.exists(node.log) else 0
@@ -612,7 +618,8 @@ def fails_to_start(node, options, text, env=None, code=2):
 
 
 def spoil(path, content):
-    """Replaces the file in one step by a text, or by what a function makes. With None it is removed."""
+    """Replaces a file atomically. `content` is the new text, a function that creates the file, or None to remove the
+    file."""
     if content is None:
         os.remove(path)
     elif callable(content):
@@ -623,13 +630,13 @@ def spoil(path, content):
 
 
 def symlink_loop(path):
-    """Makes a path that root cannot read either."""
+    """Creates a symlink that will point to itself, so that not even root can read the path."""
     os.symlink(path.removesuffix(".new"), path)
 
 
 def check_bad_files(cluster, options, cases):
-    """Each case is a path, its bad content, and a part of the message. It is tried by --check-config and at a start,
-    then on a running node. Only a bad secret keeps a node from starting."""
+    """Tests invalid credential files with --check-config, at startup and on a running node. Each case is (path,
+    content, expected message). Only an invalid secret prevents the start."""
     node = cluster.nodes[0]
     for path, content, text in cases:
         good = read(path)
@@ -680,7 +687,8 @@ def file_modes():
         own = Certificate(cluster.dir, "own", ca)
         options = ["--tls-cert", own.file, "--tls-key", own.key_file, "--tls-client-ca", ca.file]
         cluster.tls = trusting(ca.file)
-        os.rename(path, path + ".data")     # A Kubernetes volume has such links, whose own mode is 0777.
+        # Kubernetes mounts secrets as symlinks, whose own mode 0777 must not be rejected.
+        os.rename(path, path + ".data")
         os.symlink(path + ".data", path)
         for mode in (0o620, 0o602):
             os.chmod(path, mode)
@@ -709,7 +717,8 @@ def file_modes():
 
 
 def core_dumps():
-    """The kernel uses one flag to decide whether a process may dump core, and whether its user may read its memory."""
+    """Checks that a node with a secret neither dumps core nor lets its user read its memory. One kernel flag controls
+    both."""
     unprivileged = ["setpriv", "--bounding-set", "-sys_ptrace", "--inh-caps", "-sys_ptrace"] if os.geteuid() == 0 else []
 
     def is_memory_readable():
@@ -730,7 +739,8 @@ def core_dumps():
         assert not is_memory_readable() and dumped_mappings(node.process.pid) == 0
         resource.prlimit(node.process.pid, resource.RLIMIT_CORE, (resource.getrlimit(resource.RLIMIT_CORE)[1],) * 2)
         node.process.send_signal(signal.SIGABRT)
-        assert os.waitid(os.P_PID, node.process.pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_KILLED     # not CLD_DUMPED
+        # A core dump would be reported as CLD_DUMPED.
+        assert os.waitid(os.P_PID, node.process.pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_KILLED
 
 
 def own_certificate():
@@ -812,7 +822,8 @@ def client_certificates():
 
 
 def refused_certificates():
-    """A connection causes one line of the log. Strangers can neither flood the log nor suppress other lines."""
+    """Checks that a refused client certificate is logged once per connection, and that attackers can neither flood the
+    log nor suppress other lines."""
     with Cluster(1, secured=True, start=False) as cluster:
         node, ca = cluster.nodes[0], Certificate(cluster.dir, "ca")
         cluster.wait_ready([node.start(["--tls-client-ca", ca.file])])
@@ -853,7 +864,8 @@ def late_secret():
 
 
 def late_certificates():
-    """One node has a certificate that is not valid yet, and the other node has none. The cluster needs both votes."""
+    """Checks that two nodes form a cluster although the first node's certificate is not yet valid and the second's is
+    missing."""
     with Cluster(2, secured=True, start=False) as cluster:
         ca, now = Certificate(cluster.dir, "ca"), time.time()
         early, right = Certificate(cluster.dir, "early", ca, period=(now + 10, now + 86400)), Certificate(cluster.dir, "right", ca)
@@ -861,7 +873,8 @@ def late_certificates():
         first, second = cluster.nodes
         first.start(["--tls-cert", early.file, "--tls-key", early.key_file])
         second.start(["--tls-cert", missing, "--tls-key", right.key_file, "--tls-client-ca", clients])
-        cluster.wait_ready([second])        # The secret has signed its certificate.
+        # A node whose certificate file is missing uses a certificate derived from the secret.
+        cluster.wait_ready([second])
         assert "valid yet" in first.log_text() or time.time() > now + 10, first.log_text()
         expect(ask(second, cluster.headers, "POST", "/v1/tokens", {"name": "right", "certificate": True}), 201)
         assert b"--tls-cert" in expect(ask(second, {}, "GET", "/readyz", tls=None), 200).body
@@ -880,7 +893,8 @@ def late_certificates():
 
 
 def expiring_client_certificate():
-    """The connections are opened before the certificate is valid, and used until it has expired."""
+    """Checks that a client certificate grants access only during its validity period, even on connections that stay
+    open."""
     with Cluster(1, secured=True, start=False) as cluster:
         node, ca = cluster.nodes[0], Certificate(cluster.dir, "ca")
         cluster.wait_ready([node.start(["--tls-client-ca", ca.file])])
@@ -933,7 +947,7 @@ def terminal():
         os.close(typed.fd)
 
 
-# ---- open nodes and browsers ----
+# ---- nodes without a secret, and requests from browsers ----
 
 def check_origins(node, headers, tls):
     own = f"{'https' if tls else 'http'}://{node.address}"
@@ -1008,7 +1022,7 @@ def line_open():
 # ---- changes of the secret ----
 
 class Writer(threading.Thread):
-    """Creates keys through one node, one after the other, without an Idempotency-Key. It repeats no request."""
+    """A thread that creates keys through one node, without an Idempotency-Key and without retries."""
 
     LARGE_KEYS = 8
 
@@ -1051,7 +1065,8 @@ class Writer(threading.Thread):
 
 
 class Writers:
-    """Small values go through every node, and values of 1 MiB through a follower. No request may fail."""
+    """A load that writes small values through every node and values of 1 MiB through a follower. No request may
+    fail."""
 
     def __init__(self, cluster):
         self.cluster = cluster
@@ -1066,7 +1081,7 @@ class Writers:
         return self
 
     def wait_progress(self):
-        """Returns when every writer has opened a new connection."""
+        """Waits until every writer has made enough requests to have opened a new connection."""
         for writer, count in [(writer, writer.count + (3 if writer.is_large else 51)) for writer in self.all]:
             wait_for(lambda: writer.count >= count, 30, "a writer", writer.node)
 
@@ -1084,7 +1099,7 @@ class Writers:
 
 
 def set_lines(node, *lines):
-    """Gives a node its own secret file. A line is Keys or "open"."""
+    """Writes a separate secret file for the node. Each of `lines` is a Keys object or the word "open"."""
     node.env["TRILITH_SECRET_FILE"] = node.dir + ".secret"
     replace(node.env["TRILITH_SECRET_FILE"], *(getattr(line, "secret", line) for line in lines))
 
@@ -1107,7 +1122,8 @@ def total(cluster, metric):
 
 
 def start_for_rotation(cluster):
-    """Returns the old and the new keys. Clients trust both, and use a stored token, which outlives the secret."""
+    """Starts a cluster for a rotation of its secret, and returns the old and new credentials. Clients trust both CAs,
+    and use a token that survives the rotation."""
     old, new = cluster.keys, Keys(os.path.join(cluster.dir, "new"))
     for node in cluster.nodes:
         set_lines(node, old)
@@ -1126,7 +1142,8 @@ def rotate(count, options):
             take_step(cluster, old, new)
             assert (status_with(node, old.root), status_with(node, new.root)) == (200, 200)
             connects = total(cluster, "trilith_peer_connects_total")
-            for lines in ((new, old), (old, new), (new, old)):          # Each of them replaces all connections.
+            # Each change of the first secret makes the nodes replace all peer connections.
+            for lines in ((new, old), (old, new), (new, old)):
                 take_step(cluster, *lines)
             assert total(cluster, "trilith_peer_connects_total") >= connects + 3 * 3 * count * (count - 1) // 2
             take_step(cluster, new)
@@ -1177,7 +1194,8 @@ def closing_with_shards():
 
 
 def rotation_with_a_crash():
-    """The leader stops responding while the others open their successors, and is then killed."""
+    """Tests a rotation of the secret in which the leader hangs while peer connections are being replaced, and is then
+    killed."""
     with Cluster(3, secured=True, start=False) as cluster:
         old, new = start_for_rotation(cluster)
         take_step(cluster, old, new)
@@ -1196,7 +1214,8 @@ def rotation_with_a_crash():
 
 
 def deleted_line():
-    """A node that has kept only a deleted line loses its open connections, and gets no further write."""
+    """Checks that a node whose only secret was removed from the other nodes is disconnected and receives no more
+    writes."""
     with Cluster(3, secured=True, start=False) as cluster:
         old, new = start_for_rotation(cluster)
         *others, left = cluster.nodes

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""The command line and the load generator against secured clusters: keys, credentials, tokens, and the messages of failures.
+"""Tests the command line and the load generator against secured clusters: keys, credentials, tokens, and the messages
+of failures.
 
 It runs in a network namespace of its own, where the ports of the demo are free.
 """
@@ -26,7 +27,7 @@ from lib.namespaces import enter
 from lib.secured import Certificate, ask, curve, wait_logged
 
 TOKEN = re.compile(r"trl_[0-9a-f]{64}")
-# With this timeout, a command that retries until its time is over fails the test.
+# This timeout exceeds the test's own, so a command that retries instead of failing at once fails the test.
 NO_RETRY = ("--timeout", "1000")
 PATIENCE_S = 90
 
@@ -52,7 +53,7 @@ def run(*words, env=None, name="trilith", wrapper=(), **options):
 
 
 def expect(code, text, *words, **options):
-    """Returns the standard output."""
+    """Runs trilith, checks its exit code and that it prints `text`, and returns its standard output."""
     done = run(*words, **options)
     assert done.returncode == code and text in done.stdout + done.stderr, (words, done.returncode, done.stdout, done.stderr)
     return done.stdout
@@ -71,7 +72,7 @@ class Keys:
         self.root = ("--secret-file", self.secret)
 
     def add(self, node, name, *rights):
-        """Creates a token, and returns the options of its user."""
+        """Creates a token, and returns the command-line options that authenticate with it."""
         text = expect(0, "", *at(node), *self.root, "token", "add", name, *rights)
         assert re.fullmatch(TOKEN.pattern + "\n", text), text
         return "--ca", self.ca, "--token-file", write(os.path.join(self.dir, name + ".token"), text)
@@ -140,7 +141,8 @@ def check_failures(cluster, keys, other, scratch):
             for verb in verbs:
                 expect(code, message, *where, *NO_RETRY, *verb)
             expect(1, message.removesuffix("; not executed"), *where, *NO_RETRY, "restore", backup)
-        expect(0, "granite", *at(*plain.nodes, a), *keys.root, "get", "stone")      # The next endpoint serves.
+        # The client skips the endpoint without TLS and uses the next endpoint.
+        expect(0, "granite", *at(*plain.nodes, a), *keys.root, "get", "stone")
         expect(0, "The cluster is open", *at(*plain.nodes, scheme="http://"), *keys.root, "status")
         expect(1, "does not manage tokens", *at(*plain.nodes), "token", "list")
         expect(1, "the node has no TLS", "-t", plain.nodes[0].address, *keys.root, name="trilith-bench")
@@ -161,7 +163,8 @@ def check_failures(cluster, keys, other, scratch):
 
 
 def check_system_cas(node, keys, other, scratch):
-    """The cluster's CA becomes a CA of the system, in a mount namespace."""
+    """Checks that trilith trusts the system's CAs unless --ca is given. A mount namespace installs the cluster's CA as
+    a system CA."""
     certs = tempfile.mkdtemp(dir=scratch)
     hashed = subprocess.check_output(["openssl", "x509", "-hash", "-noout", "-in", keys.ca], text=True).strip()
     for name in ("ca-certificates.crt", hashed + ".0"):
@@ -173,7 +176,7 @@ def check_system_cas(node, keys, other, scratch):
 
 
 def check_verbs(cluster, keys, scratch):
-    """With one endpoint, these verbs have to connect to members that the cluster names."""
+    """Checks that commands also use their credentials for the members that they discover through a single endpoint."""
     a, b, _ = cluster.nodes
     root = (*at(a), *keys.root)
     export = os.path.join(scratch, "export")
@@ -266,7 +269,8 @@ def check_bench(cluster, keys, other):
 
 
 def check_lagging(cluster, keys):
-    """The shell's node ends. The shell continues with a member that it has discovered, and the dead one lags."""
+    """Kills the shell's node. Checks that the shell continues on another member, and that token commands report the
+    dead node as lagging."""
     victim, b, _ = cluster.nodes
     with subprocess.Popen([program("trilith"), *at(victim), *keys.root, "shell"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                           stderr=subprocess.PIPE, text=True) as shell:
@@ -279,7 +283,7 @@ def check_lagging(cluster, keys):
             shell.kill()
     assert output == "'granite'\n" and "from now on" in errors, (output, errors)
     root = (*at(victim, b), *keys.root)
-    # This is a write of group 0, so that group has a leader afterwards.
+    # Removing an unknown token is a write to group 0, so its completion shows that the group has a leader.
     wait_for(lambda: run(*root, "token", "remove", "absent").returncode == 3, 30, "a leader of group 0")
     assert TOKEN.fullmatch(expect(0, f"until they catch up: {victim.address}\n", *root, "token", "add", "late").strip())
     expect(5, f"may accept the token until they catch up: {victim.address}\n", *root, "token", "remove", "late")
@@ -300,7 +304,8 @@ def test_cluster(scratch):
 
 
 def test_names(scratch):
-    """The certificate has 127.0.0.1 but not the name, so a client that checked the resolved address would accept it."""
+    """Checks that the client verifies a certificate against the endpoint's host name, and not against the resolved IP
+    address."""
     keys = Keys(scratch)
     certificate, key = os.path.join(keys.dir, "own.pem"), os.path.join(keys.dir, "own.key")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=own",
@@ -317,7 +322,7 @@ def test_plain_members(scratch):
     keys = Keys(scratch)
     with Cluster(2, [*keys.root, "--allow-plain-http"]) as cluster:
         a, b = cluster.nodes
-        # Any TLS fails with the CA of another secret, so both nodes have got plain HTTP and the token.
+        # The wrong CA would make TLS fail, so success proves that both nodes were contacted over plain HTTP.
         options = ("--token-file", keys.token, "--ca", Keys(scratch).ca)
         expect(0, "Secrets of every node", *at(a, scheme="http://"), *options[:2], "status", env={"TRILITH_CA": options[3]})
         expect(0, f"The credentials fail at {b.address}", "-e", f"http://{a.address},{a.address}", *options, "status")
@@ -357,7 +362,7 @@ def test_status(scratch):
 
 
 def test_wrong_member(scratch):
-    """The options are right, so the advice is about the node."""
+    """Checks that `trilith status` blames a misconfigured member, and not the client's valid credentials."""
     keys, other = Keys(scratch), Keys(scratch)
     with Cluster(3, start=False) as cluster:
         a, _, c = cluster.nodes
@@ -400,7 +405,8 @@ def test_client_certificate(scratch):
         node.kill(signal.SIGTERM)
         cluster.wait_ready([node.start(["--tls-client-ca", ca.file])])
         expect(0, "", *at(node), "--ca", cluster.keys.ca_file, *own, "put", "app/a", "granite")
-        expect(1, "may not write", *at(node), *root, *own, "put", "other", "1")     # The secret gives only the CA.
+        # With a client certificate, --secret-file supplies only the CA and not the root token.
+        expect(1, "may not write", *at(node), *root, *own, "put", "other", "1")
         both = write(os.path.join(scratch, "both.pem"), read(app.key_file) + read(app.file))
         expect(0, "granite", *at(node), "get", "app/a",
                env={"TRILITH_CA": cluster.keys.ca_file, "TRILITH_CLIENT_CERT": both, "TRILITH_CLIENT_KEY": both})
@@ -415,7 +421,8 @@ def test_client_certificate(scratch):
 
 
 def test_company_algorithms(scratch):
-    """For each algorithm, an intermediate CA issues one certificate, which both the node and its clients present."""
+    """Tests certificates from an intermediate CA with each common key and signature algorithm, for both the node and
+    its clients."""
     pss = ("-sigopt", "rsa_padding_mode:pss")
     root, chains = Certificate(scratch, "root", kind=curve("P-384")), []
     for kind, *signings in ((("rsa:2048",), ("-sha256",), ("-sha384", *pss), ("-sha512",)), (("rsa-pss:2048",), ("-sha512",)),
@@ -448,7 +455,8 @@ def test_company_algorithms(scratch):
 
 
 def test_outdated_connections(_):
-    """Real nodes replace such connections too quickly to be seen."""
+    """Checks that `trilith status` reports connections that use an old secret. The node is a fake, because real nodes
+    replace such connections too quickly."""
     def respond(node, _, path, __):
         member = {"address": node.address, "store_id": "1"}
         security = {"open": False, "secrets": ["a" * 32], "uses": "a" * 32, "outdated_connections": 2}
@@ -551,7 +559,7 @@ def main():
             tests[name](scratch)
         print(f"{name}: ok in {time.monotonic() - begin:.1f} s", flush=True)
 
-    with ThreadPoolExecutor(2) as pool:         # The tests mostly wait for nodes.
+    with ThreadPoolExecutor(2) as pool:         # The cases run concurrently, because they mostly wait for nodes.
         list(pool.map(run_test, [only] if only else tests))
 
 

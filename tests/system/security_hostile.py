@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Attacks on a cluster with a secret: strangers and impostors at the peer port, and abuse of TLS at both ports.
+"""Attacks a secured cluster with peers that lack the secret, with fake members, and with abuse of TLS at both ports.
 
 security_hostile.py [CASE...]
 """
@@ -33,7 +33,7 @@ REFUSED_FOR_SECRET = "event=peer_connection_refused .*reason=secret"
 
 
 def example_frames():
-    """Returns the frames of the format's description by name. Their checksums are right."""
+    """Returns the example frames in src/wire/FORMAT.md by name. They have valid checksums."""
     frames = {}
     for name, lines in re.findall(r"^example: (\w+)\n(.*?)^```", read(os.path.join(ROOT, "src/wire/FORMAT.md")), re.M | re.S):
         data = bytes.fromhex(re.sub("#.*", "", lines))
@@ -63,16 +63,18 @@ def reply_with_key(node, identity, key, data):
                            "-psk_identity", identity, "-psk", key], input=data, capture_output=True, timeout=TIMEOUT).stdout
 
 
-# ---- strangers ----
+# ---- peers that lack the secret ----
 
 def check_hand_made(node, other):
-    """The node replies to no frame without the secret. The last step shows that it would reply to the same frame with it."""
+    """Checks that the peer port ignores valid frames from a sender without the secret, but replies to a sender that has
+    it."""
     keys, frames, port = node.cluster.keys, example_frames(), node.port + PEER_PORT_OFFSET
     hello = frames["hello"]
     assert len(frames) > 5
 
     def is_counted(attack):
-        """A node gives a stranger one second, which a client on a busy machine may miss. That has another reason."""
+        """Runs the attack, and returns whether the node counted a refusal for a wrong secret. On a busy machine the
+        handshake may time out instead."""
         before = node.metrics()[SECRET_REFUSALS]
         assert FRAME_MAGIC not in attack()
         return node.metrics()[SECRET_REFUSALS] > before
@@ -89,14 +91,14 @@ def check_hand_made(node, other):
 
 
 def make_stranger(node, keys):
-    """Makes the node an open one, or one with these keys."""
+    """Configures the node with another cluster's secret, or with no secret if `keys` is None."""
     node.env = {"TRILITH_SECRET_FILE": keys.secret_file} if keys else {}
     node.wrapper = [] if keys else ["env", "-u", "TRILITH_SECRET_FILE"]
     return node
 
 
 def wait_refusals(node):
-    """Returns when the node has refused several more connections for their secret."""
+    """Waits until the node has refused three more peer connections because of a wrong secret."""
     since = len(node.log_text())
     wait_metric(node, SECRET_REFUSALS, node.metrics()[SECRET_REFUSALS] + 3)
     wait_logged(node, REFUSED_FOR_SECRET, since)
@@ -111,7 +113,7 @@ def end_stranger(node):
 
 
 def strangers_at_formation():
-    """A stranger has the address of a node of the view, first that of the second node and then that of the first."""
+    """Checks that no cluster forms when either address of the view belongs to a node without the correct secret."""
     with Cluster(2, secured=True, start=False) as cluster:
         other = Keys(os.path.join(cluster.dir, "other"))
         for node, stranger in (cluster.nodes, cluster.nodes[::-1]):
@@ -128,7 +130,8 @@ def strangers_at_formation():
 
 
 def strangers_at_a_running_cluster():
-    """Strangers try to join, and one takes the place of a member, even with its data directory."""
+    """Checks that a node without the secret can neither join a cluster nor replace a member, even with that member's
+    data directory."""
     with Cluster(3, secured=True) as cluster:
         other = Keys(os.path.join(cluster.dir, "other"))
         first, _, third = cluster.nodes
@@ -142,7 +145,8 @@ def strangers_at_a_running_cluster():
             end_stranger(stranger)
 
         def refusals():
-            """The store ids decide which side connects, and so which side refuses."""
+            """Counts the logged refusals on all nodes, because the random store ids decide which side of a connection
+            refuses."""
             return sum(len(re.findall(REFUSED_FOR_SECRET, node.log_text())) for node in cluster.nodes)
 
         stop(third)
@@ -164,13 +168,14 @@ def strangers_at_a_running_cluster():
         stop(*cluster.nodes)
 
 
-# ---- impostors ----
+# ---- servers that pretend to be members ----
 
 def issue_as_cluster(cluster):
     """Returns a certificate for 127.0.0.1 that the cluster's own CA has signed, like that of a node's HTTP port."""
-    order = 0xffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551        # This is the order of P-256.
+    order = 0xffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551  # the order of the elliptic curve P-256
     scalar = (int(cluster.keys.derive("ca"), 16) % order).to_bytes(32, "big")
-    key = bytes.fromhex("30310201010420") + scalar + bytes.fromhex("a00a06082a8648ce3d030107")   # RFC 5915
+    # The private key is encoded in DER as RFC 5915 specifies.
+    key = bytes.fromhex("30310201010420") + scalar + bytes.fromhex("a00a06082a8648ce3d030107")
     ca = Certificate(cluster.dir, "own-ca")
     ca.file = cluster.keys.ca_file
     with open(ca.key_file, "w") as file:
@@ -192,7 +197,8 @@ def receive_as_impostor(listener, context):
 
 
 def impostors():
-    """A node asks an impostor for its view, and then to be added. Even SSL_CERT_FILE must not make it trust one."""
+    """Checks that a bootstrapping or joining node sends no data to a server without the secret, even if SSL_CERT_FILE
+    trusts that server."""
     with Cluster(2, secured=True, start=False) as cluster:
         node, absent = cluster.nodes
         cluster.env["SSL_CERT_FILE"] = cluster.keys.ca_file
@@ -220,7 +226,8 @@ def impostors():
 
 
 def http_port_as_impostor():
-    """The peer address leads to the HTTP port of a node with the same secret."""
+    """Checks that a node does not accept another node's HTTP port as a peer port, although both nodes have the same
+    secret."""
     with Cluster(1, secured=True) as cluster:
         server = cluster.nodes[0]
         node = cluster.add(server)
@@ -233,7 +240,7 @@ def http_port_as_impostor():
         end_stranger(node)
 
 
-# ---- handshakes ----
+# ---- stalled and invalid TLS handshakes ----
 
 def closed_ones(sockets):
     """Returns the sockets that the other side has closed or reset."""
@@ -245,7 +252,8 @@ def closed_ones(sockets):
 
 
 def stalls():
-    """A handshake ends after its time also if bytes keep arriving. A connection whose handshake is complete stays."""
+    """Checks that a TLS handshake times out even if bytes keep arriving, while an idle established connection stays
+    open."""
     with Cluster(1, secured=True) as cluster, contextlib.ExitStack() as stack:
         node, hello = cluster.nodes[0], client_hello()
         idle = stack.enter_context(Session(node, cluster.tls, cluster.headers))
@@ -288,14 +296,17 @@ def flood(node, port, data, count, is_enough):
 
 
 def floods():
-    """The connections of the attacker are evicted, and not an older handshake of another address."""
+    """Checks that a flood of TLS handshakes evicts the attacker's own connections, and not an older handshake from
+    another address."""
     with Cluster(3, ["--client-memory", "32MiB"], secured=True) as cluster:
         node, hello = cluster.leader(), client_hello()
-        large_hello = b"\x16\x03\x01\x3f\xff\x01\x00\x3f\xfb" + bytes(15000)        # Its end is missing.
+        # A large ClientHello whose last bytes are missing.
+        large_hello = b"\x16\x03\x01\x3f\xff\x01\x00\x3f\xfb" + bytes(15000)
         elections = elections_of(cluster.nodes)
         with Load(cluster, clients=1) as load:
             def outlasts_flood():
-                """Returns False if the machine is so busy that the older handshake has run out of time."""
+                """Checks that a handshake begun before the flood survives it. Returns False if the handshake timed out
+                on a busy machine."""
                 before = node.metrics()
                 with connect(node) as older, contextlib.ExitStack() as stack:
                     older.sendall(hello[:1])
@@ -314,7 +325,7 @@ def floods():
                       lambda: node.metrics()[metric] >= 4 * STRANGERS_MAX)
             at_most("elections during floods of handshakes", elections_of(cluster.nodes) - elections, 0)
 
-            # A member connects again while strangers have all places.
+            # A restarted member must be able to connect while attackers occupy all handshake slots.
             member = next(other for other in cluster.nodes if other is not node)
             stop(member)
             member.start()
@@ -344,7 +355,8 @@ def garbage():
                     sock.sendall(changed)
         wait_metric(node, handshakes("failed"), len(wrong) + 200)
 
-        # These bytes bypass TLS after the handshake. Some of them interrupt a request.
+        # After the handshake, invalid TLS records are written directly to the socket, sometimes in the middle of a
+        # request.
         begun = head("PUT", "/v1/kv/cut", f"Authorization: Bearer {cluster.keys.root}", "Content-Length: 100000") + bytes(50000)
         after = (head("GET", "/livez"), b"\x17\x03\x03\x00\x20" + bytes(32), b"\x17\x03\x03\xff\xff" + bytes(9), hello)
         for data in after:
@@ -375,7 +387,8 @@ def tls_to_an_open_node():
 # ---- expensive handshakes ----
 
 def expensive_handshakes():
-    """The requests have the root token, so they are served whenever the handshake succeeds."""
+    """Checks that the node refuses TLS handshakes whose key exchange or client certificates would cost too much CPU
+    time."""
     with Cluster(1, secured=True, start=False) as cluster:
         node, ca = cluster.nodes[0], Certificate(cluster.dir, "ca")
         node.start(["--tls-client-ca", ca.file])
@@ -413,10 +426,10 @@ def expensive_handshakes():
         stop(node)
 
 
-# ---- records without data ----
+# ---- TLS records without application data ----
 
 class RawTls:
-    """A client on libssl itself, because Python's module can neither update keys nor renegotiate."""
+    """A TLS client that calls libssl directly, because Python's ssl module can neither update keys nor renegotiate."""
 
     SET_MAX_PROTO_VERSION = 124
     ERROR_SSL = 1
@@ -447,7 +460,7 @@ class RawTls:
         return getattr(self.library, "SSL_" + name)(self.ssl, *arguments)
 
     def update_keys(self, count):
-        """Sends the updates together, and asks the server to update its own key for each."""
+        """Sends `count` TLS KeyUpdate messages at once, each of which asks the server to update its key too."""
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
         for _ in range(count):
             self.call("key_update", 1)
@@ -476,10 +489,10 @@ def records_without_data():
         stop(node)
 
 
-# ---- large bodies ----
+# ---- large request bodies from unauthenticated clients ----
 
 def large_bodies():
-    """A caller who is not admitted gets the refusal although the body never arrives."""
+    """Checks that an unauthenticated request with a large body is refused without waiting for the body."""
     with Cluster(1, secured=True) as cluster:
         node = cluster.nodes[0]
         unknown, root = "Authorization: Bearer trl_" + "0" * 64, f"Authorization: Bearer {cluster.keys.root}"
@@ -492,7 +505,8 @@ def large_bodies():
                         if earlier:
                             expect(read_response(session.stream), 200)
                         response = read_response(session.stream)
-                        if earlier and response.status == 100:  # h2o reads a pipelined head before the node can judge it.
+                        # For a pipelined request, h2o may send 100 Continue before the node checks the token.
+                        if earlier and response.status == 100:
                             response = read_response(session.stream)
                         expect_denial(response, 401, "unauthenticated")
                         assert session.stream.read() == b""
@@ -502,7 +516,8 @@ def large_bodies():
                 expect_denial(read_response(session.stream), 403, "tls_required")
         assert node.metrics()[denied("unauthenticated")] == count
 
-        # An admitted request does not vouch for the next one, and a small body does not cost the connection.
+        # Each request on a connection is authenticated separately. Refusing a request with a small body keeps the
+        # connection open.
         with Session(node, cluster.tls) as session:
             expect_denial(session.request("PUT", "/v1/kv/a", bytes(16384)), 401, "unauthenticated")
             expect(session.request("PUT", "/v1/kv/a", bytes(MIB), cluster.headers), 201)
@@ -512,7 +527,8 @@ def large_bodies():
 
 
 def pipelining():
-    """Pipelined requests would escape the limit on a stranger's time, so only the first one is served."""
+    """Checks that only the first pipelined request of an unauthenticated client is served, because the rest would
+    escape the time limit for such clients."""
     with Cluster(1, secured=True) as cluster:
         node = cluster.nodes[0]
         for request in (head("GET", "/livez"), head("GET", "/livez", "Transfer-Encoding: chunked") + b"0\r\n\r\n"):
@@ -521,7 +537,8 @@ def pipelining():
 
 
 def stalled_handshakes_from_many_addresses():
-    """They have all the memory for handshakes. A client from another address does not wait for their timeout."""
+    """Checks that a new client is served promptly while stalled handshakes from 400 addresses hold all memory for
+    handshakes."""
     with Cluster(1, ["--client-memory", "32MiB"], secured=True) as cluster, contextlib.ExitStack() as stack:
         node = cluster.nodes[0]
         for number in range(400):
@@ -533,11 +550,13 @@ def stalled_handshakes_from_many_addresses():
 
 
 def vanishing_clients():
-    """Clients reset their connections in every phase, also while the node holds encrypted bytes for them."""
+    """Checks that the node frees its memory when TLS clients reset their connections at any stage, even with unsent
+    responses."""
     with Cluster(1, secured=True) as cluster:
         node, root = cluster.nodes[0], f"Authorization: Bearer {cluster.keys.root}"
         expect(node.put("large", bytes(MIB)), 201)
-        held = node.metrics()["trilith_http_held_bytes"]      # This is the response with the metrics.
+        # The baseline is not zero, because the gauge includes the /metrics response itself.
+        held = node.metrics()["trilith_http_held_bytes"]
         requests = (b"", head("GET", "/v1/kv/large", root) * 4, head("PUT", "/v1/kv/a", root, "Content-Length: 99999") + bytes(20000),
                     head("POST", "/v1/tokens", root, "Content-Length: 12") + b'{"name":"a"}', head("DELETE", "/v1/tokens/a", root))
         for number in range(60):

@@ -26,7 +26,8 @@ from lib.secured import Certificate
 HOSTS = [f"10.0.0.{i}" for i in (1, 2, 3)]
 COMMANDS_S_MAX = 180
 FENCE = re.compile(r"^ *```sh\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
-# An error of HTTP fails the test, too.
+# This shell code precedes the documented commands. It replaces ssh, and makes any failed command or HTTP error fail the
+# test.
 PRELUDE = r"""
 set -e
 ssh() { sh -c "${2//\/etc\/trilith/$PWD/${1#*@}}"; }
@@ -53,11 +54,11 @@ class Nodes(Cluster):
 
 
 class Operator:
-    """Follows the page with a shell in the cluster's directory."""
+    """Executes the steps of docs/security.md in a shell that runs in the cluster's directory."""
 
     def __init__(self, page, cluster):
         self.page, self.cluster = page, cluster
-        self.options = []               # of every node; /etc/trilith stands for its own directory
+        self.options = []  # the options for every node, in which /etc/trilith stands for that node's own directory
         self.writers = []
         for host in HOSTS:
             os.mkdir(self.path(host))
@@ -81,7 +82,7 @@ class Operator:
             return file.read().strip()
 
     def execute(self, commands):
-        """Returns their standard output."""
+        """Runs the commands in the operator's shell, and returns their standard output."""
         self.shell.stdin.write(f"{{\n{commands}\n}} </dev/null >output; echo $?\n")
         self.shell.stdin.flush()
         has_ended = select.select([self.shell.stdout], [], [], COMMANDS_S_MAX)[0]
@@ -89,7 +90,8 @@ class Operator:
         return self.read("output")
 
     def follow(self, text):
-        """Runs the commands of a step, and lets the writers use every node afterwards."""
+        """Runs the commands of a documented step, and then waits until the background clients have written through
+        every node."""
         [commands] = FENCE.findall(text)
         self.page.commands_left.discard(commands)
         output = self.execute(textwrap.dedent(commands))
@@ -98,14 +100,16 @@ class Operator:
         return output
 
     def add_token(self, step):
-        """Follows the step twice. The second run fails, and must leave the token in its file."""
+        """Runs the documented step that adds a token, twice. The second run must fail without overwriting the token's
+        file."""
         self.follow(step)
         token = self.read("shop.token")
         self.execute(f"if (\n{FENCE.search(step)[1]}\n) 2>/dev/null; then false; fi")
         assert token and self.read("shop.token") == token
 
     def start_nodes(self, step):
-        """Starts or restarts the nodes with the further options of the step, by the procedure of docs/operations/upgrade.md."""
+        """Starts or restarts the nodes with the additional options that a documented step names, by the procedure of
+        docs/operations/upgrade.md."""
         self.options += re.search(r"`(--[^`]*/etc/trilith[^`]*)`", step)[1].split()
         is_restart = self.cluster.nodes[0].running
         for node in self.cluster.nodes:
@@ -122,7 +126,7 @@ class Operator:
             writer.avoid(None)
 
     def client(self, ca=None, token=None):
-        """Returns the nodes as a client reaches them that has copies of these files."""
+        """Returns node objects that send their requests with this CA file and token file."""
         settings = types.SimpleNamespace(tls=ca and trusting(self.path(ca)),
                                          headers={"Authorization": f"Bearer {self.read(token)}"} if token else {})
         nodes = [copy.copy(node) for node in self.cluster.nodes]
@@ -163,7 +167,8 @@ class Writer:
             self.count += 1
 
     def wait_for_writes(self):
-        wanted = self.count + 1 + len(self.nodes)       # one may be under way
+        # One extra write is awaited, because a write may already be in progress.
+        wanted = self.count + 1 + len(self.nodes)
         wait_for(lambda: self.failure or self.count >= wanted, 30, "writes")
         assert not self.failure, self.failure
 
@@ -258,7 +263,7 @@ def rotation(operator):
 
 
 def waiting(operator):
-    """`trilith secret wait` succeeds only when every member responds and has exactly the file's lines."""
+    """Checks that `trilith secret wait` succeeds only when every member responds and has exactly the file's lines."""
     def wait(name, code):
         output = operator.execute(f"trilith secret wait {name} --timeout 600ms 2>&1 || echo code $?")
         assert output.endswith(f"code {code}"), output

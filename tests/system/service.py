@@ -18,7 +18,7 @@ def check(*options, **variables):
 
 
 def checks_the_configuration(cluster):
-    """The node of this configuration is running."""
+    """Tests --check-config with valid and invalid settings, while a node with the same configuration is running."""
     node, path = cluster.nodes[0], os.path.join(cluster.dir, "node.conf")
     with open(path, "w") as file:
         file.write(f"address = {node.address}\ndata-dir = {node.dir}\nawait-restore = false\n")
@@ -47,7 +47,8 @@ def shows_the_version(cluster):
 
 
 def waits_for_the_election_timeout(cluster):
-    """A stopped leader closes no connection, so only the timeout reveals its failure."""
+    """Checks that followers wait for --election-timeout before replacing a leader that hangs with its connections
+    open."""
     leader = cluster.leader()
     rest = [node for node in cluster.nodes if node is not leader]
     assert leader.put("before", "x").status == 201
@@ -86,7 +87,7 @@ def a_hangup_on_a_terminal_stops(cluster):
 
 
 def pauses_after_storage_failures():
-    """Every start fails, because the process may not write a file of the log's size."""
+    """Checks that a node pauses at startup after three storage failures in a row, which a file size limit causes."""
     with Cluster(1, start=False) as cluster:
         node = cluster.nodes[0]
         node.wrapper = ["prlimit", "--fsize=100000"]
@@ -114,7 +115,7 @@ def a_missing_configuration_may_arrive(cluster):
 
 
 def main():
-    signal.signal(signal.SIGHUP, signal.SIG_DFL)        # under nohup the nodes would ignore it
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)  # Under nohup, the nodes would otherwise inherit an ignored SIGHUP.
     with Cluster(3, ["--log-level", "warn", "--election-timeout", "2s"]) as cluster:
         checks_the_configuration(cluster)
         a_missing_configuration_may_arrive(cluster)

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""A node with a damaged log sets its store aside and joins again, but only if the cluster can do without the store.
+"""Checks that a node with a damaged log sets its store aside and joins again, but only if the cluster can do without
+the store.
 
 Every case has its own cluster, and the cases run at the same time, because each of them mostly waits.
 """
@@ -15,7 +16,7 @@ from lib.set_aside import check_keys, fail_by_check, fill, heals, overwrite_head
 
 
 def fails_in_place(node, reason):
-    """Starts the node, and checks that it keeps its store and exits with 4."""
+    """Starts a damaged node, and checks that it exits with code 4 without setting its data aside."""
     identity, logged = read(path_of(node, "identity")), len(node.log_text())
     assert node.start().wait() == 4
     assert re.search(f"event=damaged_store_kept .*{reason}", node.log_text()[logged:]), node.log_text()[logged:]
@@ -37,7 +38,8 @@ def first_of_the_view_heals():
 
 
 def heals_through_the_mark():
-    """The options name no running member, so only the mark leads to the cluster."""
+    """Checks that a damaged node rejoins through the addresses in its file `damaged` when its options name no running
+    member."""
     with Cluster(3) as cluster:
         fill(cluster)
         node = cluster.nodes[1]
@@ -78,7 +80,8 @@ def damage_everywhere_forms_no_cluster():
         for node in cluster.nodes:
             assert node.wait() == 4 and not os.path.exists(path_of(node, "set-aside"))
 
-        # Even if the first node, or only another one, has set its store aside and all others are empty, none forms a cluster.
+        # No new cluster may form while one node has set its data aside and all others are empty, whichever node that
+        # is.
         for kept in cluster.nodes[:2]:
             for node in cluster.nodes:
                 node.kill()

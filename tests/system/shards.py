@@ -34,11 +34,12 @@ from lib.shards import CLIENTS, KVS_KEYS, PROBES, SHARERS, TABLETS, Load, Partit
 IDLE_SECONDS = 2
 
 
-# ---- /kvs ----
+# ---- partitions of the /kvs API ----
 
 
 def without_partition(store, partition):
-    """Both of its nodes are cut off; one comes back, then the other one."""
+    """Disconnects both nodes of a /kvs partition, checks that its keys are unavailable, and reconnects the nodes one by
+    one."""
     away, (elsewhere, _) = store.partitions[partition], store.partitions[1 - partition]
     key = store.keys[partition][0]
     for node in away:
@@ -56,12 +57,13 @@ def without_partition(store, partition):
     at_most("one node of a partition connected again: until its keys are read", took, 5, " s")
     store.network.plug(away[1].i)
     store.wait_ready()
-    store.put(elsewhere, key, "again")  # whatever became of the one without a response
+    store.put(elsewhere, key, "again")  # The key is overwritten, because the outcome of the earlier write is unknown.
     return took
 
 
 def without_one(store, partition):
-    """Either node of the partition has what was written without it when the other one is cut off."""
+    """Checks that each node of a partition serves the writes it missed while disconnected, even after its partner is
+    disconnected."""
     for gone, other in (store.partitions[partition], reversed(store.partitions[partition])):
         store.network.pull(gone.i)
         elsewhere = store.partitions[1 - partition][0]
@@ -104,7 +106,7 @@ def read_on_other_replicas(network):
 
 
 def find_keys(cluster):
-    """One key of each tablet, from their logs."""
+    """Returns one key of each tablet, taken from the tablets' logs."""
     found = {}
     for node in cluster.nodes:
         for group in node.request("GET", "/v1/status").json()["groups"][1:]:
@@ -117,7 +119,7 @@ def find_keys(cluster):
 
 
 def leave_each_dead(cluster, keys):
-    """Each node is dead until all tablets have taken a write. Returns the longest time that took."""
+    """Kills each node in turn until every tablet has accepted a write without it. Returns the longest such wait."""
     slowest = 0
     for node in cluster.nodes:
         node.kill()
@@ -160,7 +162,7 @@ def is_flushed(cluster):
 
 
 def idle():
-    """The third node is a shard of its own: the other two are guests of its tablets, and it is one of theirs."""
+    """Measures the CPU time of three idle nodes with --replicas 2, where every node has a replica of every tablet."""
     with Cluster(3, ["--replicas", "2"]) as cluster:
         for node in cluster.nodes:
             assert len(node.request("GET", "/v1/status").json()["groups"]) == 1 + TABLETS, node.address
@@ -179,7 +181,8 @@ def idle():
 
 
 def bench(cluster, *arguments):
-    """Adds to the generator's result the CPU time for a request, of all nodes and of the busiest one."""
+    """Runs trilith-bench, and returns its result together with the CPU time per request of all nodes and of the busiest
+    node."""
     if cluster.options:
         cluster.wait_preferred_leaders()
     before = [cpu_us([node.process.pid]) for node in cluster.nodes]

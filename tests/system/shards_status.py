@@ -18,7 +18,7 @@ def trilith(node, *words, code=0):
 
 
 def rows(text):
-    """Of a table: one for each node, by its address, with the words of its line."""
+    """Parses a table that trilith has printed, and returns the words of each node's row by address."""
     return {words[1]: words for words in map(str.split, text.splitlines()) if len(words) > 1 and ":" in words[1]}
 
 
@@ -27,12 +27,13 @@ def shards(node):
 
 
 def hears_all_leaders(node):
-    """Every tablet has a leader that this node hears."""
+    """Returns whether this node knows a leader and a key count for every tablet."""
     return all(s["keys"] is not None and not s["without_leader"] for s in shards(node))
 
 
 def repeated(look, *arguments):
-    """What look() returns. It can be done again, and is, where an election came between its steps."""
+    """Calls the function until its assertions hold, and returns its result. An election can make a single attempt
+    fail."""
     for _ in range(60):
         try:
             return look(*arguments)
@@ -64,7 +65,7 @@ def check_healthy(nodes):
     assert len(table.splitlines()) == 1 + sum(len(s["members"]) + 1 for s in (first, second)), table
     assert len(re.findall(r"\n[12] +2 others +guest +yes ", table)) == 2, table
     assert "has no" not in table, table
-    lines = trilith(a, "status").splitlines()    # a row a node, not one a tablet
+    lines = trilith(a, "status").splitlines()    # The status has one row per node, and not one per tablet.
     assert len(lines) == 1 + len(nodes) + 3 and lines[-2:] == ["No backup has been recorded.", "Can lose 1 more node."], lines
     assert all(line.split()[2] == "ready" for line in lines[1:-3]), lines
     *lines, last = trilith(a, "-o", "table", "members").splitlines()[1:]
@@ -81,7 +82,7 @@ def check_healthy(nodes):
 
 
 def check_groups(nodes, shard):
-    """Verbs about one group find the nodes that have it."""
+    """Checks that commands with --group work through a node that has no replica of that group."""
     group, to = shard["tablets"][0], shard["members"][1]
     other = next(n for n in nodes if all(g["group"] != group for g in n.request("GET", "/v1/status").json()["groups"]))
     verified = json.loads(trilith(other, "-o", "json", "log", "verify", "--cluster", "--group", str(group)))
@@ -109,7 +110,8 @@ def check_both_lost(asked, lost):
 
 
 def check_losses(nodes, first, second):
-    """Of the second shard one member fails, then the other one; a member of the first is asked."""
+    """Kills both members of the second shard, one after the other, and checks what a member of the first shard
+    reports."""
     by_address = {n.address: n for n in nodes}
     asked = by_address[first["members"][0]]
     lost = [by_address[address] for address in second["members"]]
@@ -126,21 +128,22 @@ def check_losses(nodes, first, second):
 
 
 def wait_settled(node):
-    """After an election it takes a moment until a node has heard the new leader's report."""
+    """Waits until the node reports all shards as settled and counts all keys, which takes a moment after an
+    election."""
     wait_for(lambda: all(s["settled"] and s["replicas_to_fill"] == 0 for s in shards(node))
              and sum(s["keys"] or 0 for s in shards(node)) == KEYS, 30, "all tablets to be where they belong")
 
 
 def check_end(node, output, sentence):
-    """Of a reshard. Between its lines there may be one about a tablet that has an election. On a busy machine a node
-    may be silent for a moment, and the last line does not count it then."""
+    """Checks the first and last line of the output of `trilith reshard`. On a busy machine, the last line may count a
+    slow node as down."""
     lines = output.splitlines()
     assert lines[0] == sentence and lines[-1] in ("Can lose 1 more node.", "Cannot lose another node."), lines
     wait_output([node], ["status"], 0, "Can lose 1 more node.")
 
 
 def check_reshard(nodes):
-    """On a terminal, and with its output in a pipe."""
+    """Checks the output of `trilith reshard` on a terminal and in a pipe."""
     a = nodes[0]
     wait_for(lambda: re.match(r"Would make 1 shard; about \d+ bytes to move\.\n$",
                               run_trilith([a], "reshard", "1", "--dry-run", text=True).stdout),

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`trilith shell` on a real cluster: literals, node failures, use together with /v1, and a terminal.
+"""Tests `trilith shell` on a real cluster: literals, node failures, use together with /v1, and a terminal.
 
 Python is the reference: the shell must parse and print literals like ast.literal_eval() and repr().
 """
@@ -22,7 +22,7 @@ SEED = 20240607
 
 
 def shell(cluster, lines, node=None, expect=0, **options):
-    """Carries the lines out through a pipe; returns the lines of the responses and the messages."""
+    """Pipes the lines into `trilith shell`, and returns its output lines and its error messages."""
     ended = run_trilith([node or cluster.nodes[0]], "shell", input="".join(f"{line}\n" for line in lines).encode(),
                         timeout=300, **options)
     messages = ended.stderr.decode()
@@ -30,10 +30,10 @@ def shell(cluster, lines, node=None, expect=0, **options):
     return ended.stdout.decode().splitlines(), messages
 
 
-# ---- literals ----
+# ---- Python literals as keys and values ----
 
 class Literals:
-    """Random literals as a user may type them."""
+    """Generates random Python literals in the various spellings that a user might type."""
 
     FLOATS = ["1e22", "0.1", "5e-324", "-0.0", "1e16", "123456789012345680.0", "1.7976931348623157e308",
               "2.2250738585072014e-308", "7.120236347223045e-307", ".5", "5.", "1_0.2_5e-0_3", "0.0001", "1e-5"]
@@ -104,7 +104,7 @@ def has_set(value):
 
 
 def check_literal(printed, literal):
-    """Checks that the values are equal, and printed like repr(); a set has no order."""
+    """Checks that the shell has printed the literal's value as repr() would, ignoring the order within sets."""
     wanted = ast.literal_eval(literal)
     assert ast.literal_eval(printed) == wanted, (literal, printed)
     if not has_set(wanted):
@@ -112,7 +112,8 @@ def check_literal(printed, literal):
 
 
 def identity(literal):
-    """The same for what must be one key: equal sets, otherwise equal repr()."""
+    """Returns a canonical form of a literal. Two literals must name the same key exactly if their canonical forms are
+    equal."""
     value = ast.literal_eval(literal)
 
     def name(v):
@@ -140,7 +141,7 @@ def test_values(cluster, seed, count):
 
 
 def test_keys(cluster, seed, count):
-    """Each literal is a key of its own: all are written before the first is read."""
+    """Checks that different literals name different keys, by writing all of them before reading any."""
     literals = Literals(seed + 1)
     keys = {}
     for key in ["1", "'1'", "1.0", "True", "b'1'", "(1,)", "[1]", "{1}", "0.0", "-0.0", "''", "'a'", "['a']",
@@ -160,7 +161,7 @@ def test_keys(cluster, seed, count):
 
 
 def test_v1(cluster):
-    """What the shell writes, others read, and the other way round."""
+    """Checks that the HTTP APIs can read the values that the shell writes, and vice versa."""
     shell(cluster, ["put 'dir/stone é' 'granite\\n'", "put 'list' ['cat', 'dog']", "put 'number' 41",
                     "put 'tuple' (1, 2)", "put [1, '\\xe9'] 'of docs/older-apis.md'"])
     node = cluster.nodes[2]
@@ -210,7 +211,7 @@ def test_bare_words(cluster):
 
 
 def test_options(cluster):
-    """The verbs for keys have the options of the command line."""
+    """Checks that the shell's key commands accept the same options as on the command line."""
     for line in ("put c 1 --if-absent", "incr c --by=2", "get c --consistency causal"):
         shell(cluster, [line])
     for verb in ("put c 9", "incr c", "append c x", "delete c"):
@@ -223,7 +224,8 @@ def test_options(cluster):
 
 
 def test_every_verb(cluster):
-    """The lines come from a file, whose position the processes of the verbs share with the shell."""
+    """Runs every command in the shell. The input is a file, whose read position the commands' child processes must not
+    disturb."""
     base, address = cluster.dir, cluster.nodes[1].address
     with open(f"{base}/txn", "w") as file:
         file.write('{"then": [{"op": "put", "key": "from a file", "value": "1"}]}')
@@ -246,10 +248,10 @@ def test_every_verb(cluster):
     shell(cluster, [f"inspect {base}/absent", "get foo"], expect=3)
 
 
-# ---- failures ----
+# ---- the shell during node failures ----
 
 class Killer:
-    """Kills the leader, starts it again when another one leads, and so on."""
+    """Repeatedly kills the leader, and restarts it once another node has been elected."""
 
     def __init__(self, cluster):
         self.cluster, self.kills, self.error, self.is_over = cluster, 0, None, threading.Event()
@@ -264,7 +266,7 @@ class Killer:
                 self.cluster.leader(30)
                 leader.start()
                 self.cluster.wait_ready([leader], 60)
-        except BaseException as error:  # shown by the main thread
+        except BaseException as error:  # The main thread reports the error.
             self.error = error
 
     def __enter__(self):
@@ -277,9 +279,8 @@ class Killer:
 
 
 def test_failures(cluster, count, kills):
-    """Every second request is an append, which shows whether it has happened once: no fewer than `count` of
-    them, and as many more as are sent until so many leaders have been killed. The first one is the shell's
-    own node."""
+    """Checks that each of the shell's appends is applied exactly once while leaders are killed, beginning with the
+    shell's own node. Runs for at least `count` requests and `kills` kills."""
     process = subprocess.Popen([program("trilith"), "-e", cluster.leader().address, "shell"],
                                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     messages = []
@@ -308,7 +309,7 @@ def test_failures(cluster, count, kills):
     print(f"{sent} puts and as many appends, each once, over the end of {killer.kills} leaders")
 
 
-# ---- a terminal ----
+# ---- the shell on a terminal ----
 
 
 def test_terminal(cluster):
@@ -317,10 +318,10 @@ def test_terminal(cluster):
     words = "-e", cluster.nodes[0].address, "shell"
     terminal = Terminal(history, *words)
     terminal.expect("trilith> ")
-    # What is drawn depends on the terminal, what is served does not.
+    # Completion is checked through the command's result, because the echoed text depends on the terminal.
     terminal.complete("ge\t'termi\t\n", r"'seen'\r\n")
     terminal.expect("trilith> ")
-    terminal.type("put [1, 'ß1'] 'straße'\n")  # whatever the locale
+    terminal.type("put [1, 'ß1'] 'straße'\n")  # UTF-8 input must work even in the C locale.
     terminal.expect("success")
     terminal.expect("trilith> ")
     terminal.complete("get [1, 'ß\t\n", r"'straße'\r\n")
@@ -332,7 +333,8 @@ def test_terminal(cluster):
     terminal.expect("trilith> ")
     os.mkfifo(fifo := os.path.join(cluster.dir, "fifo"))
     terminal.type(f"import {fifo}\n")
-    with open(fifo, "w"):  # The verb is running when this returns. Ctrl-C ends it, and not the shell.
+    # open() returns once the import is running. Ctrl-C must then end the import, but not the shell.
+    with open(fifo, "w"):
         terminal.type("\x03")
         terminal.expect("trilith> ")
     terminal.type("put 'given up' 1\x03")
@@ -344,9 +346,9 @@ def test_terminal(cluster):
     assert terminal.wait() == 0, terminal.shown
     assert os.stat(history).st_mode & 0o777 == 0o600
 
-    terminal = Terminal(history, *words)  # the lines of the last session are there
+    terminal = Terminal(history, *words)  # A new shell must load the history of the previous session.
     terminal.expect("trilith> ")
-    with open(history) as lines:  # completions that were tried again are in it, too
+    with open(history) as lines:  # The history may have extra lines from retried completions.
         lines = [line for line in lines if line.strip()]
     first = max(i for i, line in enumerate(lines) if line.startswith("get") and "terminal" in line)
     terminal.type("\x10" * (len(lines) - first) + "\n")
@@ -357,7 +359,8 @@ def test_terminal(cluster):
 
 
 def test_control_characters(cluster):
-    """A terminal would obey those of a stored key or value. Each response ends its line there."""
+    """Checks that control characters in keys and values are not sent to a terminal, and that each output ends with a
+    newline."""
     node = cluster.nodes[0]
     key, value = "odd\u009b2J", "a\x1b[31m\x7f\u009b2Jz"
     assert node.put(urllib.parse.quote(key), value.encode()).status == 201

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A node whose table is flushed slowly keeps its memory within bounds, loses nothing and catches up.
+"""Checks that a node whose table is flushed slowly keeps its memory within bounds, loses nothing and catches up.
 
 slow_flush.py [--seconds N] [--roles follower,leader]
 
@@ -24,12 +24,12 @@ DELAY_US = 2_500_000
 CATCH_UP_S = 120
 CONNECTIONS = 16
 VALUE_BYTES = 64 * 1024
-PERIOD_S = 0.025  # all in all 42 MB/s: 12.6 GB of log on the slow node in five minutes
+PERIOD_S = 0.025  # This pace gives 42 MB/s in total, or 12.6 GB of log on the slow node in five minutes.
 KEYS = 200
 
 
 class Memory(threading.Thread):
-    """The largest RssAnon of each node."""
+    """A thread that records the peak anonymous memory (RssAnon) of each node."""
 
     def __init__(self, cluster):
         super().__init__(daemon=True)
@@ -48,7 +48,7 @@ class Memory(threading.Thread):
 
 
 class Filler(Caller):
-    """Puts large values over a few keys, whatever the responses, no faster than PERIOD_S allows."""
+    """A client that overwrites a few keys with large values, at most once per PERIOD_S, and ignores errors."""
 
     def run(self):
         value = os.urandom(VALUE_BYTES)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Nodes with default options in a small address space, and in cgroups with little memory.
+"""Tests nodes with default options in a small address space, and in cgroups with little memory.
 
 small_machines.py [--seconds N]
 
@@ -23,13 +23,14 @@ SMALL_ADDRESS_SPACE = ["prlimit", f"--as={512 * GIB}"]
 
 
 def logged(node, event):
-    """Returns the fields of the node's last such event, or None."""
+    """Returns the fields of the last line with this event in the node's log, or None."""
     lines = re.findall(rf" event={event} (.*)", node.log_text())
     return dict(re.findall(r"(\w+)=(\S+)", lines[-1])) if lines else None
 
 
 def bench(nodes, *options):
-    """A busy machine may stall for all of the measured time. Such a run has put no load on the nodes, and is repeated."""
+    """Runs trilith-bench and checks that all nodes survive. Repeats a run in which a busy machine completed no
+    request."""
     for _ in range(5):
         done = subprocess.run([program("trilith-bench"), "--targets", ",".join(node.address for node in nodes), *options],
                               capture_output=True, text=True, timeout=600)
@@ -40,10 +41,11 @@ def bench(nodes, *options):
     raise AssertionError(done)
 
 
-# ---- address space ----
+# ---- nodes with a limited address space ----
 
 def small_address_space(count, *options):
-    """The last node joins, so its options do not say whether the cluster has shards."""
+    """Checks that nodes run in a small address space, including a joining node, which cannot know in advance whether
+    the cluster is sharded."""
     with Cluster(count, start=False) as cluster:
         for node in cluster.nodes:
             node.wrapper = SMALL_ADDRESS_SPACE
@@ -69,7 +71,7 @@ def small_address_space(count, *options):
         return map_size
 
 
-# ---- memory ----
+# ---- nodes with limited memory ----
 
 @contextlib.contextmanager
 def limited_cluster(count, limit, options=()):
@@ -103,7 +105,8 @@ def unfinished_requests(node, count):
 
 
 def small_memory(limit, seconds, *options):
-    """Returns the most anonymous memory that a node had after a phase."""
+    """Runs several loads on nodes with a memory limit, and returns the highest anonymous memory of any node after a
+    load."""
     peak = 0
     with limited_cluster(3, limit, options) as cluster:
         nodes = cluster.nodes
@@ -119,7 +122,7 @@ def small_memory(limit, seconds, *options):
         nodes[2].kill()
         load(nodes[:2], "--fill", "--keys", "1500", "--value-bytes", "100000", "--connections", "8")
         assert int(run_trilith(nodes[:2], "scan", "--count", text=True).stdout) == 1501
-        nodes[2].start()        # It has missed more than the log keeps.
+        nodes[2].start()        # This node needs a snapshot, because it has missed more entries than the log retains.
         load(nodes[:2], "--seconds", seconds, "--keys", "1000000", "--value-bytes", "100")
         cluster.wait_ready()
         with contextlib.ExitStack() as stack:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A follower that was down for longer than the log is retained catches up by a snapshot.
+"""Checks that a follower that was down for longer than the log is retained catches up by a snapshot.
 
 The first part compares the write rate during the transfer with the rate before it. The second sends SIGKILL ten times
 during the transfer, at the receiver and at the sender in turn. Digests are equal at the end.
@@ -26,7 +26,7 @@ def commit_of(node):
 
 
 def transfer_of(node):
-    """The snapshot of the data group on its way from or to the node, or None."""
+    """Returns the status of the data group's snapshot that the node is sending or receiving, or None."""
     try:
         found = [t for t in status_of(node)["transfers"] if t["group"] == 1]
     except OSError:
@@ -101,7 +101,8 @@ def kill_during_transfer(cluster, away, rows, kills):
             leader = cluster.leader(30)
             least = random.random() * 0.6
             def is_under_way():
-                if installs_of(away) > 0:       # the transfer has ended between two looks
+                # The snapshot transfer finished between two polls, so another transfer is needed.
+                if installs_of(away) > 0:
                     compact_past(cluster, away, rows)
                     away.start()
                 t = transfer_of(away)
@@ -127,7 +128,8 @@ def main():
     parser.add_argument("--rows", type=int, default=100000)
     parser.add_argument("--kills", type=int, default=4)
     args = parser.parse_args()
-    # Less than what is written while the follower is away; four times of it hold a transfer's time.
+    # The retained log must be smaller than what the follower misses, but four times its size must hold the writes
+    # during a snapshot transfer.
     retain = max(args.rows * 60, 4 << 20)
     with Cluster(3, options=["--log-retain", str(retain)]) as cluster:
         away = cluster.followers()[0]

@@ -34,7 +34,7 @@ VALUE = os.urandom(MIB // 2)
 
 
 def fill(cluster, code, limit):
-    """Writes new values until it is refused; returns how many there are."""
+    """Writes new keys until a node responds with 507. Returns the number of keys written, and the error."""
     for number in range(limit):
         response = cluster.nodes[number % len(cluster.nodes)].put(f"big{number}", VALUE)
         if response.status == 507:
@@ -75,7 +75,7 @@ def space_of(node):
 
 
 def space_known_by(node):
-    """The free space of each member as this node knows it."""
+    """Returns each member's disk space state, such as "ok" or "disk_full", as this node knows it."""
     return {m["address"]: m["space"] for m in node.request("GET", "/v1/cluster").json()["members"]}
 
 
@@ -114,7 +114,7 @@ def leader_full(cluster, images):
     leader = cluster.leader()
     image = images[cluster.nodes.index(leader)]
     other = next(n for n in cluster.nodes if n is not leader)
-    for number in range(20):                 # to be deleted when all are full
+    for number in range(20):                 # These keys are deleted later, when all disks are full.
         assert other.put(f"small{number}", "x").status == 201
     refused, number, began = 0, 0, time.monotonic()
     image.leave(100 * MIB)
@@ -172,7 +172,8 @@ def all_full(cluster, images):
 
 
 def really_full(cluster, images):
-    """A follower whose disk has no block left ends with 4, says why, and starts again when there is some."""
+    """Checks that a follower with a completely full disk logs the reason and exits with code 4, and restarts once space
+    is freed."""
     follower = cluster.followers()[0]
     image = images[cluster.nodes.index(follower)]
     image.fill_up()
@@ -229,10 +230,11 @@ def reuse():
     with cluster_on_images(400 * MIB, "--log-retain", "16MiB") as (cluster, images):
         count, _ = fill(cluster, "disk_full", 800)
         await_flushes(cluster)
-        for image in images:                  # The disks become equally full, whichever node has refused first.
+        for image in images:  # Fill all disks to the same level, regardless of which node refused a write first.
             if image.free() > 100 * MIB:
                 image.leave(100 * MIB)
-        # With an earlier measurement just below the limit, the few free pages of a table would still allow writes.
+        # Wait for fresh measurements of free space. With an older value just below the limit, a table's free pages
+        # would still allow writes.
         wait_for(lambda: all(member["free_bytes"] < 102 * MIB for node in cluster.nodes
                              for member in node.request("GET", "/v1/cluster").json()["members"]), 10, "all to know of the full disks")
         expect_refused(cluster, "disk_full")
@@ -246,7 +248,8 @@ def reuse():
             response = cluster.nodes[number % 3].put(f"new{number}", VALUE)
             assert response.status == 201, response
         before = [image.free() for image in images]
-        assert max(before) < 128 * MIB, before        # Only the free pages of the tables have allowed these writes.
+        # The disks are still too full, so the writes must have reused free pages of the tables.
+        assert max(before) < 128 * MIB, before
         done = run_trilith(cluster.nodes, "defrag", text=True)
         assert done.returncode == 0, done
         wait_for(lambda: all(i.free() > b + 50 * MIB for i, b in zip(images, before)), 10, "the space to be returned")
@@ -265,13 +268,16 @@ def repair():
         for key in keys:
             assert leader.put(key, VALUE).status == 201
         cluster.wait_equal()
-        assert run_trilith(cluster.nodes, "defrag").returncode == 0             # It flushes at once.
+        # Defragmenting flushes all rows to the table files at once.
+        assert run_trilith(cluster.nodes, "defrag").returncode == 0
         wait_for(lambda: len([d for d in os.listdir(damaged.dir) if d.startswith("kv.1.")]) == 1, 10, "one table")
-        table_bytes = data_groups(leader)[1]["map_used_bytes"]                  # The replicas keep different amounts of history.
-        image.leave(table_bytes + 12 * MIB)                                     # The reserve is 32 MiB.
+        # The leader's table size is used, because the replicas keep different amounts of history.
+        table_bytes = data_groups(leader)[1]["map_used_bytes"]
+        # This is too little for a repair, which needs the table's size plus 32 MiB.
+        image.leave(table_bytes + 12 * MIB)
         flip(damaged, 1, "value", random.Random(1), keys)
         scrub_node(damaged)
-        for number in range(420):                   # This exceeds the free space and the 128 MiB of a new log file.
+        for number in range(420):  # These writes exceed the free disk space plus the log file's initial 128 MiB.
             assert leader.put("hot", VALUE + b"%d" % number).status in (200, 201)
         assert damaged.running and image.free() > table_bytes, f"the log has left {image.free()} bytes"
         group = data_groups(damaged)[1]

@@ -24,7 +24,7 @@ NAMESPACE = "trilith"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 NODE_PODS = f"{CORE}/pods?labelSelector=app.kubernetes.io/name=trilith"
 STATEFULSET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/trilith"
-# `kubectl exec` needs a real kubelet. The arguments are: -n NAMESPACE exec POD -- COMMAND...
+# This shell code emulates `kubectl -n NAMESPACE exec POD -- COMMAND...`, which would otherwise need a real kubelet.
 SHELL = """
 image=registry.example.com/trilith:1
 kubectl() {
@@ -34,7 +34,8 @@ kubectl() {
 
 
 class Kubelet(threading.Thread):
-    """with Kubelet(...): ... ; meanwhile the containers follow the pods, and the status of the pods follows the probes."""
+    """A substitute for the kubelet, which runs a Docker container for each pod and reports the results of its readiness
+    probe."""
 
     def __init__(self, plane, network, image):
         super().__init__()
@@ -66,7 +67,8 @@ class Kubelet(threading.Thread):
                     self.synchronize()
         except Exception as error:
             self.error = error
-            self.plane.processes["kube-apiserver"].kill()     # This ends the command that waits for the pods.
+            # Killing the API server ends any kubectl command that is waiting for the pods.
+            self.plane.processes["kube-apiserver"].kill()
 
     def synchronize(self):
         pods = {pod["metadata"]["uid"]: pod for pod in self.plane.get(NODE_PODS)["items"]}
@@ -100,7 +102,8 @@ class Kubelet(threading.Thread):
         return name
 
     def names_of(self, pod):
-        """A pod is not ready when it starts, so it has a name of its own only if its service publishes such addresses."""
+        """Returns a pod's DNS names. A starting pod has its own name only if its service sets
+        publishNotReadyAddresses."""
         spec = pod["spec"]
         service = self.plane.get(f"{CORE}/services/{spec['subdomain']}")["spec"]
         assert service["selector"].items() <= pod["metadata"]["labels"].items()
@@ -133,7 +136,7 @@ class Kubelet(threading.Thread):
         urls = ["http://{}:{}{}".format(address, ports[container[kind]["httpGet"]["port"]], container[kind]["httpGet"]["path"])
                 for kind in ("startupProbe", "livenessProbe", "readinessProbe")]
         is_ready = succeeds("docker", "exec", name, "curl", "--fail", "--fail-early", "--noproxy", "*", "--max-time", "2", *urls)
-        # With the uid, the change cannot reach a newer pod of the same name.
+        # The uid keeps this status update from affecting a newer pod with the same name.
         status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
         response = self.plane.request("PATCH", f"{CORE}/pods/{pod['metadata']['name']}/status",
                                     {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status})
@@ -178,7 +181,8 @@ class Page:
         self.plane.wait_for(paced(is_settled), 60, f"{count} pods")
 
     def check_cluster(self, count):
-        """The data is there, and the cluster has exactly these voters."""
+        """Checks that the test key is readable, and that the cluster has exactly `count` members, all of them
+        voters."""
         assert self.client("get", "shop/stone") == "granite"
 
         def has_voters():
@@ -196,7 +200,7 @@ def check_budget(page):
                                   {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
 
     evicted = page.plane.get(f"{CORE}/pods/trilith-2")["metadata"]["uid"]
-    # Meanwhile no pod starts, so the budget stays used up however long the next request takes.
+    # The kubelet is paused, so that the evicted pod cannot return and replenish the disruption budget.
     with page.kubelet.paused:
         page.plane.wait_for(paced(lambda: evict("trilith-2").status == 201), 30, "the budget to allow an eviction")
         expect(evict("trilith-1"), 429)
@@ -206,7 +210,7 @@ def check_budget(page):
 
 
 def check_backup(page):
-    """Runs the pod of the CronJob, with a remote that is a directory in the pod."""
+    """Runs the pod of the backup CronJob, with a directory in the pod as the rclone remote."""
     page.run(r"printf '[store]\ntype = alias\nremote = /tmp\n' >rclone.conf")
     page.follow("Backups")
     job = page.plane.get(f"/apis/batch/v1/namespaces/{NAMESPACE}/cronjobs/trilith-backup")["spec"]["jobTemplate"]
@@ -231,7 +235,8 @@ def check_growth(page):
 
 
 def check_zones(page):
-    """Replaces the cluster by that of three zones, and restarts its nodes after a change of the pods."""
+    """Replaces the cluster with the three-zone manifest, and tests a rolling restart after a change of the pod
+    template."""
     def get_pods():
         return {pod["metadata"]["uid"]: pod["spec"] for pod in page.plane.get(NODE_PODS)["items"]}
 
@@ -293,7 +298,8 @@ def main():
     with Cluster(1) as store, ControlPlane(store.dir) as plane, Network() as network:
         plane.start_api_server([f"http://{store.view}"])
         plane.start_controllers()
-        plane.kill("kube-scheduler")        # There are no machines, and it would write the conditions of the pods.
+        # Without any Kubernetes nodes, the scheduler would only overwrite the pods' conditions.
+        plane.kill("kube-scheduler")
         with Kubelet(plane, network, image) as kubelet:
             test(Page(plane, kubelet))
     print("statefulset: the cluster started from nothing and after a full stop, and kept its data through all changes")

@@ -25,12 +25,12 @@ from lib.limits import at_most
 from lib.namespaces import Network, enter, run
 from lib.older_apis import UNAVAILABLE, FormMember, Store
 
-KNOWN_S = 0.7                   # a loss is known after half a second
+KNOWN_S = 0.7                   # A node notices the loss of its quorum after half a second.
 KEYS = 40
 
 
 class Side(Network):
-    """Hosts whose routes to each other can be cut: all stay within reach of the test."""
+    """A network whose hosts can be partitioned from each other while the test can still reach all of them."""
 
     def routes(self, verb, side, other):
         for i in side:
@@ -60,8 +60,8 @@ class Tentative(Store):
         self.is_cut = verb == "add"
 
     def cut(self):
-        """The last node is alone, and knows that it has no leader: what it had sent to one would be in doubt. The time
-        since which it is."""
+        """Isolates the last node, and waits until it knows that it has no leader, so that it forwards no more writes.
+        Returns the time of the isolation."""
         self.change_routes("add")
         began = time.monotonic()
         wait_for(lambda: self.alone.status()["leader"] is None, 30, "the node to be alone", self.alone)
@@ -80,7 +80,8 @@ class Tentative(Store):
 
 
 def write(node, key, value=None):
-    """A write as clients of /key-value-store make it; None deletes. Returns the status and whether it is tentative."""
+    """Writes a key through /key-value-store, or deletes it if `value` is None. Returns the status, and whether the
+    write is tentative."""
     method, body = ("DELETE", None) if value is None else ("PUT", json.dumps({"value": value}))
     response = node.request(method, f"/key-value-store/{key}", body=body)
     return response.status, response.headers.get("Trilith-Durability") == "tentative"
@@ -102,7 +103,7 @@ def await_sent(store, timeout=60):
 
 
 def expect(store, values):
-    """Every node has these, through its own family and through /v1."""
+    """Checks that every node returns these values through both /key-value-store and /v1."""
     for node in store.nodes:
         for key, value in values.items():
             assert read(node, key) == value, (node.address, key, read(node, key), value)
@@ -114,12 +115,12 @@ def dropped(node):
     return node.log_text().count("event=tentative_write_dropped")
 
 
-# ---- without a quorum ----
+# ---- writes without a quorum ----
 
 def two_of_three(network):
     with Tentative(network) as store:
         assert write(store.alone, "old", 0) == (201, False)
-        time.sleep(0.5)                         # the last node has it, and hears the others
+        time.sleep(0.5)  # Give the last node time to receive the write and to hear from its peers.
         began = store.cut()
         assert write(store.alone, "first", 1) == (201, True)
         loss = time.monotonic() - began
@@ -158,7 +159,7 @@ def one_of_two(network):
         time.sleep(0.5)
         store.cut()
         payload, responses = response["causal_payload"], []
-        # A node that led is a leader for a moment longer, and what it proposes then is not taken.
+        # The write is retried, because an isolated leader accepts tentative writes only after it has stepped down.
         wait_for(lambda: responses.append(other.ask_once("PUT", "/kvs", key="cat", value="during", causal_payload=payload))
                  or responses[-1] != UNAVAILABLE, 10, "a tentative write", other)
         assert responses[-1][0] == 200, responses
@@ -171,7 +172,7 @@ def one_of_two(network):
     print(f"tentative: one of two nodes cut off: it has the other one's write {took:.2f} s after the heal", flush=True)
 
 
-# ---- the rows of the table ----
+# ---- the conflicts that docs/older-apis.md lists ----
 
 def both_sides(network):
     with Tentative(network) as store:
@@ -207,7 +208,7 @@ def started_again(network):
         wait_for(lambda: store.alone.ask("GET", "/v1/status")[0] == 200, 20, "a response", store.alone)
         assert write(store.alone, "kept", 2)[0] == 503, "it cannot know how much it has missed"
         store.alone.kill()
-        store.env = older_apis.STRICT             # what is left is sent without the option, too
+        store.env = older_apis.STRICT  # Pending tentative writes must be delivered even after the feature is disabled.
         store.alone.start()
         store.heal()
         store.wait_ready()
@@ -243,10 +244,11 @@ def removed(network):
     print("tentative: a member that is removed has sent its writes", flush=True)
 
 
-# ---- kill -9 ----
+# ---- killing a node that has tentative writes ----
 
 def kill_round(store, i, dice):
-    """Keys that are created, that are created and replaced, and that a quorum creates too."""
+    """Makes tentative writes on an isolated node, some of which conflict with the majority's writes, and checks the
+    result after killing that node."""
     created, replaced, taken = ([f"{kind}-{i}-{k}" for k in range(KEYS // 3)] for kind in "crt")
     store.cut()
     store.await_leader()
@@ -285,7 +287,7 @@ def killed(network, rounds, seed):
     with Tentative(network) as store:
         for i in range(rounds):
             kill_round(store, i, dice)
-            time.sleep(0.5)                     # the node hears the others again
+            time.sleep(0.5)                     # Give the restarted node time to hear from its peers.
         store.wait_equal()
     print(f"tentative: killed {rounds} times before, while and after it sent its writes: each is there once, or "
           "a quorum had written its key", flush=True)

@@ -1,13 +1,15 @@
 #!/usr/bin/env python3
-"""Transactions across tablets on six real nodes with two shards.
+"""Tests transactions across tablets on six real nodes with two shards.
 
 transactions.py [--seed S] [--faults N] [--backups N] [--only PART] [--throughput SECONDS]
 
 responses    Random transactions get the same responses as from a cluster without shards, apart from revisions.
 contention   64 clients transfer among 4 accounts, and a plain writer increments one of them. All make progress.
 locked       A transaction whose home has no quorum keeps its keys locked, and nothing else.
-bank         Clients transfer among 1,000 accounts, and others rename items, while nodes are killed, paused and cut off, and the
-             cluster is resharded. The sums are constant in read-only transactions, in scans at checkpoints and in restored
+bank         Clients transfer among 1,000 accounts, and others rename items, while nodes are killed, paused and cut off,
+             and the
+             cluster is resharded. The sums are constant in read-only transactions, in scans at checkpoints and in
+             restored
              backups. Each acknowledged transfer is executed once, and none that was refused.
 
 With --throughput, the test measures transfers and checkpoints instead.
@@ -34,7 +36,7 @@ SHARDS = ["--shards", "2", "--enable-fault-injection"]
 RENAMERS, ITEMS = 8, 10
 
 
-# ---- responses ----
+# ---- comparing responses with those of an unsharded cluster ----
 
 def random_transaction(chooser):
     keys = [f"random/{number}" for number in range(12)]
@@ -69,7 +71,7 @@ def responses(cluster, args):
         assert result["revision"] in (node.get(result["key"]).revision, None), result
 
 
-# ---- contention ----
+# ---- transactions that contend for the same keys ----
 
 class Contender(Worker):
     def __init__(self, cluster, number, seed, accounts):
@@ -108,14 +110,15 @@ def contention(cluster, args):
     assert sum(each.metrics()["trilith_lock_waits_total"] for each in cluster.nodes) > 0
 
 
-# ---- a home without a quorum ----
+# ---- a transaction whose deciding tablet has no quorum ----
 
 def locked(cluster, _):
     (key, participant), (home_key, home) = keys_on_two_nodes(cluster)
     shards = participant.request("GET", "/v1/cluster").json()["shards"]
     home_nodes = [n for shard in shards if home.address in shard["members"] for n in cluster.nodes if n.address in shard["members"]]
     tablet, body, headers = tablet_of(participant, key), increments((key, 1), (home_key, 1)), {"Idempotency-Key": "locked"}
-    for node in home_nodes:                 # The DECIDE must not commit before these nodes are killed.
+    # Slow disks keep the transaction's DECIDE entry from committing before these nodes are killed.
+    for node in home_nodes:
         assert node.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
     with ThreadPoolExecutor() as pool:
         pending = pool.submit(participant.request_once, "POST", "/v1/txn", body, headers, 60)
@@ -141,11 +144,11 @@ def locked(cluster, _):
     assert participant.get(key).body == participant.get(home_key).body == b"1"
 
 
-# ---- the bank ----
+# ---- bank transfers during failures ----
 
 
 class Renamer(Worker):
-    """Renames its items in the safe order: it writes the new key, and then deletes the old key."""
+    """A client that renames items by first writing the new key and then deleting the old key."""
 
     def key(self, item, name):
         return f"bank/item/{self.number}-{item}/{name}"
@@ -175,7 +178,8 @@ class Scanner(Worker):
         rows, after = {}, ""
         while after is not None:
             response = self.insist("GET", f"/v1/kv?prefix=bank/&end=bank/receipt&limit=400&at={position}&after={quote(after)}")
-            if response.status == 410:      # A replica that was copied or restarted has a short history.
+            # A replica that was recently moved or restarted may lack the history for this checkpoint.
+            if response.status == 410:
                 return False
             rows.update((item["key"], int(item["value"])) for item in response.json()["items"])
             after = response.json()["next"]
@@ -274,7 +278,7 @@ def bank(cluster, args):
           f"{outcomes[0, 1]} unknown; {auditor.operations} read-only transactions, {scanner.operations} scans, {len(saver.paths)} backups")
 
 
-# ---- speed ----
+# ---- measuring throughput ----
 
 def measure(cluster, seconds):
     cluster.wait_preferred_leaders()

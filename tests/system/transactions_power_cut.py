@@ -18,7 +18,7 @@ PHASES = ("preparing", "deciding", "finishing", "forgetting")
 
 
 def reach(phase, participant, home, send):
-    """Leaves the command of the phase written, but not flushed. Each yield is the end of a phase."""
+    """Advances a transaction until the log entry of the given phase is written but not yet flushed."""
     def steps():
         for node in (participant, home):
             node.shim.set("hold", 1)

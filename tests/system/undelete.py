@@ -35,7 +35,8 @@ def store(nodes, rows, *words):
 
 
 def follow_page(cluster):
-    """The resulting keys must match exactly. documents.py also compares the counts and the deletions, which differ with shards."""
+    """Runs the commands of undelete.md and checks the resulting keys. Other output differs with shards, so only
+    documents.py compares it."""
     store(cluster.nodes, {"shop/apples": {"value": "10"}, "shop/pears": {"value": "20"}, "shop/plums": {"value": "30"}})
     commands = [part for part in transcripts.parse(read(PAGE).decode()) if not isinstance(part, str)]
     assert sum(command.endswith("| sort") for command, _ in commands) == 2
@@ -94,7 +95,8 @@ def test_page(_):
 
 
 def test_large_deletion(keys_count):
-    """The mistake has several steps, and lies between intended deletions. The user has a balancer and may only read the prefix."""
+    """Tests recovering from an accidental deletion of several steps between intended deletions, through a load balancer
+    and with a read-only token."""
     with Cluster(6, ["--shards", "2"], secured=True) as cluster, Balancer(cluster.nodes) as balancer:
         nodes, root = cluster.nodes, ["--secret-file", cluster.keys.secret_file]
         replace(f"{cluster.dir}/token", add_token(nodes[0], "reader", read=["p/"]))
@@ -156,7 +158,8 @@ def test_short_history(_):
 
 
 def test_compacted_while_reading(_):
-    """The watch ends with `compacted` at a transaction with too many previous values, as it does when a busy node drops changes."""
+    """Tests `trilith history` when its watch ends with `compacted`, here because a transaction has deleted too many
+    large values."""
     with Cluster(1) as cluster:
         nodes, keys = cluster.nodes, [f"large/{i}" for i in range(9)]
         for key in keys:

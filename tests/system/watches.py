@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Watches, expiring keys, leases and deletions of ranges on real processes.
+"""Tests watches, expiring keys, leases and deletions of ranges on real processes.
 
 The simulator checks the same promises in many more situations. This test adds HTTP, real tables, backups and limits.
 """
@@ -44,13 +44,14 @@ def restart_all(cluster, sig):
     cluster.wait_ready()
 
 
-# ---- every change once ----
+# ---- exactly-once delivery of changes ----
 
 TRANSACTION_KEYS = 20
 
 
 class Follower:
-    """Follows transactions that each increment all keys of one tag, and resumes on any node."""
+    """A watch client that checks the events of transactions, each of which increments all keys with one hash tag. It
+    can resume on any node."""
 
     def __init__(self, cluster):
         self.cluster, self.values, self.changes, self.resumes = cluster, collections.Counter(), 0, 0
@@ -85,7 +86,8 @@ class Follower:
 
 
 def follow_while(cluster, changes, faults):
-    """Executes the faults at even distances among the changes. Each fault gets the node that is being watched."""
+    """Watches a series of changes, and injects the faults at even intervals. Each fault is called with the node that
+    serves the watch."""
     follower, numbers, total = Follower(cluster), itertools.count(), changes // TRANSACTION_KEYS
     begun = [threading.Event() for _ in faults]
 
@@ -133,7 +135,7 @@ def changes_with_shards(args):
                 kill_and_restart(cluster, node)
 
         result = follow_while(cluster, args.changes, [kill, reshard, kill, kill])
-        for node in cluster.nodes:        # Half of the nodes have no replica of the key.
+        for node in cluster.nodes:        # A watch must also work on the nodes that have no replica of the key.
             with Watch(node, "key=one") as watch:
                 assert "." not in watch.line()["position"]
                 assert write(cluster, "PUT", "/v1/kv/one?ttl=100", "x")["revision"] == watch.events()[0]["revision"]
@@ -186,7 +188,7 @@ def watches_count(node):
 
 
 def holds_nothing(node):
-    """The response with the metrics counts itself."""
+    """Returns whether the node has no watches, and holds no client memory beyond the /metrics response itself."""
     return watches_count(node) == 0 and node.metrics()["trilith_http_held_bytes"] < MIB / 8
 
 
@@ -195,7 +197,8 @@ def dropped_watches(node):
     sizes = []
     for _ in range(10):
         connections = [open_raw(node, f"key=d{n}") for n in range(1000)]
-        for connection in connections[::2]:                     # The others are dropped at any stage.
+        # Only half of the watches are awaited, so that the rest are dropped at arbitrary stages.
+        for connection in connections[::2]:
             assert connection.recv(12) == b"HTTP/1.1 200"
         for connection in connections:
             connection.close()
@@ -206,7 +209,7 @@ def dropped_watches(node):
 
 
 def unread_watches(node):
-    """Clients that do not read hold no more than --client-memory, and miss nothing without being told."""
+    """Checks that unread watches use no more than --client-memory, and never skip events without an error."""
     stuck = [open_raw(node, "key=large") for _ in range(100)]
     with Watch(node, "key=large") as slow:
         first = int(slow.line()["position"])
@@ -239,7 +242,8 @@ def compaction(node):
 
 
 def idle_ranges(_):
-    """Watches resume from below the history after restarts, also on a node without a replica, unless their range has changed."""
+    """Checks that a watch can resume from a position older than the history if its range is unchanged, even after
+    restarts and on a node without a replica."""
     for count, options in ((1, []), (2, ["--replicas", "1"])):
         with Cluster(count, ["--history", "16MiB", *options]) as cluster:
             for key in ("same/1", "put/1", "deleted/1"):
@@ -284,7 +288,8 @@ def ends(_):
             assert a.request("DELETE", "/v1/tokens/shop").json()["lagging"] == []
             revision = a.put("shop/secret", "").revision
             assert watch.events() == "unauthenticated"
-        restart_all(cluster, signal.SIGTERM)                    # The events now come from the table.
+        # After a clean restart, past events must be read from the table instead of memory.
+        restart_all(cluster, signal.SIGTERM)
         with Watch(a, f"prefix=shop/&since={revision - 1}") as cut_off, Watch(b, "key=x") as stopping:
             assert cut_off.events()[0]["revision"] == revision
             b.kill(signal.SIGTERM)
@@ -294,7 +299,7 @@ def ends(_):
     return "a removed token, a stopping node and a node without a leader end watches"
 
 
-# ---- expiry ----
+# ---- keys with a TTL ----
 
 def expires(cluster):
     with Watch(cluster.followers()[0], "prefix=e/") as watch:
@@ -314,7 +319,7 @@ def expires(cluster):
 
 
 def expires_across_restarts(cluster):
-    """No process lives as long as the TTL, by its lease clock."""
+    """Checks that a key expires even if all nodes keep restarting at intervals shorter than its TTL."""
     began = time.monotonic()
     write(cluster, "PUT", "/v1/kv/long?ttl=4", "")
     for restarts in range(1, 9):
@@ -338,7 +343,7 @@ def large_lease(cluster):
     write(cluster, "PUT", "/v1/kv/l/brief?ttl=1", "")
     for each in cluster.nodes:
         each.request("POST", "/v1/faults/full-disk", '{"on":true}')
-    # The fault leaves no space even for deletions, so the leader has to catch up afterwards.
+    # The injected full disk blocks deletions too, so the leader must expire the overdue keys afterwards.
     wait_for(lambda: node.put("refused", "").status == 507, 20, "a full disk")
     for each in cluster.nodes:
         each.request("POST", "/v1/faults/full-disk", '{"on":false}')
@@ -396,7 +401,7 @@ def expiry(_):
 # ---- leases with shards ----
 
 def read(node, path):
-    """Repeats a GET until the node has a result."""
+    """Repeats a GET while the status is 5xx, and returns the response."""
     deadline = time.monotonic() + 120
     while (response := node.request("GET", path)).status >= 500:
         assert time.monotonic() < deadline, response
@@ -412,7 +417,7 @@ def tagged_lease(cluster, tag, keys_count, ttl=1000):
 
 
 def expect_leases(cluster, leases):
-    """Checks the leases, a dict of (id, number of keys) by tag, on every node."""
+    """Checks that every node reports the leases. `leases` maps each hash tag to (lease id, number of keys)."""
     for node, (tag, (lease, keys_count)) in itertools.product(cluster.nodes, leases.items()):
         page = read(node, f"/v1/leases/{lease}").json()
         keys = page["keys"]
@@ -449,7 +454,7 @@ def check_owners(cluster):
 
 
 def leases_with_shards(_):
-    # With one replica of each tablet, one of the two nodes has none of a lease.
+    # With --replicas 1, each lease is stored on only one of the two nodes, so the other node must forward requests.
     with Cluster(2, ["--replicas", "1"], secured=True) as first, Cluster(1) as plain, Cluster(2, ["--replicas", "1"]) as second:
         leases = {f"w{n}": (tagged_lease(first, f"w{n}", keys_count), keys_count) for n, keys_count in enumerate((0, 1, 2, 3, 1001))}
         expect_leases(first, leases)
@@ -458,7 +463,7 @@ def leases_with_shards(_):
         brief = tagged_lease(first, "brief", 0, ttl=1)
         wait_for(lambda: read(first.nodes[0], f"/v1/leases/{brief}").status == 404, 30, "a lease to expire")
 
-        # A cluster without shards accepts the tag, and also a key without it.
+        # An unsharded cluster accepts a lease with a hash tag, and also lets keys without that tag use the lease.
         leases["plain"] = (lease := tagged_lease(plain, "plain", 2), 2)
         write(plain, "PUT", f"/v1/kv/stray?lease={lease}", "")
         backup, content = save(plain)

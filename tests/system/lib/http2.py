@@ -15,11 +15,11 @@ END_STREAM, ACK, END_HEADERS = 1, 1, 4
 NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM = 0, 1, 7, 8, 11
 MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 3, 4, 6
 FRAME_BYTES = 16384
-LARGEST = 2**31 - 1                      # This is the largest window, and the largest id of a stream.
+LARGEST = 2**31 - 1                      # the largest flow-control window and the largest stream id in HTTP/2
 CLIENT_MEMORY = 32 * MIB
-MALLOC_KEEPS = 32 * MIB                  # malloc() keeps freed memory below its trim threshold.
+MALLOC_KEEPS = 32 * MIB                  # an allowance for freed memory that malloc() does not return to the system
 HELD = "trilith_http_held_bytes"
-METRICS_BYTES = 128 * 1024               # That gauge includes the response that has it.
+METRICS_BYTES = 128 * 1024  # an allowance for the /metrics response, which trilith_http_held_bytes includes
 VALUE = os.urandom(MIB)
 
 
@@ -48,7 +48,8 @@ class Response:
 
 
 class Client:
-    """One connection. `window` is that of each stream; the window of the connection is as large as possible."""
+    """An HTTP/2 connection. `window` is the flow-control window of each stream; the connection's window is the
+    maximum."""
 
     def __init__(self, node, tls=None, window=LARGEST, preface=PREFACE):
         self.sock = connect(node, tls)
@@ -66,7 +67,7 @@ class Client:
         self.sock.close()
 
     def send(self, data):
-        """Returns False if the node has closed the connection."""
+        """Sends bytes to the node. Returns False if the node has closed the connection."""
         try:
             self.sock.sendall(data)
         except (BrokenPipeError, ConnectionResetError):
@@ -82,7 +83,7 @@ class Client:
                                       stream, part) for i, part in enumerate(parts))
 
     def begin(self, fields, body=None, is_complete=True):
-        """The body must fit into the node's window for a stream."""
+        """Starts a request and returns its stream id. The body must fit into the node's flow-control window."""
         stream, data = self.head(fields, END_STREAM if body is None and is_complete else 0)
         if body is not None:
             data += b"".join(frame(DATA, END_STREAM * (is_complete and at + FRAME_BYTES >= len(body)), stream,
@@ -133,7 +134,7 @@ class Client:
         self.read_until(lambda: self.is_closed)
 
     def sync(self):
-        """Returns when the node has read all that was sent."""
+        """Sends a PING and waits for its acknowledgment, which shows that the node has read all earlier frames."""
         count = self.pings_count
         self.send(frame(PING, payload=bytes(8)))
         self.read_until(lambda: self.pings_count > count or self.is_closed)
@@ -147,7 +148,7 @@ def single(*options, **more):
 
 
 def finish(node):
-    """All memory is returned when the clients have gone, and a sanitizer finds no leak."""
+    """Checks that the node frees the memory of disconnected clients, and then exits without a leak report."""
     wait_for(lambda: node.metrics()[HELD] <= METRICS_BYTES, 20, "the memory of clients to be freed", node)
     stop(node)
 

@@ -20,7 +20,8 @@ BROKEN = (OSError, http.client.HTTPException)
 
 
 def environment_of(container, pod, namespace, labels):
-    """Returns the variables as the kubelet sets them: $(NAME) stands for an earlier variable, and a missing label is empty."""
+    """Returns a container's environment variables as the kubelet sets them: $(NAME) stands for an earlier variable, and
+    a missing label is empty."""
     fields = {"metadata.name": pod, "metadata.namespace": namespace, f"metadata.labels['{ZONE}']": labels.get(ZONE, "")}
     variables = {}
     for entry in container["env"]:
@@ -40,7 +41,8 @@ class ControlPlane(Programs):
         serving = Certificate(self.dir, "serving", self.ca)
         openssl("genrsa", "-out", os.path.join(self.dir, "accounts.key"), "2048")
         replace(os.path.join(self.dir, "tokens.csv"), f"{TOKEN},admin,1,system:masters")
-        # The advertised address must not be one of loopback. It is only stored, and nothing connects to it.
+        # kube-apiserver refuses to advertise a loopback address. Nothing connects to the address that it advertises
+        # instead.
         self.start("kube-apiserver", [
             "kube-apiserver", f"--etcd-servers={','.join(urls)}", "--bind-address=127.0.0.1", f"--secure-port={self.port}",
             "--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.0.0.0/24", f"--tls-cert-file={serving.file}",
@@ -64,7 +66,8 @@ class ControlPlane(Programs):
         return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=2 * TIMEOUT, context=self.tls)
 
     def request(self, method, path, document=None):
-        """Each thread keeps a connection of its own."""
+        """Sends a request to the Kubernetes API server on the calling thread's own connection, and returns the
+        response."""
         if not hasattr(self.local, "connection"):
             self.local.connection = self.connect()
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
@@ -92,11 +95,12 @@ class ControlPlane(Programs):
         self.wait_for(paced(has_status), TIMEOUT, f"{status} from {path}")
 
     def metric(self, name, *labels):
-        """Returns the sum of the series that have all of these labels."""
+        """Returns the sum of the API server's metric `name` over the series that have all of the labels."""
         series = re.findall(rf"^{name}{{(.*)}} (\S+)$", expect(self.request("GET", "/metrics"), 200).body.decode(), re.MULTILINE)
         return sum(float(value) for found, value in series if all(label in found for label in labels))
 
 
 def paced(condition):
-    """The API server needs much processor time for a request, so it is asked at most five times a second."""
+    """Returns the condition with a delay of 0.2 s after each failure, because requests cost the API server much CPU
+    time."""
     return lambda: condition() or time.sleep(0.2)

@@ -7,7 +7,8 @@ the figures and fails if one is beyond its limit.
 import json
 import os
 
-FIGURES = "TRILITH_TEST_FIGURES"     # the file that collects the figures of a run, a JSON object a line
+# The environment variable that names the file of measurements, with one JSON object per line.
+FIGURES = "TRILITH_TEST_FIGURES"
 
 BUCKET = 'trilith_loop_turn_cpu_seconds_bucket{le="'
 
@@ -22,7 +23,7 @@ def report(name, value, limit, unit, is_within, relation):
 
 
 def at_most(name, value, limit, unit=""):
-    """Reports a figure; units begin with a space, " ms"."""
+    """Reports a measurement and its upper limit. `unit` begins with a space, as in " ms"."""
     report(name, value, limit, unit, value <= limit, "at most")
 
 
@@ -31,13 +32,16 @@ def at_least(name, value, limit, unit=""):
 
 
 def turns(node):
-    """The histogram: (upper bound in seconds, turns up to it)."""
-    metrics = node.metrics(timeout=60)      # After a flood, thousands of connections wait to be accepted before this one.
+    """Returns the node's histogram of CPU time per event loop iteration, as (upper bound in seconds, cumulative
+    count)."""
+    # The timeout is long, because after a flood thousands of connections may be waiting to be accepted.
+    metrics = node.metrics(timeout=60)
     return sorted((float(name[len(BUCKET):-2]), count) for name, count in metrics.items()
                   if name.startswith(BUCKET))
 
 
 def quantile(before, after, share):
-    """The upper bound of the bucket in which it lies."""
+    """Returns the upper bound of the bucket that contains the quantile `share` of the samples between two
+    histograms."""
     counts = [(bound, count - dict(before)[bound]) for bound, count in after]
     return next(bound for bound, count in counts if count >= share * counts[-1][1])

@@ -24,23 +24,25 @@ from lib import load
 from lib.cluster import wait_for
 from lib.load import NOT_SENT, Caller
 
-KEYS = ("{shared}/a", "{shared}/b", "{shared}/c")  # The tag puts them into one tablet, so that their revisions are comparable.
+# The hash tag puts all keys into one tablet, so that their revisions are comparable.
+KEYS = ("{shared}/a", "{shared}/b", "{shared}/c")
 NEVER = float("inf")
 
 
-# ---- the checker ----
+# ---- the linearizability checker ----
 
 @dataclass
 class Operation:
-    kind: str                   # get, put, delete
+    kind: str                   # the type of the operation: "get", "put" or "delete"
     key: str
-    begun: float                # time.monotonic()
-    ended: float = NEVER        # never: no response, or one that says nothing
-    outcome: str = "unknown"    # done, unmet (412, or nothing to delete), refused (not executed), unknown
-    value: str = None           # that a put writes, or a get found; None: nothing
-    match: int = None           # a put's If-Match
-    revision: int = 0           # of the key: that this wrote, or found; 0: absent
-    state: int = 0              # the group's revision at which it was executed
+    begun: float                # the time at which the request was sent, from time.monotonic()
+    ended: float = NEVER        # the time of the response, or NEVER if the outcome is unknown
+    # The outcome is "done", "unmet" (412, or nothing to delete), "refused" (not executed) or "unknown".
+    outcome: str = "unknown"
+    value: str = None           # the value that a put wrote or a get found, or None
+    match: int = None           # the revision in the If-Match header of a conditional put
+    revision: int = 0           # the key's revision that the operation wrote or found, or 0 if the key was absent
+    state: int = 0              # the Raft group's revision at which the operation was executed
 
     def __str__(self):
         what = f"{self.kind} {self.key} {self.value or ''} {self.outcome}"
@@ -52,18 +54,18 @@ class Operation:
 
     @property
     def looked(self):
-        """Whether the response shows the key's state and the operation changed nothing."""
+        """Returns whether the operation observed the key's state without changing it."""
         return self.outcome == "unmet" or (self.kind == "get" and self.outcome == "done")
 
 
 class Judge:
     def __init__(self, operations):
         self.wrong = []
-        # Copies, because judge() sets the positions of writes with an unknown outcome.
+        # The operations are copied, because the check assigns revisions to writes with an unknown outcome.
         self.operations = [replace(o) for o in operations if o.outcome != "refused"]
         self.refused = {o.value for o in operations if o.kind == "put" and o.outcome == "refused"}
         self.by_revision = {}
-        self.by_key = defaultdict(list)     # writes with a place, by revision
+        self.by_key = defaultdict(list)     # each key's writes whose revision is known, in order of revision
 
     def judge(self):
         self.place_known()
@@ -107,7 +109,8 @@ class Judge:
                 self.wrong.append(f"found at another revision than it was written: {o} {write}")
 
     def find_floors(self):
-        """The newest state that had been served when each operation began."""
+        """Computes, for each operation, the highest revision that any response had reported before the operation
+        began."""
         self.floors = {}
         ends = iter(sorted((o for o in self.operations if o.ended != NEVER), key=lambda o: o.ended))
         end, floor = next(ends, None), 0
@@ -124,7 +127,7 @@ class Judge:
                 self.wrong.append(f"precedes an operation that had ended, at {floor}: {o}")
 
     def newest(self, key, revision):
-        """The newest write of the key up to this revision, or None."""
+        """Returns the newest write of the key up to this revision, or None."""
         writes = self.by_key[key]
         at = bisect_right(writes, revision, key=lambda o: o.revision)
         return writes[at - 1] if at else None
@@ -148,10 +151,10 @@ class Judge:
             self.wrong.append(f"does not follow on If-Match {o.match}: {o} {last}")
 
     def check_absences(self):
-        """Each put that was found to be gone, without a known delete, needs a delete of its own that
-        may have happened between the two. Such deletes have no latest moment, so it is enough to count
-        them: those that began before the n-th of these moments are at least n."""
-        gone_at = {}            # the put -> the earliest state without it
+        """Checks that each value that vanished without a known delete is explained by a separate delete with an unknown
+        outcome. Such a delete may take effect at any later time, so it suffices that n of them began before the n-th
+        disappearance."""
+        gone_at = {}            # for each put's revision, the earliest revision at which its key was found absent
         for o in self.operations:
             last = self.newest(o.key, o.state) if o.looked and o.revision == 0 else None
             if last and last.kind == "put":
@@ -167,7 +170,7 @@ class Judge:
 
 
 def judge(operations):
-    """Returns a sentence for each violation in the history."""
+    """Returns a description of each violation of linearizability among the operations."""
     return Judge(operations).judge()
 
 
@@ -214,7 +217,7 @@ class Sharer(Caller):
 
     def __init__(self, cluster, number, seed, history, pause=0):
         super().__init__(cluster, 100 + number, seed)
-        self.pause = pause                # seconds between two operations
+        self.pause = pause                # the pause between two operations, in seconds
         self.history, self.values = history, 0
 
     def do(self, kind, key, match=None):
@@ -233,7 +236,7 @@ class Sharer(Caller):
         while not self.stop_now.wait(self.pause):
             self.operations += 1
             if self.random.random() < 0.3:
-                self.hang_up()      # continues at another node, which must know all that this one has served
+                self.hang_up()      # The next request may go to another node, which must not return older data.
             key = self.random.choice(KEYS)
             kind = self.random.choices(("get", "put", "swap", "delete"), (40, 25, 25, 10))[0]
             if kind != "swap":
@@ -245,7 +248,7 @@ class Sharer(Caller):
 
 
 class Load(load.Load):
-    """The clients of lib/load.py, and some that share keys, whose history is judged."""
+    """The load of lib/load.py, plus clients that share keys and whose operations are checked for linearizability."""
 
     def __init__(self, cluster, clients=8, sharers=4, seed=1, pause=0):
         super().__init__(cluster, clients, seed, pause)
@@ -265,7 +268,7 @@ class Load(load.Load):
             sharer.join(30)
 
     def check(self, node=None):
-        """Reads all keys through every node, and checks the history."""
+        """Reads all shared keys through every node, and checks that the recorded operations are linearizable."""
         super().check(node)
         for node in self.cluster.nodes:
             for key in KEYS:
@@ -284,7 +287,7 @@ class Load(load.Load):
         return operation.ended != NEVER
 
     def judged(self):
-        """A summary of the history, for the output of a test."""
+        """Returns a line that counts the checked operations by outcome, for the test's output."""
         counts = defaultdict(int)
         for o in self.history.operations:
             counts[o.outcome] += 1

@@ -1,4 +1,4 @@
-"""The pages of an LMDB file, for tests that damage them."""
+"""Locates pages in an LMDB file, for tests that damage them."""
 
 import re
 import struct

@@ -18,7 +18,7 @@ NOT_SENT = Response(None, {}, b"")
 
 
 class Caller(threading.Thread):
-    """A client of the cluster: one node after the other, another one whenever something fails."""
+    """A client thread that uses one node of the cluster, and picks a random node again after each failure."""
 
     def __init__(self, cluster, number, seed):
         super().__init__(daemon=True)
@@ -29,7 +29,8 @@ class Caller(threading.Thread):
         self.connection = None
 
     def request(self, method, path, body, headers):
-        """The response, NO_RESPONSE, or NOT_SENT when nothing has left this machine."""
+        """Sends a request. Returns the response, NO_RESPONSE if none arrived, or NOT_SENT if the connection could not
+        be opened."""
         try:
             if self.connection is None:
                 node = self.random.choice(list(self.cluster.nodes))
@@ -63,13 +64,15 @@ class Caller(threading.Thread):
 class Client(Caller):
     def __init__(self, cluster, number, seed, pause=0):
         super().__init__(cluster, number, seed)
-        self.pause = pause                # seconds between two operations
-        self.may_go, self.idle = threading.Event(), threading.Event()  # idle: it waits for may_go
-        self.acked = [0] * REGISTERS      # highest acknowledged number
-        self.tried = [0] * REGISTERS      # highest number ever sent
+        self.pause = pause                # the pause between two operations, in seconds
+        # Clearing `may_go` pauses the client, which then sets `idle`.
+        self.may_go, self.idle = threading.Event(), threading.Event()
+        self.acked = [0] * REGISTERS      # the highest number that was acknowledged for each key
+        self.tried = [0] * REGISTERS      # the highest number that was sent for each key
         self.tokens_acked, self.tokens_tried = [], []
-        self.wrong = []                   # what must never be
-        self.acked_at, self.longest_gap = None, 0   # between two acknowledgements
+        self.wrong = []                   # descriptions of the consistency violations that this client has seen
+        # The time of the last acknowledgment, and the longest gap between two.
+        self.acked_at, self.longest_gap = None, 0
 
     def acknowledged(self):
         now = time.monotonic()
@@ -124,7 +127,7 @@ class Client(Caller):
                 time.sleep(self.pause)
 
     def operate(self):
-        # Lists stay below the largest value: one append in ten operations.
+        # Only one operation in ten is an append, so that the lists stay below the maximum value size.
         self.random.choices((self.put, self.append, self.get), (5, 1, 4))[0]()
 
     def check(self, node):
@@ -162,7 +165,7 @@ class Load:
         self.stop()
 
     def pause(self):
-        """Returns when every client has its response and waits."""
+        """Pauses the load, and waits until every client has finished its current request."""
         for client in self.clients:
             client.idle.clear()
             client.may_go.clear()
@@ -182,7 +185,7 @@ class Load:
             client.join(30)
 
     def check(self, node=None):
-        """Reads through this node, the leader without one."""
+        """Checks that no acknowledged write is lost, by reading through `node` or, by default, the leader."""
         wrong = [w for c in self.clients for w in c.check(node or self.cluster.leader())]
         assert not wrong, "\n".join(wrong[:20])
 

@@ -31,7 +31,7 @@ class Cgroup:
             self.__exit__()
             raise OSError("this machine does not allow a cgroup with a memory limit")
         for name, value in self.settings.items():
-            if os.path.exists(f"{self.path}/{name}"):       # A kernel without swap lacks its setting.
+            if os.path.exists(f"{self.path}/{name}"):  # A kernel without swap support has no file for the swap limit.
                 with open(f"{self.path}/{name}", "w") as file:
                     file.write(str(value))
         return self
@@ -63,7 +63,8 @@ def stop_all(nodes):
 
 
 def wait_logs_verified(nodes):
-    """A node reads its whole log after each start. These reads must not be attributed to requests."""
+    """Waits until the nodes have verified their logs after a start, so that those disk reads are not attributed to
+    requests."""
     def has_verified(node):
         groups = len(node.request("GET", "/v1/status").json()["groups"])
         return node.log_text().rsplit(" event=stopped ", 1)[-1].count(" event=log_verified ") >= groups

@@ -10,8 +10,9 @@ INSIDE = "TRILITH_TEST_INSIDE"
 
 
 def enter():
-    """Runs this program again in a user, a mount and a network namespace of its own, without an installed
-    /etc/trilith. Where user namespaces are not permitted, root makes the other two. The test must have the need `namespaces`."""
+    """Runs this program again in a user, a mount and a network namespace of its own, without an installed /etc/trilith.
+    Where user namespaces are not permitted, root is required. tests.txt must list `namespaces` among the test's
+    needs."""
     if INSIDE in os.environ:
         if os.path.isdir("/etc/trilith"):       # A command without endpoints would use the configuration of an installed node.
             run("mount", "-t", "tmpfs", "-o", "mode=755", "empty", "/etc/trilith")
@@ -27,8 +28,8 @@ def run(*command):
 
 
 class Network:
-    """Hosts in network namespaces of their own, connected by a bridge in the one of the test. Each hangs at it by a
-    cable that can be pulled out."""
+    """Hosts in separate network namespaces. Each is attached to a bridge by a virtual cable that a test can
+    disconnect."""
 
     HOST = "10.85.0.{}"
 
@@ -46,7 +47,7 @@ class Network:
                                    "echo; exec sleep 100000"], stdout=subprocess.PIPE)
         self.holders.append(holder)
         self.hosts.append(self.HOST.format(11 + i))
-        holder.stdout.readline()    # its namespace is there
+        holder.stdout.readline()    # The child prints a line once its network namespace exists.
         run("ip", "link", "add", f"cable{i}", "type", "veth", "peer", "name", "eth0", "netns", str(holder.pid))
         run("ip", "link", "set", f"cable{i}", "master", "bridge", "up")
         run(*self.inside(i), "ip", "address", "add", f"{self.hosts[i]}/24", "dev", "eth0")

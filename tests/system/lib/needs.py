@@ -1,4 +1,4 @@
-"""The needs that tests.txt can name, and how run.py finds out whether this machine meets them."""
+"""Checks whether this machine meets the needs, such as root or a program, that tests.txt lists for a test."""
 
 import os
 import re
@@ -11,7 +11,8 @@ from lib.memory import Cgroup
 from lib.old_version import REVISION
 
 SKIPPED = 77                            # Automake and tests/run count this exit code as a skip.
-LACKING = "TRILITH_TEST_LACKING"        # The variable in which run.py passes the optional needs that are not met.
+# The environment variable in which run.py lists the test's optional requirements that this machine lacks.
+LACKING = "TRILITH_TEST_LACKING"
 MEMORY_DIRECTORY = "/dev/shm"
 NODE_VERSION_MIN = (20, 19)
 NAMESPACES = ("unshare", "--mount", "--net", "--propagation", "private")
@@ -19,7 +20,8 @@ USER_NAMESPACE = ("--user", "--map-root-user")
 
 
 def has(need):
-    """Returns whether an optional need of the running test is met. If it is not, run.py reports the test as skipped."""
+    """Returns whether this machine meets an optional requirement from tests.txt. If not, run.py reports the test as
+    skipped."""
     return need not in os.environ.get(LACKING, "").split()
 
 
@@ -40,7 +42,7 @@ def has_user_namespaces():
 
 
 def wants_root(need):
-    """Returns whether only root can meet the need on this machine."""
+    """Returns whether this requirement from tests.txt can be met only by running as root."""
     return need in ("root", "loop", "cgroups") or (need == "namespaces" and not has_user_namespaces())
 
 
@@ -100,7 +102,7 @@ def check_history():
 
 
 CHECKS = {
-    "alone": lambda: None,              # run.py itself provides this and the next two.
+    "alone": lambda: None,  # Requirements that run.py itself fulfills, such as running a test alone, need no check.
     "lab-ports": lambda: None,
     "root": lambda: None,
     "browser": lambda: missing_programs("chromium", "chromedriver"),
@@ -117,7 +119,8 @@ CHECKS = {
 
 
 def obstacle(need, test_program):
-    """Returns why the need is not met, or None. Modules are looked up with the interpreter of the test's program."""
+    """Returns why this machine does not meet a test's requirement, or None. Python modules are looked up with the
+    test's own interpreter."""
     if wants_root(need) and os.geteuid() != 0:
         return f"`{need}` needs root, or sudo without a password"
     if need in CHECKS:
@@ -133,6 +136,7 @@ def obstacle(need, test_program):
 
 
 def require(*needs):
-    """Ends a program that is not in the table, such as a benchmark, unless its needs are met."""
+    """Exits unless this machine meets the requirements. This is for programs that tests.txt does not list, such as
+    benchmarks."""
     if reasons := [reason for need in needs if (reason := obstacle(need, sys.argv[0]))]:
         raise SystemExit("; ".join(reasons))

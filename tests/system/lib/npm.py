@@ -11,7 +11,7 @@ import tempfile
 from lib.cluster import BUILD, ROOT
 from lib.needs import skip
 
-DATE = "2026-12-01"                     # npm chooses the versions of dependencies that it had on this day.
+DATE = "2026-12-01"                     # npm installs the versions of dependencies that were current on this date.
 INSTALL = ("npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--prefer-offline", "--fetch-retries=1",
            f"--before={DATE}", "--loglevel=error")
 LIBRARY = pathlib.Path(ROOT, "clients/javascript")
@@ -41,7 +41,8 @@ def copy_files(source, target, *patterns):
 
 
 def install_library(project):
-    """Builds the library's package, and installs that file in a new project. Returns the directory of the build's modules."""
+    """Builds the JavaScript library's package and installs it in a new project. Returns the node_modules directory of
+    the build tools."""
     manifest = json.loads((LIBRARY / "package.json").read_text())
     tools = install(*map("@".join, (manifest["dependencies"] | manifest["devDependencies"]).items()))
     source = project / "source"

@@ -10,13 +10,15 @@ from urllib.parse import urlencode
 from lib.cluster import IS_STRICT, Cluster, Node, wait_for
 
 K = 3
-ATTEMPTS_MAX = 1 if IS_STRICT else 10   # A busy machine may have several elections in a row.
+# Requests are retried, because a busy machine may cause several elections in a row.
+ATTEMPTS_MAX = 1 if IS_STRICT else 10
 SUCCESS = {"msg": "success"}
 UNAVAILABLE = (503, {"msg": "error", "error": "key value store is not available"})
 
 PORT = 8085
 STRICT = {"TRILITH_TENTATIVE_WRITES": "no"}
-# The responses are the same with tentative writes, which are the default, and without them.
+# The environment variables for each list format of the older APIs. Only the first variant uses tentative writes, which
+# must not affect the responses.
 DIALECTS = {
     "array": {},
     "string": {"TRILITH_LIST_FORMAT": "string", **STRICT},
@@ -24,7 +26,8 @@ DIALECTS = {
 
 
 class KvsMember(Node):
-    """Started by variables alone, in the directory where its data are to be."""
+    """A node that is started as scripts for /kvs do: in its data directory, and configured only by environment
+    variables."""
 
     has_view = True
 
@@ -40,14 +43,16 @@ class KvsMember(Node):
         return self
 
     def ask_once(self, method, path, headers=None, **fields):
-        """The status and the document of the response. GET and DELETE have their fields in the URL, PUT in the body."""
+        """Sends a /kvs request, and returns the status and the parsed JSON. A PUT has its fields in the body, other
+        methods in the URL."""
         form = urlencode(fields)
         response = (self.request(method, path, body=form, headers=headers, timeout=90, repeats=False) if method == "PUT"
                   else self.request(method, f"{path}?{form}", headers=headers, timeout=90, repeats=False))
         return response.status, response.json()
 
     def ask(self, method, path, **fields):
-        """Asks again while there is no leader, as may happen on a busy machine; a write has its effect once."""
+        """Sends a /kvs request, retrying while there is no leader. An Idempotency-Key keeps a write from being executed
+        twice."""
         headers = {} if IS_STRICT else {"Idempotency-Key": uuid.uuid4().hex}
         for _ in range(ATTEMPTS_MAX):
             response = self.ask_once(method, path, headers, **fields)
@@ -65,7 +70,8 @@ def waits(node):
 
 
 class Store(Cluster):
-    """Nodes that are started as their users do: in a directory of their own, by variables alone."""
+    """A cluster whose nodes run in network namespaces and are configured only by the environment variables of the older
+    APIs."""
 
     def __init__(self, network, address_variable="SOCKET_ADDRESS", variables=None, count=3, start=True):
         self.network, self.address_variable = network, address_variable
@@ -99,7 +105,8 @@ class Member(Node):
         return self
 
     def ask(self, method, path, body=None, timeout=10):
-        """The status and the document of the response; nothing from a node that does not respond."""
+        """Sends a JSON request. Returns the status and the parsed response, or (None, {}) if the node does not
+        respond."""
         try:
             response = self.request(method, path, body=None if body is None else json.dumps(body), timeout=timeout)
         except (OSError, http.client.HTTPException):
@@ -111,12 +118,12 @@ class Member(Node):
 
 
 class FormMember(Member, KvsMember):
-    """Is asked with forms; a request is repeated while a tablet has no leader."""
+    """A node in a network namespace that is sent the form-encoded requests of /kvs."""
     ask = KvsMember.ask
 
 
 def await_view(store, asked, members, timeout=30):
-    """Until each of the nodes that are asked has exactly these in its view, in the order of VIEW."""
+    """Waits until the view of each node in `asked` consists of exactly `members`, in the order of VIEW."""
     wanted = ",".join(n.address for n in store.nodes if n in members)
     seen = []
 
@@ -131,6 +138,6 @@ def await_view(store, asked, members, timeout=30):
 
 
 def have_leader(nodes):
-    """Whether they name one leader, which is among them."""
+    """Returns whether the nodes agree on a leader that is one of them."""
     names = {n.status()["leader"] for n in nodes}
     return len(names) == 1 and names <= {n.address for n in nodes}

@@ -16,7 +16,8 @@ SUITES = {"12": "bookworm", "13": "trixie"}
 COMPILER = "gcc libc6-dev pkg-config"
 SESSION_TOOLS = "python3 iproute2"
 OBJECT_STORAGE = "Encrypted backups in object storage"
-# The other pages describe installations without the package.
+# The pages of the manual whose commands are tested. The excluded pages describe installations without the Debian
+# package.
 PAGES = sorted(set(glob.glob("*.md", root_dir=f"{ROOT}/docs/operations")) - {"containers.md", "kubernetes.md", "platforms.md"})
 
 
@@ -50,7 +51,8 @@ def build_machine_image(suite, packages):
 
 
 def build_packages(suite, commands, directory):
-    """Runs the commands in a clone on a minimal system, which reaches the mirror, and returns the directory of the packages."""
+    """Builds the Debian packages by running the commands in a fresh clone on a minimal system. Returns the directory of
+    the packages."""
     subprocess.run(["git", "-c", "advice.detachedHead=false", "clone", "-q", "--no-local", "--single-branch", ROOT,
                     f"{directory}/trilith"], check=True)
     builder = Container(docker("run", "--detach", "--init", build_image("minimal", suite), "sleep", "infinity"))
@@ -79,8 +81,8 @@ class Manual:
         return self.blocks[page, heading][number - 1]
 
     def follow(self, page, heading, *numbers, settings="", each=None):
-        """Runs all blocks under the heading, or those with these numbers, where their first lines say. Each has a new shell.
-        Returns the output of the last block, from all of its machines."""
+        """Runs the manual's command blocks under a heading, or only those with these numbers. Each runs in a new shell
+        on the machines that its first line names. Returns the combined output of the last block."""
         for number in numbers or range(1, len(self.blocks[page, heading]) + 1):
             block = self.take(page, heading, number)
             place = re.match(r"# On (each machine|db\d)\n", block)

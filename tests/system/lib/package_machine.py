@@ -6,7 +6,7 @@ from lib.cluster import wait_for
 from lib.engine import docker
 
 CONFIG = "/etc/trilith/trilith.conf"
-# If the engine uses version 1 of cgroups, the kernel offers the memory controller only in that version.
+# The boot script for a Docker engine that uses cgroups v1, where the memory controller is not available in v2.
 BOOT_WITH_CGROUPS_1 = """umount -R /sys/fs/cgroup; mount -t tmpfs cgroup /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir memory systemd
     mount -t cgroup -o memory cgroup memory; mount -t cgroup -o none,name=systemd cgroup systemd
     exec /lib/systemd/systemd SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1 systemd.unified_cgroup_hierarchy=0"""
@@ -24,7 +24,7 @@ class Container:
         return subprocess.run(["docker", "exec", self.id, "bash", "-c", command], capture_output=True, timeout=300).returncode == 0
 
     def receive(self, *paths):
-        """Copies files or directories into the home directory, where they replace all packages."""
+        """Deletes the .deb files in the machine's home directory, and copies the given files or directories there."""
         self.run("rm -f *.deb")
         for path in paths:
             docker("cp", path, f"{self.id}:/home/admin/")

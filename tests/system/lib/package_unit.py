@@ -1,4 +1,4 @@
-"""The restarts of the package's service, with the installed unit and node. Each check has a machine with a cluster of one node."""
+"""Tests when systemd restarts the Debian package's service. Each check runs on a machine with a single-node cluster."""
 
 import tempfile
 import time
@@ -30,14 +30,15 @@ def expect_serving(machine):
 
 
 def expect_restarts(machine, code):
-    """The start does not block, because some versions of systemd let it wait through all restarts."""
+    """Checks that systemd keeps restarting a node that exits with `code`. --no-block is needed because some versions of
+    systemctl wait through all restarts."""
     machine.run("sudo systemctl start --no-block trilith")
     machine.wait_log(f"Main process exited, code=exited, status={code}/", MANY + 1, timeout=90)
     print(f"ok {MANY} restarts after exit code {code}", flush=True)
 
 
 def expect_no_restart(machine, code):
-    """A service that waits for its restart has the state `auto-restart`."""
+    """Checks that the service stays in the state `failed`, without a restart, after the node exits with `code`."""
     machine.run("sudo systemctl restart --no-block trilith")
     machine.wait_log(f"Main process exited, code=exited, status={code}/")
     machine.wait_service("SubState", "failed")
@@ -57,7 +58,7 @@ def check_signals(machine):
 
 
 def check_storage_failures(machine):
-    """Every start fails, because the process may not write a file of the log's size. `start-timeout` limits the pause."""
+    """Checks that systemd keeps restarting a node after storage failures, which a file size limit causes."""
     configure(machine, start_timeout="1s")
     machine.run(f"""sudo mkdir {DROP_IN}
         printf '%s\\n' [Service] LimitFSIZE=100000 | sudo tee {DROP_IN}/test.conf
@@ -76,7 +77,7 @@ def check_storage_failures(machine):
 
 
 def check_late_secret(machine):
-    """The secret is missing first for longer than `start-timeout`, and then arrives while the node waits."""
+    """Checks that the service keeps restarting while its secret file is missing, and starts once the file appears."""
     configure(machine, start_timeout="1s")
     expect_restarts(machine, 1)
     configure(machine, start_timeout="5m")

@@ -14,11 +14,11 @@ OPTIONS = ("--log-retain", "4MiB")
 
 
 class Loss(AssertionError):
-    """What a power cut must never do."""
+    """The error raised when a power cut has lost acknowledged data or left a node unable to start."""
 
 
 class PowerCluster(Cluster):
-    """Its nodes' directories are on disks of their own."""
+    """A cluster in which each node has its own disk, whose power can be cut."""
 
     def __init__(self, count, directory, options=OPTIONS, env=None):
         os.environ["TRILITH_TEST_DIR"] = directory
@@ -39,7 +39,7 @@ class PowerCluster(Cluster):
         return node
 
     def cut(self, nodes):
-        """Cuts them all at once, as close as that can be had; they are down afterwards."""
+        """Cuts the power of the nodes as simultaneously as possible, and remounts their disks. The nodes stay down."""
         self.cuts += 1
         for node in nodes:
             self.disks[node].cut()
@@ -54,7 +54,7 @@ class PowerCluster(Cluster):
             node.start()
 
     def wait_started(self, timeout=60):
-        """Ready, all of them: one that ends instead has not borne the cut."""
+        """Waits until all nodes are ready. Raises Loss if a node exits instead of recovering from the power cut."""
         deadline = time.monotonic() + timeout
         while True:
             for node in self.nodes:
@@ -68,7 +68,7 @@ class PowerCluster(Cluster):
             time.sleep(0.02)
 
     def inspect(self):
-        """Every directory as a whole, once the nodes are down."""
+        """Checks the data directory of each stopped node with `trilith inspect`."""
         for node in self.nodes:
             r = subprocess.run([program("trilith"), "inspect", node.dir], capture_output=True, text=True)
             if r.returncode != 0:
@@ -86,13 +86,14 @@ class PowerCluster(Cluster):
 
 
 def end(*_):
-    """Leaves by all the ways that clean up, once."""
+    """Handles a signal by raising SystemExit, so that cleanup code runs, and ignores any further SIGTERM."""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     sys.exit(143)
 
 
 def fork(function, *args):
-    """Runs it in a process of its own, whose mounts go with it, and which ends with this one; its id."""
+    """Runs the function in a child process that has private mounts and ends with its parent. Returns the child's
+    pid."""
     sys.stdout.flush()
     pid = os.fork()
     if pid > 0:
@@ -119,7 +120,7 @@ def end_all(pids):
 
 
 def alone(function, *args):
-    """Whether it has gone well, in a process of its own."""
+    """Runs the function in a child process, and returns whether it succeeded."""
     pid = fork(function, *args)
     signal.signal(signal.SIGTERM, lambda *_: end_all([pid]))
     signal.signal(signal.SIGINT, lambda *_: end_all([pid]))

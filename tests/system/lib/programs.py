@@ -9,7 +9,7 @@ from lib.cluster import wait_for
 
 
 class Programs:
-    """with Programs(directory) as programs: ... ; each one has a log there, and is killed at the end."""
+    """A context manager for third-party processes, which log to `directory` and are killed on exit."""
 
     def __init__(self, directory):
         self.dir, self.processes = directory, {}
@@ -28,7 +28,7 @@ class Programs:
         return os.path.join(self.dir, f"{name}.log")
 
     def log_lines(self, name):
-        """Leaves out the warning that etcd's Go client prints for each attempt while a node is down."""
+        """Returns the lines of a program's log, without the retry warnings of etcd's Go client."""
         with open(self.log(name), errors="replace") as file:
             return [line.rstrip() for line in file if "retrying of unary invoker" not in line and "createTransport" not in line]
 
@@ -48,12 +48,13 @@ class Programs:
             assert process.poll() is None, f"{name} ended with {process.returncode}"
 
     def wait_for(self, condition, timeout, what):
-        """Fails at once if a program ends meanwhile."""
+        """Waits for the condition, and fails at once if a supervised program exits."""
         wait_for(lambda: self.check_running() or condition(), timeout, what)
 
 
 def restart_in_turn(cluster, wait_for_progress):
-    """Restarts each node as an operator does. The clients have to make progress while it is down, and when it is back."""
+    """Restarts each node in turn with SIGTERM, and checks that clients make progress both during and after each
+    restart."""
     for node in cluster.nodes:
         assert node.kill(signal.SIGTERM) == 0, node.log_text()[-3000:]
         wait_for_progress()

@@ -10,7 +10,7 @@ from lib.old_version import terms_of, wait_equal
 from lib.transactions import Teller, Workers, check_receipts, read_rows
 
 ZONES = ("east", "north", "west")
-VOTERS_MAX = 7                  # in group 0
+VOTERS_MAX = 7                  # the maximum number of voters in Raft group 0, which stores the membership
 
 
 def say(text):
@@ -34,7 +34,7 @@ def wait_view(node, condition, what, timeout=60):
     views = [None]
 
     def holds():
-        time.sleep(0.1)         # The responses of a large cluster cost CPU time.
+        time.sleep(0.1)         # Polling is slowed down, because /v1/cluster is expensive on a large cluster.
         views[0] = view_of(node)
         return condition(views[0])
 
@@ -50,7 +50,8 @@ def is_settled(view):
 
 
 def has_preferred_leaders(view):
-    """The leaders of the shards take turns among the zones. Without zones, the first member of each shard leads."""
+    """Returns whether each shard is led by its preferred member: leaders rotate among the zones, or else the first
+    member leads."""
     zones = {member["address"]: member["zone"] for member in view["members"]}
 
     def preferred(shard):

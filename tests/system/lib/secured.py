@@ -1,4 +1,5 @@
-"""What security.py and security_hostile.py share: clients with chosen credentials, certificates, and the runner."""
+"""Helpers for the tests of secured clusters: clients with chosen credentials, certificates, and a runner for test
+cases."""
 
 import argparse
 import concurrent.futures
@@ -79,7 +80,7 @@ def read_to_end(sock):
 
 
 class Session:
-    """One connection, whose requests have only the headers that are given."""
+    """An HTTP connection that sends only the given headers, and not the cluster's root token."""
 
     def __init__(self, node, tls, headers=None):
         self.sock, self.headers = connect(node, tls), headers or {}
@@ -118,14 +119,15 @@ def expect(response, status, code=None):
 
 
 def expect_denial(response, status, code):
-    """A caller who is refused learns nothing about the cluster."""
+    """Checks that a request was denied with this status and code, and that the headers reveal nothing about the
+    cluster."""
     assert expect(response, status).json()["error"]["code"] == code, response
     assert not [name for name in response.headers if name.lower().startswith("trilith-")], response.headers.items()
     assert response.headers.get("WWW-Authenticate") == ("Bearer" if status == 401 else None), response.headers.items()
 
 
 def add_token(node, name, **fields):
-    """Returns the text of a new token, once every running node has it."""
+    """Creates an access token, waits until every running node knows it, and returns the token string."""
     made = expect(ask(node, node.cluster.headers, "POST", "/v1/tokens", {"name": name, **fields}), 201).json()
     for late in node.cluster.nodes:
         if late.address in made["lagging"] and late.running:
@@ -137,7 +139,7 @@ def token_names(node):
     return [token["name"] for token in node.request("GET", "/v1/tokens").json().get("tokens", [])]
 
 
-# ---- nodes ----
+# ---- waiting for nodes and stopping them ----
 
 def wait_live(node):
     def is_live():
@@ -167,7 +169,7 @@ def elections_of(nodes):
 
 
 def stop(*nodes):
-    """A node that is built with a sanitizer reports its leaks by its exit code."""
+    """Stops the nodes with SIGTERM and checks that they exit with 0. In a sanitizer build, this also detects leaks."""
     for node in nodes:
         node.process.send_signal(signal.SIGTERM)
     for node in nodes:
@@ -213,7 +215,8 @@ class Certificate:
                 "-copy_extensions", "copy", *signing, "-out", self.file)
 
     def sign_for(self, issuer, begin, end):
-        """In OpenSSL 3.0 only the command `ca` accepts dates."""
+        """Signs the certificate for the period from `begin` to `end`. This uses `openssl ca`, the only command in
+        OpenSSL 3.0 that accepts dates."""
         with tempfile.TemporaryDirectory() as directory:
             replace(f"{directory}/index")
             replace(f"{directory}/conf", "[ca]", "default_ca = own", "[own]", f"database = {directory}/index", "policy = names",
@@ -224,10 +227,11 @@ class Certificate:
             replace(self.file, read(f"{directory}/signed"))
 
 
-# ---- the runner ----
+# ---- running the test cases ----
 
 def run(name, description, *rounds):
-    """Runs the rounds one after the other. The cases of a round run at the same time, because they mostly wait."""
+    """Runs groups of test cases one after the other. The cases within a group run concurrently, because they mostly
+    wait."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("cases", nargs="*", choices=[[], *(case.__name__ for cases in rounds for case in cases)])
     chosen = parser.parse_args().cases

@@ -37,7 +37,7 @@ def read(path):
 
 
 def erase_records(node):
-    """Zeroes every page with a copy of some records, because LMDB may have left older copies of a page."""
+    """Zeroes the pages of the node's log that hold certain entries, including older copies of those pages."""
     with open(path_of(node, "log", "data.mdb"), "r+b") as file:
         places = pages_with(file.read(), MARKER + rb"1\d;")
         assert places, "the values are not in the log"
@@ -47,14 +47,16 @@ def erase_records(node):
 
 
 def overwrite_head(path):
-    """Destroys both meta pages, so that opening the file fails."""
+    """Destroys both meta pages of an LMDB file, so that opening the file fails."""
     with open(path, "r+b") as file:
         file.write(b"\x55" * 8192)
 
 
 def fail_by_check(node):
-    """Damages the log of a running node, which then finds the damage and leaves the mark."""
-    node.process.send_signal(signal.SIGSTOP)  # A running node may reuse a page that has an old copy of a record.
+    """Damages the log of a running node, and checks that verifying the log makes the node write the file `damaged` and
+    exit."""
+    # The node is paused, so that it does not reuse a page that the test is about to erase.
+    node.process.send_signal(signal.SIGSTOP)
     erase_records(node)
     node.process.send_signal(signal.SIGCONT)
     try:
@@ -63,7 +65,8 @@ def fail_by_check(node):
         pass
     assert node.wait() == 4
     assert os.path.exists(path_of(node, "damaged"))
-    overwrite_head(*glob.glob(path_of(node, "kv.0.*", "data.mdb")))     # Otherwise the log might be rebuilt.
+    # A table is destroyed too, so that the node cannot rebuild its log from the tables.
+    overwrite_head(*glob.glob(path_of(node, "kv.0.*", "data.mdb")))
 
 
 def heals(cluster, node):

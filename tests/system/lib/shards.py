@@ -11,13 +11,13 @@ from lib.older_apis import STRICT, FormMember, Store
 
 KVS_KEYS = 60
 TABLETS = 24
-TABLET_REPLICAS = 3                         # of a shard with two nodes: one of them is on another shard's node
-PROBES = [f"probe/{i}" for i in range(120)] # at least one in each tablet
+TABLET_REPLICAS = 3  # A tablet has three replicas even in a shard of two nodes; another shard holds the third.
+PROBES = [f"probe/{i}" for i in range(120)] # enough keys that every tablet stores at least one
 CLIENTS, SHARERS = 24, 8
 
 
 class Partitions(Store):
-    """Nodes that are started with K, and keys whose partitions are remembered."""
+    """A /kvs cluster with K replicas per partition, which records the partition of each key that it writes."""
 
     def __init__(self, network, count, replicas):
         super().__init__(network, "ip_port", {"K": str(replicas), **STRICT}, count)
@@ -46,7 +46,7 @@ class Partitions(Store):
         return members
 
     def put(self, node, key, value):
-        """Returns the key's partition."""
+        """Writes a key through /kvs, and returns the key's partition."""
         status, response = node.ask("PUT", "/kvs", key=key, value=value, causal_payload=self.payload)
         assert (status, response.get("replaced")) == ((200, 1) if key in self.values else (201, 0)), (key, status, response)
         self.payload, self.values[key] = response["causal_payload"], value
@@ -58,7 +58,8 @@ class Partitions(Store):
 
 
 class Load(linear.Load):
-    """Tablets have revisions of their own, so each key is judged by itself."""
+    """A load for a sharded cluster. Linearizability is checked per key, because revisions of different tablets are not
+    comparable."""
 
     def judge(self):
         histories = defaultdict(list)
@@ -68,11 +69,13 @@ class Load(linear.Load):
 
 
 class Scanner(Caller):
-    """Reads all keys again and again, the pages through different nodes, forwards and backwards in turn."""
+    """A client that repeatedly scans all keys, alternately forwards and backwards, and fetches the pages from different
+    nodes."""
 
     def __init__(self, cluster, seed, keys):
         super().__init__(cluster, 0, seed)
-        self.keys, self.scans, self.wrong = set(keys), 0, []    # keys: that are there all the time
+        # Every scan must return all of `keys`, which are never deleted.
+        self.keys, self.scans, self.wrong = set(keys), 0, []
 
     def run(self):
         while self.scans < 2 or not self.stop_now.is_set():
@@ -97,7 +100,7 @@ class Scanner(Caller):
 
 
 def replicas(cluster):
-    """What each replica of each group has, as its node says: group -> one tuple for each replica."""
+    """Returns, for each Raft group, a list with each replica's applied index, commit index, row count and digests."""
     found = defaultdict(list)
     for node in cluster.nodes:
         for group in node.request("GET", "/v1/status").json()["groups"]:
@@ -107,7 +110,8 @@ def replicas(cluster):
 
 
 def wait_equal(cluster, replicas_count=TABLET_REPLICAS):
-    """Until the replicas of each tablet have applied the same and have equal digests. Each node counts their rows."""
+    """Waits until the replicas of each tablet have equal applied indexes and digests, and checks each node's count of
+    rows."""
     found = {}
 
     def is_equal():
@@ -127,7 +131,7 @@ def wait_equal(cluster, replicas_count=TABLET_REPLICAS):
 
 
 def write_all(cluster, keys, value):
-    """Through all nodes that run, in turn."""
+    """Writes the value to all keys, using the running nodes in turn."""
     running = [n for n in cluster.nodes if n.running]
     for i, key in enumerate(keys):
         node = running[i % len(running)]
@@ -135,7 +139,7 @@ def write_all(cluster, keys, value):
 
 
 def kill_each_second(cluster, chooser, all_victims):
-    """all_victims: for each second the nodes to be killed."""
+    """Kills and restarts nodes once per second. `all_victims` has a list of nodes for each second."""
     for victims in all_victims:
         next_at = time.monotonic() + 1
         for node in victims:

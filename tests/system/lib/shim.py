@@ -1,4 +1,4 @@
-"""The shared counters of sync_shim.so."""
+"""Accesses the shared memory through which a test counts, delays and fails a node's flushes with sync_shim.so."""
 
 import mmap
 import os

@@ -17,9 +17,10 @@ import threading
 import time
 
 FORGET, GETATTR, OPEN, READ, WRITE, STATFS, RELEASE, FSYNC, INIT, INTERRUPT = 2, 3, 14, 15, 16, 17, 18, 20, 26, 36
-FEATURES = 1 << 0 | 1 << 5 | 1 << 15 | 1 << 22      # FUSE_ASYNC_READ, FUSE_BIG_WRITES, FUSE_ASYNC_DIO, FUSE_MAX_PAGES
+# The server enables FUSE_ASYNC_READ, FUSE_BIG_WRITES, FUSE_ASYNC_DIO and FUSE_MAX_PAGES.
+FEATURES = 1 << 0 | 1 << 5 | 1 << 15 | 1 << 22
 REQUEST_BYTES = 1 << 20
-SPARE_BYTES = 8 << 30                               # the free space of the file system; the image is sparse
+SPARE_BYTES = 8 << 30                               # the free space to leave in the sparse disk image
 
 
 def serve(fuse, image, delay):
@@ -27,7 +28,8 @@ def serve(fuse, image, delay):
     reads = collections.deque()
 
     def respond(unique, body=b"", error=0):
-        with contextlib.suppress(FileNotFoundError):        # The request was interrupted.
+        # The kernel rejects the reply to an interrupted request with ENOENT.
+        with contextlib.suppress(FileNotFoundError):
             os.writev(fuse, [struct.pack("=IiQ", 16 + len(body), -error, unique), body])
 
     def flush(unique):
@@ -80,7 +82,7 @@ def slow_copy(source, target, delay):
         with open("/dev/fuse", "r+b", buffering=0) as fuse:
             fd = fuse.fileno()
             run("mount", "-i", "-t", "fuse", "-o", f"fd={fd},rootmode=100600,user_id=0,group_id=0", "slow", served, pass_fds=[fd])
-            # The server has its own session, because it must survive Ctrl-C until the file system is unmounted.
+            # The FUSE server has its own session, because it must survive Ctrl-C until the file system is unmounted.
             stack.enter_context(subprocess.Popen([sys.executable, __file__, str(fd), image, str(delay)], pass_fds=[fd],
                                                  stdin=subprocess.PIPE, start_new_session=True))
         stack.callback(run, "umount", "--lazy", served)
@@ -89,7 +91,7 @@ def slow_copy(source, target, delay):
             assert run("losetup", "-nO", "DIO", device).strip() == "1", "the loop device does not use direct I/O"
             run("mount", "-t", "ext4", "-o", "noatime,noinit_itable", device, target)
         finally:
-            run("losetup", "--detach", device)              # A mounted device is detached when it is unmounted.
+            run("losetup", "--detach", device)  # The kernel defers detaching the loop device until it is unmounted.
         stack.callback(run, "umount", target)
         os.rmdir(os.path.join(target, "lost+found"))
         yield
@@ -99,5 +101,6 @@ if __name__ == "__main__":
     try:
         serve(int(sys.argv[1]), os.open(sys.argv[2], os.O_RDWR), float(sys.argv[3]))
     except OSError as error:
-        if error.errno not in (errno.ENODEV, errno.ECONNABORTED):       # These mean that it was unmounted.
+        # ENODEV and ECONNABORTED only mean that the file system was unmounted.
+        if error.errno not in (errno.ENODEV, errno.ECONNABORTED):
             raise

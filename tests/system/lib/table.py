@@ -11,11 +11,11 @@ class Test(typing.NamedTuple):
     tier: str
     timing: str
     needs: list
-    command: list                       # The program's absolute path, and its arguments.
+    command: list                       # the absolute path of the test program, and its arguments
 
 
 def read_table():
-    """Returns the tests by their names, in the order of the table."""
+    """Parses tests.txt, and returns the tests by name in the order of the file."""
     tests = {}
     with open(os.path.join(DIRECTORY, "tests.txt")) as file:
         for line in file:

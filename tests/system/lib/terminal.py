@@ -14,7 +14,7 @@ ENABLED = ["--enable-fault-injection"]
 
 
 class Terminal:
-    """The command line on a terminal."""
+    """A trilith process that runs on a pseudoterminal."""
 
     def __init__(self, history, *words):
         environment = {**os.environ, "TERM": "xterm", "LC_ALL": "C", "TRILITH_SHELL_HISTORY": history}
@@ -25,7 +25,7 @@ class Terminal:
         termios.tcsetwinsize(self.fd, (40, 200))
 
     def expect(self, pattern, timeout=30):
-        """Waits until what has been shown since the last time has it."""
+        """Waits until the terminal's output since the previous match contains the pattern."""
         deadline = time.monotonic() + timeout
         while not (found := re.search(pattern, self.shown)):
             ready, _, _ = select.select([self.fd], [], [], max(0, deadline - time.monotonic()))
@@ -38,7 +38,8 @@ class Terminal:
         return found.group()
 
     def complete(self, line, response):
-        """Keys to complete a word with have to come in a moment, which a busy machine may not have: again, then."""
+        """Types a line that uses tab completion, and checks the response. Retries, because the lookup of keys may time
+        out on a busy machine."""
         for _ in range(20):
             self.type(line)
             if re.fullmatch(response, self.expect(response + "|not closed|KEY_DOES_NOT_EXIST")):
@@ -50,16 +51,17 @@ class Terminal:
         os.write(self.fd, text.encode())
 
     def wait(self, timeout=30):
-        """The exit code; what it still shows is read, or it could not end."""
+        """Waits for the process to exit and returns its exit code. Keeps reading the terminal, so that the process
+        cannot block on output."""
         deadline = time.monotonic() + timeout
         try:
             while select.select([self.fd], [], [], max(0, deadline - time.monotonic()))[0]:
                 self.shown += os.read(self.fd, 4096).decode(errors="replace")
             raise AssertionError(f"waited {timeout} s for the end: {self.shown!r}")
-        except OSError:  # it has closed the terminal
+        except OSError:  # The process has closed the terminal.
             pass
         finally:
-            os.close(self.fd)  # a shell that has not ended is hung up
+            os.close(self.fd)  # Closing the terminal sends SIGHUP to a shell that is still running.
             status = os.waitpid(self.pid, 0)[1]
         return os.waitstatus_to_exitcode(status)
 

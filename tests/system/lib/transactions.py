@@ -8,11 +8,11 @@ from collections import Counter
 from lib.cluster import wait_for
 from lib.load import NOT_SENT, Caller
 
-BANKS, ACCOUNTS = 8, 125                  # One transaction can read a whole bank.
+BANKS, ACCOUNTS = 8, 125                  # A bank is small enough that one transaction can read all its accounts.
 
 
 def tablet_of(node, key):
-    """Writes the key for a moment, and finds it in a tablet."""
+    """Returns the tablet that stores the key, which is found by temporarily writing the key."""
     assert node.put(key, "").status == 201
     tablet = next(group for group in range(1, 25) if node.request("GET", f"/v1/kv?group={group}&prefix={key}").json()["items"])
     assert node.request("DELETE", f"/v1/kv/{key}").status in (200, 204)
@@ -20,7 +20,8 @@ def tablet_of(node, key):
 
 
 def keys_on_two_nodes(cluster):
-    """Returns the keys and the leaders of a participant and a home that are in different shards."""
+    """Returns two (key, leader) pairs in different shards: for a participant of a transaction, and for its home tablet,
+    which decides the outcome."""
     node = cluster.nodes[0]
     tablets = {each["tablet"]: each for each in node.request("GET", "/v1/tablets").json()["tablets"]}
     found = {}
@@ -98,11 +99,12 @@ def account(bank, number):
 
 
 class Teller(Worker):
-    """Each transfer also increments a receipt of its own. Every second teller has no idempotency key, and does not retry."""
+    """A client that transfers amounts between accounts, and increments a unique receipt key in each transfer. Every
+    second client sends no Idempotency-Key and does not retry."""
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.transfers = {}                 # receipt -> the changes, and the possible values of the receipt
+        self.transfers = {}  # for each receipt key, the transfer's changes and the values that the receipt may have
 
     def step(self):
         receipt, bank = f"bank/receipt/{self.number}/{len(self.transfers)}", self.random.randrange(BANKS)
@@ -116,7 +118,7 @@ class Teller(Worker):
         assert response.status in (200, None, 429, 503, 504), response
         is_refused = response is NOT_SENT or b'"outcome":"not_executed"' in response.body
         self.transfers[receipt] = changes, {1} if response.status == 200 else {0} if is_refused else {0, 1}
-        time.sleep(0.02)                    # leaves CPU time for the other clients
+        time.sleep(0.02)                    # The pause leaves CPU time for the other clients.
         return response.status == 200
 
 
@@ -125,7 +127,7 @@ def read_rows(node):
 
 
 def check_receipts(rows, tellers, is_final):
-    """The balances are the sum of the transfers with a receipt."""
+    """Checks that each account's balance is the sum of exactly those transfers whose receipt key exists."""
     balances = Counter()
     for teller in tellers:
         for receipt, (changes, possible) in teller.transfers.items():

@@ -12,7 +12,7 @@ BUILD = os.path.abspath(os.environ.get("builddir", os.path.join(ROOT, "build")))
 PAGE = os.path.join(ROOT, "docs", "experiments.md")
 INDENT = "    "
 PATIENCE_S = 30
-CODES = re.compile(r"\x1b\[[0-9;]*[mK]")       # colours, and the end of a line deleted
+CODES = re.compile(r"\x1b\[[0-9;]*[mK]")       # the terminal escape sequences that set colors or erase a line
 CHANGES = re.compile(r"-X|-d |scripts/lab (?!exec)|docker (?!exec)|partition\.sh|reconnect\.sh| put | fault (?!print)"
                      "|leader transfer|members (add|remove)|import|backup |restore|sleep")
 VARYING = (
@@ -20,7 +20,7 @@ VARYING = (
     (r"@[0-9a-f]{16}", "@CLUSTER"),
     (r"\d+\.\d+\.\d+~dev\S*", "0.1.0"),
     (r"leads(, previously NODE:8080| already)", "leads"),
-    # The code depends on whether the node has noticed yet that its peers are gone. The outcome does not.
+    # The error is no_quorum or no_leader, depending on whether the node has noticed that its peers are gone.
     (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
     (r"\d+(\.\d+)?", "N"),
     (r"[ \t]+", " "),
@@ -28,7 +28,7 @@ VARYING = (
 
 
 def parse(text):
-    """The page as a list: lines of text, and [command, response lines]."""
+    """Splits a document into a list whose items are lines of prose or [command, expected output lines]."""
     parts, command = [], None
     for line in text.splitlines():
         if line.startswith(INDENT + "$ "):
@@ -43,8 +43,8 @@ def parse(text):
 
 
 def run(command):
-    """The lines that are on a terminal in the end."""
-    terminal, inside = pty.openpty()            # programs print what a person would see
+    """Runs a shell command on a pseudoterminal, and returns the lines that remain visible."""
+    terminal, inside = pty.openpty()            # On a terminal, programs format their output as the documents show it.
     process = subprocess.Popen(["bash", "-c", command], env={**os.environ, "TRILITH_BUILD": BUILD},
                                stdin=subprocess.DEVNULL, stdout=inside, stderr=inside)
     os.close(inside)
@@ -52,11 +52,12 @@ def run(command):
     try:
         while part := os.read(terminal, 4096):
             response += part
-    except OSError:                             # the last process has closed it
+    except OSError:                             # The last process has closed the terminal.
         pass
     os.close(terminal)
     process.wait()
-    # Each terminal on the way puts a \r before a line's end. Any other one begins the line anew, as a progress bar does.
+    # Terminals add carriage returns at the end of a line. A carriage return within a line overwrites the line, as in a
+    # progress bar.
     lines = CODES.sub("", response.decode()).removesuffix("\n").split("\n") if response else []
     return [line.rstrip("\r").rsplit("\r", 1)[-1].rstrip() for line in lines]
 
@@ -74,7 +75,8 @@ def difference(command, wanted, found):
 
 
 def check(command, wanted, normal=shape):
-    """Checks a command of another page, for documents.py. A command that changes nothing is repeated until it matches."""
+    """Runs a documented command and compares its output with `wanted`. A read-only command is repeated until its output
+    matches."""
     deadline = time.monotonic() + PATIENCE_S
     while True:
         found = run(command)

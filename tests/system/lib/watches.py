@@ -11,7 +11,7 @@ NETWORK_ERRORS = (OSError, http.client.HTTPException)
 
 
 class Watch:
-    """An open watch. `error` is the code of a response that is not a stream."""
+    """A connection to /v1/watch. If the node refuses the watch, `error` holds the error code."""
 
     def __init__(self, node, query, headers=None):
         self.connection = node.connection(60)
@@ -41,7 +41,7 @@ class Watch:
 
 
 def write(cluster, method, path, body=None):
-    """Repeats the request on any node until it has an outcome."""
+    """Sends a write with an Idempotency-Key to random nodes until it succeeds, and returns the parsed response."""
     headers, deadline = {"Idempotency-Key": uuid.uuid4().hex}, time.monotonic() + 120
     while True:
         try:
