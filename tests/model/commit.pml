@@ -21,13 +21,13 @@
  * of idempotency records, and the files of a backup.
  */
 
-/* ---- the instance ---- */
+/* ---- the parameters of the model ---- */
 
 #ifndef TABLETS
-#define TABLETS 2 /* at most 3 */
+#define TABLETS 2 /* the number of tablets, at most 3 */
 #endif
 #ifndef ATTEMPTS
-#define ATTEMPTS 1 /* the limit for each request */
+#define ATTEMPTS 1 /* the maximum number of attempts for each request */
 #endif
 #ifndef PUTS
 #define PUTS 0 /* the number of plain writes, to any tablets */
@@ -36,7 +36,7 @@
 #define CHECKPOINTS 0
 #endif
 #ifndef CLOCK_MAX
-#define CLOCK_MAX 0 /* the highest start time; an attempt may have any, as clocks are wrong */
+#define CLOCK_MAX 0 /* the highest start time of an attempt; clocks may give any value up to it */
 #endif
 
 /*
@@ -75,16 +75,16 @@ typedef Tablet {
     byte shared;    /* the set of attempts whose intents only read the key */
     byte exclusive; /* the set of attempts whose intents write the key */
     byte fence;
-    byte hold; /* the checkpoint's id, or 0 */
+    byte hold; /* the id of the checkpoint that holds this tablet, or 0 */
 }
 
 typedef Attempt {
     byte start;
-    byte prepares[TABLETS]; /* the copies in flight */
-    byte decides;           /* the copies in flight */
+    byte prepares[TABLETS]; /* the number of PREPARE commands in flight to each tablet */
+    byte decides;           /* the number of DECIDE commands in flight */
     byte votes[TABLETS];    /* the values that the participants have read */
     byte finished;          /* the set of participants that have confirmed a committing FINISH */
-    bit has_record;         /* the commit record, at the home */
+    bit has_record;         /* whether the home tablet has a commit record for this attempt */
     bit is_resolve_sent;
     bit is_commit_sent;
     bit is_abort_sent;
@@ -93,21 +93,21 @@ typedef Attempt {
 typedef Request {
     mtype phase = IDLE;
     byte attempts; /* the number of attempts that were begun */
-    byte id;       /* the current attempt */
+    byte id;       /* the id of the request's current attempt */
     byte voted;    /* the set of participants whose votes have arrived */
     bit was_unknown;
-    bit is_not_executed; /* the response "not_executed" */
-    bit is_executed;     /* part of the sequential model */
+    bit is_not_executed; /* whether the client was told that the request was not executed */
+    bit is_executed;     /* whether the request has taken effect in the sequential model */
 }
 
 typedef Checkpoint {
     mtype phase = IDLE;
-    byte holds[TABLETS]; /* the copies in flight */
+    byte holds[TABLETS]; /* the number of HOLD commands in flight to each tablet */
     byte draining;       /* the set of tablets that have applied HOLD and not yet responded */
-    byte drained;        /* the set of tablets that have responded */
+    byte drained;        /* the set of tablets that have responded to HOLD */
     byte released;       /* the set of tablets whose RELEASE has returned */
     byte position;       /* the values that RELEASE has returned, as a POSITION() */
-    byte moments[8];     /* the set of the sequential model's positions since the beginning */
+    byte moments[8];     /* the set of the sequential model's states during the checkpoint */
 }
 
 Tablet tablets[TABLETS];
@@ -116,7 +116,7 @@ Request requests[REQUESTS];
 #if CHECKPOINTS
 Checkpoint checkpoints[CHECKPOINTS];
 #endif
-mtype outcome; /* the idempotency record at the home: SUCCEEDED, FAILED or 0 */
+mtype outcome; /* the home tablet's idempotency record: SUCCEEDED, FAILED or 0 */
 byte puts_count;
 hidden byte i;
 
@@ -144,7 +144,7 @@ inline note_moment(c) {
 /* Writes a set of tablets in the sequential model, in one moment. */
 inline write_sequential(set) {
     for (i : 0 .. TABLETS - 1) {
-        assert(EXPECTED(i) + HAS(set, i) <= 3); /* Otherwise the instance is too large. */
+        assert(EXPECTED(i) + HAS(set, i) <= 3); /* A tablet's value must fit in two bits. */
         sequential = sequential + POSITION(i, HAS(set, i))
     }
 #if CHECKPOINTS
@@ -231,7 +231,8 @@ end:
 #define DECIDE_COPIES 1
 #endif
 
-/* The fence after a RESOLVE that has found no commit record. */
+/* The fence below which the home tablet refuses attempts, after a RESOLVE that has found no commit
+ * record. */
 #if defined BUG_NO_FENCE
 #define RAISED_FENCE(a, t) tablets[t].fence
 #elif defined BUG_FENCE_FALLS
@@ -259,7 +260,7 @@ end:
 #define CAN_RETRY(r) (KEYED || !requests[r].was_unknown)
 #endif
 
-/* Drops the votes when nothing can use them any more, which only saves states. */
+/* Clears an attempt's votes once no step can read them, to reduce the number of states. */
 inline drop_votes(a) {
     for (i : 0 .. TABLETS - 1) {
         attempts[a].votes[i] = (attempts[a].decides -> attempts[a].votes[i] : 0)
@@ -330,7 +331,7 @@ end:
     :: d_step { CAN_BEGIN(r) -> begin_attempt(r, CLOCK_MAX) }
 #endif
     :: d_step { requests[r].phase == IDLE -> respond_failure(r) }
-    :: d_step { /* a conflict, a hold or a timeout */
+    :: d_step { /* The coordinator aborts because of a conflict, a checkpoint or a timeout. */
         requests[r].phase == PREPARING ->
         drop_votes(requests[r].id);
         abort_attempt(r)
@@ -365,7 +366,8 @@ end:
             requests[r].phase = IDLE
         fi
     }
-    :: d_step { requests[r].phase == RESOLVING -> requests[r].phase = IDLE } /* no reply */
+    /* The coordinator gets no reply to its RESOLVE. */
+    :: d_step { requests[r].phase == RESOLVING -> requests[r].phase = IDLE }
     :: d_step {
         requests[r].phase != DONE ->
         printf("request %d: the coordinator crashes\n", r);
@@ -387,7 +389,8 @@ inline delete_intent(a, t) {
 proctype participant(byte r; byte a; byte t) {
 end:
     do
-    :: d_step { attempts[a].prepares[t] -> attempts[a].prepares[t]-- } /* lost or refused */
+    /* A PREPARE is lost or refused. */
+    :: d_step { attempts[a].prepares[t] -> attempts[a].prepares[t]-- }
     :: d_step {
         /* A lost vote needs no step, as the coordinator can abort in spite of a vote. */
         attempts[a].prepares[t] && CAN_PREPARE(r, t) ->
@@ -439,17 +442,18 @@ inline commit(r, a, t) {
     write_sequential(WRITES(r));
     tablets[t].value = tablets[t].value + HAS(WRITES(r), t);
     attempts[a].has_record = true;
-    attempts[a].is_commit_sent = true; /* by the coordinator, or by the timer of the home */
+    /* The coordinator or the home tablet's timer sends the committing FINISH. */
+    attempts[a].is_commit_sent = true;
     outcome = (KEYED -> SUCCEEDED : 0)
 }
 
-/* Applies the commands of one attempt at its home. */
+/* Applies the commands of one attempt at its home tablet, which decides the outcome. */
 proctype home(byte r; byte a; byte t) {
     mtype result;     /* the outcome that DECIDE returns, or 0 if it is refused */
     bit is_committed; /* true if this DECIDE has written a commit record */
 end:
     do
-    :: atomic { /* DECIDE */
+    :: atomic { /* The home tablet receives a DECIDE. */
         attempts[a].decides ->
         if
         :: printf("tablet %d: DECIDE(%d) is lost or refused\n", t, a)
@@ -471,7 +475,7 @@ end:
         }
         fi;
         if
-        :: skip /* The reply is lost. */
+        :: skip /* The reply to the DECIDE is lost. */
         :: d_step {
             IS_WAITING(r, a, DECIDING) ->
             if
@@ -495,7 +499,7 @@ end:
             is_committed = false
         }
     }
-    :: d_step { /* RESOLVE. With a commit record it only causes another FINISH. */
+    :: d_step { /* A RESOLVE arrives. With a commit record it would only repeat the FINISH. */
         attempts[a].is_resolve_sent && !attempts[a].has_record &&
             (tablets[t].fence != RAISED_FENCE(a, t) || !attempts[a].is_abort_sent) ->
         resolve_as_aborted(a, t)
@@ -556,7 +560,7 @@ proctype checkpointer(byte c) {
         note_moment(c);
         checkpoints[c].phase = HOLDING
     }
-    d_step { /* the end, a timeout, a crash, or a RELEASE that has not found its hold */
+    d_step { /* The checkpoint completes, or ends by a timeout, a crash or a failed RELEASE. */
         REQUIRE(checkpoints[c].released != ALL_TABLETS ||
                 HAS(checkpoints[c].moments[checkpoints[c].position / 8],
                     checkpoints[c].position % 8),
@@ -569,7 +573,8 @@ proctype checkpointer(byte c) {
 proctype held_tablet(byte c; byte t) {
 end:
     do
-    :: d_step { checkpoints[c].holds[t] -> checkpoints[c].holds[t]-- } /* lost or refused */
+    /* A HOLD is lost or refused. */
+    :: d_step { checkpoints[c].holds[t] -> checkpoints[c].holds[t]-- }
     :: d_step {
         checkpoints[c].holds[t] && !tablets[t].hold ->
         printf("tablet %d: HOLD(%d)\n", t, c + 1);
@@ -577,7 +582,7 @@ end:
         tablets[t].hold = c + 1;
         checkpoints[c].draining = checkpoints[c].draining | (checkpoints[c].phase != DONE) << t
     }
-    :: d_step { /* A tablet responds even if its hold has ended meanwhile. */
+    :: d_step { /* A tablet responds to HOLD even if its hold has ended meanwhile. */
         HAS(checkpoints[c].draining, t) && IS_DRAINED(t) ->
         printf("tablet %d: responds to HOLD(%d)\n", t, c + 1);
         checkpoints[c].draining = checkpoints[c].draining & ~BIT(t);
@@ -591,7 +596,7 @@ end:
         checkpoints[c].position = checkpoints[c].position + POSITION(t, tablets[t].value)
     }
 #ifndef BUG_NO_HOLD_TIMER
-    :: d_step { /* the leader's timer, or a RELEASE whose reply is lost */
+    :: d_step { /* The leader's timer, or a RELEASE whose reply is lost, ends the hold. */
         tablets[t].hold == c + 1 ->
         printf("tablet %d: hold %d ends\n", t, c + 1);
         tablets[t].hold = 0

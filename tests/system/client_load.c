@@ -2,9 +2,9 @@
  *
  *     client_load HOST:PORT,... KEY
  *
- * Until standard input ends: adds one to KEY, reads it back, and both must have happened exactly
- * once. Prints how many rounds it did and how long the slowest request took; exit 1 at the first
- * thing that is not as it should be.
+ * Until standard input ends, the program increments KEY and checks that the value has risen by
+ * exactly one. It prints the number of rounds and the duration of the slowest request, and exits
+ * with 1 at the first error or wrong value.
  */
 
 #include <inttypes.h>

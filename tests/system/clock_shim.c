@@ -1,4 +1,4 @@
-/* clock_shim.c - LD_PRELOAD: clocks that are wrong, and time that passes faster.
+/* clock_shim.c - a preloaded library that shifts, stops and speeds up a process's clocks.
  *
  * The file named by TL_CLOCK is mapped and shared with the test. All clocks of the process run
  * `factor` times as fast as the machine's: the monotonic ones from the machine's zero, the wall
@@ -25,8 +25,8 @@
 
 struct shared {
     uint64_t factor;
-    uint64_t base_real_us; /* the wall clock ... */
-    uint64_t base_boot_ns; /* ... at this moment of the machine's CLOCK_BOOTTIME */
+    uint64_t base_real_us; /* the wall clock time at which the acceleration begins */
+    uint64_t base_boot_ns; /* the machine's CLOCK_BOOTTIME at which the acceleration begins */
     _Atomic int64_t offset_us;
     _Atomic uint64_t stopped_us;
 };
@@ -97,7 +97,7 @@ int clock_gettime(clockid_t clock, struct timespec *out_time)
     case CLOCK_BOOTTIME:
         *out_time = timespec_of(ns_of(*out_time) * s->factor);
         break;
-    default: /* processor time */
+    default: /* Clocks that measure CPU time are not changed. */
         break;
     }
     return 0;
@@ -123,13 +123,14 @@ time_t time(time_t *out_time)
     return now.tv_sec;
 }
 
-/* Rounded up: a timer that fires early would be armed again, and one of 0 is disarmed. */
+/* Divides a time by the speed factor. Rounds up, because a timer that fires early would be armed
+ * again, and a time of 0 would disarm the timer. */
 static struct timespec shortened(const struct shared *s, struct timespec time)
 {
     return timespec_of((ns_of(time) + s->factor - 1) / s->factor);
 }
 
-/* Of the monotonic clocks, absolute or not. */
+/* Arms a timer of a monotonic clock, with its absolute or relative time divided by the factor. */
 int timerfd_settime(int fd, int flags, const struct itimerspec *when, struct itimerspec *out_old)
 {
     int (*real)(int, int, const struct itimerspec *, struct itimerspec *) =

@@ -87,7 +87,7 @@ takes()
     [[ $option == --mode= ]] && option+=get
     [[ $option == --idempotency= ]] && option+=key
     [[ $option == *= ]] && option+=1
-    # A demo cannot start there.
+    # The invalid TMPDIR keeps `trilith demo` from really starting a cluster.
     ! TMPDIR=/nowhere "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
 }
 own_options=$("$build_dir/trilith" --usage | grep -o -e '--[a-z-]*=\?' | sort |

@@ -1,6 +1,6 @@
 # System tests run real processes on loopback. tests.txt lists them, and `make help` describes the targets.
 
-# The directory itself cannot be distributed, because a build has its objects and logs under the same name.
+# tests/system cannot be distributed as a whole, because a build puts objects and logs in a directory of that name.
 EXTRA_DIST += $(srcdir)/tests/system/*.py $(srcdir)/tests/system/*.sh tests/system/lib tests/system/library_types.c \
     tests/system/etcd_streams.js tests/system/package.Dockerfile tests/system/stored_formats tests/system/tests.txt
 CLEANFILES += axe-core-*.tgz
@@ -31,11 +31,11 @@ system-test-needs: $(system_test_needs)
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 run_system = $(system_test_environment) $(srcdir)/tests/system/run.py
 
-# ---- the tiers ----
+# ---- the first and second tier of tests.txt ----
 TESTS += tests/system/first_tier.sh
 check-system: $(system_test_needs) libtrilith.so.1
 	$(run_system) --batch 1 2
-# NAME is that of a test, and OPTIONS has its arguments.
+# `make system NAME=TEST OPTIONS=ARGUMENTS` runs one system test.
 system: $(system_test_needs) libtrilith.so.1
 	$(run_system) $(NAME) $(OPTIONS)
 .PHONY: check-system system

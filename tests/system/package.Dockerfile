@@ -1,4 +1,4 @@
-# The systems of package.py. SUITE is bookworm or trixie.
+# The images on which package.py builds and installs the Debian packages. SUITE is bookworm or trixie.
 ARG SUITE=bookworm
 
 # A minimal Debian with an administrator.
@@ -21,5 +21,5 @@ RUN apt-get update -qq && \
 ARG DEPENDS
 RUN apt-get update -qq && apt-get satisfy -y -qq --download-only "$DEPENDS"
 STOPSIGNAL SIGRTMIN+3
-# systemd needs a writable hierarchy. In the container's cgroup namespace, the new mount shows only its own part.
+# systemd needs a writable cgroup hierarchy. In the container's cgroup namespace, the new mount shows only its own part.
 CMD ["sh", "-ec", "umount -R /sys/fs/cgroup; mount -t cgroup2 cgroup2 /sys/fs/cgroup; exec /lib/systemd/systemd"]

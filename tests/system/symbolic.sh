@@ -15,7 +15,7 @@ rm -r "$h2o"
 
 scripts/quickstart --once
 if ldd build/trilithd | grep libh2o; then exit 1; fi
-# The private library was needed because of the flag, and not because the system's library was not found.
+# Check that configure finds the system's libh2o, and rejects it because of -Bsymbolic-functions.
 mkdir build-system
 cd build-system
 ../configure -q 2>&1 | grep -e -Bsymbolic-functions

@@ -1,4 +1,4 @@
-/* sync_shim.c - LD_PRELOAD: counts and holds up the flushes of the log env, and delays a table's.
+/* sync_shim.c - a preloaded library that counts, delays and fails the flushes of a node.
  *
  * LMDB commits by writing data pages, fdatasync(), then the meta page through a descriptor opened
  * with O_DSYNC. A commit of the log is therefore complete when that last pwrite() has returned: it
@@ -39,19 +39,19 @@
 #define FDS_MAX 4096
 
 struct shared {
-    _Atomic uint64_t commits_count;  /* meta pages of the log written durably */
-    _Atomic uint64_t syncs_count;    /* fdatasync() of the log returned */
-    _Atomic uint64_t hold;           /* test sets it: fdatasync() waits */
-    _Atomic uint64_t delay_us;       /* test sets it: fdatasync() sleeps first */
-    _Atomic uint64_t fail;           /* test sets it: fdatasync() gives EIO */
-    _Atomic uint64_t lose;           /* test sets it: the next meta page stays in the cache */
-    _Atomic uint64_t table_delay_us; /* test sets it: fdatasync() of a table sleeps first */
+    _Atomic uint64_t commits_count;  /* the number of durable commits of the log */
+    _Atomic uint64_t syncs_count;    /* the number of completed fdatasync() calls on the log */
+    _Atomic uint64_t hold;           /* nonzero to block fdatasync() on the log */
+    _Atomic uint64_t delay_us;       /* the delay before each fdatasync() on the log */
+    _Atomic uint64_t fail;           /* nonzero to fail fdatasync() on the log with EIO */
+    _Atomic uint64_t lose;           /* nonzero to keep the log's next meta page off the disk */
+    _Atomic uint64_t table_delay_us; /* the delay before each fdatasync() on a table */
 };
 
 static struct shared *shared;
-static _Atomic char is_log[FDS_MAX];   /* descriptor of the log's data file */
-static _Atomic char is_table[FDS_MAX]; /* of a table's */
-static _Atomic char is_meta[FDS_MAX];  /* of those: opened with O_DSYNC */
+static _Atomic char is_log[FDS_MAX];   /* whether each descriptor is the log's data file */
+static _Atomic char is_table[FDS_MAX]; /* whether each descriptor is a table's data file */
+static _Atomic char is_meta[FDS_MAX];  /* whether a log descriptor was opened with O_DSYNC */
 
 static struct shared *shared_get(void)
 {
@@ -101,7 +101,8 @@ int open64(const char *path, int flags, ...)
     return open(path, flags, mode);
 }
 
-/* In each period, seconds long, the disk hangs once. Its number says when and for how long. */
+/* Sleeps while the simulated disk hangs, which happens once in each period of a few seconds. The
+ * period's number determines the start and the duration. */
 static void wait_while_disk_hangs(void)
 {
     enum { period_ms = 5000 };
@@ -165,7 +166,8 @@ static void set_image_immutable(bool is_immutable)
 
 typedef ssize_t (*pwrite_function)(int, const void *, size_t, off_t);
 
-/* Does not return. An abort says that the write has succeeded, so the test shows nothing. */
+/* Makes the write of a meta page fail on the device, and ends the process. Aborts if the write
+ * succeeds, because the test would then prove nothing. */
 static void lose_meta(pwrite_function real_pwrite, int fd, const void *data, size_t bytes,
                       off_t offset)
 {
