@@ -112,7 +112,7 @@ int __wrap_mdb_txn_commit(MDB_txn *txn)
         return __real_mdb_txn_commit(txn);
     }
     if (fault.when == LMDB_FAULT_COMMIT_TAKES_EFFECT) {
-        (void)__real_mdb_txn_commit(txn); /* the answer is the fault's */
+        (void)__real_mdb_txn_commit(txn); /* the reply is the fault's */
     } else {
         mdb_txn_abort(txn);
     }

@@ -2,7 +2,7 @@
 
 #include "rows.h"
 
-void rows_fill(uint8_t *room, raft_index index, struct bytes value)
+void rows_fill(uint8_t *buffer, raft_index index, struct bytes value)
 {
     struct row_header header = {
         .time_us = index,
@@ -12,9 +12,9 @@ void rows_fill(uint8_t *room, raft_index index, struct bytes value)
         .value_bytes = (uint32_t)value.count,
         .value_checksum = hash_checksum(value),
     };
-    row_encode_head(&header, bytes_make(NULL, 0), room);
+    row_encode_head(&header, bytes_make(NULL, 0), buffer);
     if (value.count > 0) {
-        memcpy(room + ROW_HEADER_BYTES, value.data, value.count);
+        memcpy(buffer + ROW_HEADER_BYTES, value.data, value.count);
     }
 }
 
@@ -25,8 +25,8 @@ size_t rows_bytes(struct bytes value)
 
 void rows_put(struct memtable *memtable, raft_index index, const char *env_key, struct bytes value)
 {
-    uint8_t *room = memtable_put(memtable, index, bytes_of(env_key), rows_bytes(value), 0, false);
-    rows_fill(room, index, value);
+    uint8_t *buffer = memtable_put(memtable, index, bytes_of(env_key), rows_bytes(value), 0, false);
+    rows_fill(buffer, index, value);
 }
 
 struct bytes rows_value(struct bytes row)

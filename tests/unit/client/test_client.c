@@ -57,7 +57,7 @@ Test(client, refused_write_is_not_repeated_just_before_its_deadline)
     cr_assert(client_is_retry_too_late(300, 400));
 }
 
-/* A server that accepts one connection for each of its answers, in order. NULL: the answer is lost,
+/* A server that accepts one connection per response, in order. NULL: the response is lost,
  * and the connection is closed after the request. The server records the requests. */
 #define RESPONSES_MAX 13u
 struct server {
@@ -65,7 +65,7 @@ struct server {
     char endpoint[64];
     const char *responses[RESPONSES_MAX];
     uint32_t responses_count; /* 0: accepts no connection, like a stopped process */
-    uint32_t delay_s;         /* before each answer */
+    uint32_t delay_s;         /* before each response */
     bool lingers;             /* a connection stays open until the client closes it */
     char requests[RESPONSES_MAX][4096];
     uint32_t late_requests_count; /* number of further requests on lingering connections */
@@ -237,7 +237,7 @@ Test(client, a_write_without_a_key_is_repeated_only_while_it_was_not_executed, .
     trilith_client_destroy(client);
 }
 
-/* Answers one request, and ends like a killed process when the next one has arrived. */
+/* Serves one request, and ends like a killed process when the next one has arrived. */
 static void *serve_and_die(void *context)
 {
     struct server *server = context;
@@ -270,7 +270,7 @@ Test(client, a_write_that_is_lost_on_a_reused_connection_is_unknown, .timeout = 
     trilith_client_destroy(client);
 }
 
-Test(client, lost_answer_is_asked_for_again_under_the_same_key, .timeout = 600)
+Test(client, lost_response_is_asked_for_again_under_the_same_key, .timeout = 600)
 {
     static struct server server = {.responses = {NULL, ok_response}, .responses_count = 2};
     pthread_t thread;
@@ -317,7 +317,7 @@ Test(client, an_older_node_gets_and_returns_the_causal_token, .timeout = 600)
 /* Puts to a node that refuses after a second for want of a quorum, and to one that is down. */
 static uint32_t put_without_quorum(uint32_t timeout_ms, bool is_single_round)
 {
-    static const char body[] = "{\"error\":{\"code\":\"no_quorum\",\"message\":\"none answers\","
+    static const char body[] = "{\"error\":{\"code\":\"no_quorum\",\"message\":\"no node replies\","
                                "\"outcome\":\"not_executed\"}}";
     char text[256];
     char endpoints[160];
@@ -333,7 +333,7 @@ static uint32_t put_without_quorum(uint32_t timeout_ms, bool is_single_round)
     struct trilith_response response;
     cr_assert_eq(trilith_put(client, "k", 1, "v", 1, NULL, &response), TRILITH_UNAVAILABLE);
     cr_assert_str_eq(response.code, "no_quorum", "%s", response.message);
-    cr_assert_str_eq(response.message, "none answers");
+    cr_assert_str_eq(response.message, "no node replies");
     uint32_t attempts_count = response.attempts_count;
     trilith_response_clear(&response);
     trilith_client_destroy(client);
@@ -372,7 +372,7 @@ Test(client, lost_write_is_unknown_and_lost_read_unavailable, .timeout = 600)
     }
 }
 
-/* The server would answer a second one. */
+/* The server would response a second one. */
 Test(client, request_of_a_single_attempt_is_not_repeated, .timeout = 600)
 {
     static struct server server = {.responses = {NULL, ok_response}, .responses_count = 2};
@@ -390,7 +390,7 @@ Test(client, request_of_a_single_attempt_is_not_repeated, .timeout = 600)
     server_stop(&server, thread);
 }
 
-Test(client, node_that_accepts_and_never_answers_is_left_for_the_next, .timeout = 600)
+Test(client, node_that_accepts_and_never_responds_is_left_for_the_next, .timeout = 600)
 {
     static struct server silent;
     static struct server server = {.responses = {ok_response}, .responses_count = 1};

@@ -864,7 +864,7 @@ enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
 void view_end(struct view_reader *reader)
 {
     (void)reader;
-    /* The row was borrowed until now, so an answer that still needs it has to have a copy. */
+    /* The row was borrowed until now, so a response that still needs it has to have a copy. */
     if (fake.lent != NULL) memset(fake.lent->data, 0xee, fake.lent->count);
     buf_release(TL_TAKE(&fake.lent));
 }

@@ -54,8 +54,8 @@ struct fake_node {
     enum tl_err leader_transfer_err; /* given to on_done */
     struct node_leader_transfer_report leader_transfer_report;
     uint32_t formats;
-    bool is_held;        /* fake_turn() answers nothing */
-    bool has_no_group;   /* birth */
+    bool is_held;        /* fake_turn() responses nothing */
+    bool has_no_group;   /* bootstrap */
     bool is_replica_new; /* reads that were ready are not valid any more */
     struct restore restore;
     enum tl_err maintenance_err; /* of a backup, a scrub or a rewrite */
@@ -162,7 +162,7 @@ void fake_shard(void);
 void fake_add_row(const char *key, const char *value, uint64_t revision);
 /* Makes the row that reads see. */
 void fake_set_row(const char *key, const char *content_type, struct bytes value, uint64_t revision);
-/* Answers the waiting requests as scripted. */
+/* Serves the waiting requests as scripted. */
 void fake_turn(void);
 /* Releases the buffers of the last request. */
 void fake_clear(void);

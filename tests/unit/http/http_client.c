@@ -212,7 +212,7 @@ struct response *client_receive(int fd, bool has_body)
     char *end = NULL;
     while (end == NULL) {
         size_t more = receive_until(fd, response.text, have, have + 1);
-        cr_assert_gt(more, have, "no answer, after %zu bytes: %s", have, response.text);
+        cr_assert_gt(more, have, "no response, after %zu bytes: %s", have, response.text);
         have = more;
         response.text[have] = '\0';
         end = strstr(response.text, "\r\n\r\n");

@@ -52,7 +52,7 @@ void server_end_exchange(struct exchange *exchange);
 
 int client_connect(void);
 void client_send(int fd, const void *data, size_t count);
-/* The next answer; static, until the next call. Fails the test after three seconds. */
+/* The next response; static, until the next call. Fails the test after three seconds. */
 struct response *client_receive(int fd, bool has_body);
 /* Turns until `count` bytes are there, for three seconds at most; returns how many are. */
 size_t client_receive_bytes(int fd, void *data, size_t count);
@@ -67,13 +67,13 @@ struct response *request(const char *method, const char *target, const char *hea
 const char *header(const struct response *response, const char *name);
 const char *body_of(const struct response *response);
 
-/* The body of an answer with this status, as JSON; the caller's. */
+/* The body of a response with this status, as JSON; the caller's. */
 json_t *json_of(const struct response *response, int status);
 /* Expects an error of /v1 with this code, and the outcome that follows from the status. */
 void expect_failure(const struct response *response, int status, const char *code);
 /* An integer member of a JSON object. */
 long long number(const json_t *object, const char *name);
-/* One request without a body when that is NULL. Expects that its answer is JSON and exactly this.
+/* One request without a body when that is NULL. Expects that its response is JSON and exactly this.
  */
 struct response *expect_json(const char *method, const char *target, const char *body, int status,
                              const char *expected);

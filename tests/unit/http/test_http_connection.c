@@ -69,7 +69,7 @@ static void fill_with_uploads(int fds[UPLOADS_MAX], const char *headers)
     cr_assert_eq(server->held_bytes, UPLOADS_MAX * MIB);
 }
 
-Test(http_connection, an_upload_without_room_gets_429_and_small_requests_are_served)
+Test(http_connection, an_upload_without_memory_gets_429_and_small_requests_are_served)
 {
     int fds[UPLOADS_MAX];
     fill_with_uploads(fds, "");
@@ -97,7 +97,7 @@ Test(http_connection, an_upload_that_has_stalled_gives_way_to_a_new_one)
 }
 
 /* It is the node that is waited for, not the client. */
-Test(http_connection, a_request_that_the_node_has_not_answered_does_not_give_way)
+Test(http_connection, a_request_that_the_node_has_not_completed_does_not_give_way)
 {
     const char *text = "POST /v1/txn HTTP/1.1\r\nHost: t\r\nContent-Length: 100002\r\n\r\n{}";
     static char blanks[100000];
@@ -116,7 +116,7 @@ Test(http_connection, a_request_that_the_node_has_not_answered_does_not_give_way
     (void)close(fd);
 }
 
-/* h2o answers 100 and begins to read again. */
+/* h2o responses 100 and begins to read again. */
 Test(http_connection, uploads_that_have_asked_before_are_counted_too)
 {
     int fds[UPLOADS_MAX];
@@ -141,9 +141,9 @@ Test(http_connection, a_body_that_the_resource_does_not_take_is_not_read_to_its_
     cr_assert_eq(response->status, 413, "%s", response->text);
 }
 
-/* ---- answers that are not taken ---- */
+/* ---- responses that are not taken ---- */
 
-#define VALUE_BYTES 200000u /* an answer that client_receive() has room for */
+#define VALUE_BYTES 200000u /* a response that client_receive() has space for */
 
 /* Asks for more than the sockets hold, and reads nothing. */
 static int ask_and_not_read(void)
@@ -155,7 +155,7 @@ static int ask_and_not_read(void)
     return fd;
 }
 
-Test(http_connection, an_answer_that_is_not_taken_counts_and_gives_way, .timeout = 600)
+Test(http_connection, a_response_that_is_not_taken_counts_and_gives_way, .timeout = 600)
 {
     fake_set_row("k", "", bytes_make(zeros, VALUE_BYTES), 5);
     int fd = ask_and_not_read();
@@ -166,7 +166,7 @@ Test(http_connection, an_answer_that_is_not_taken_counts_and_gives_way, .timeout
     struct response *response = request("GET", "/v1/kv/k", "", NULL);
     cr_assert_eq(response->status, 429, "%s", response->text);
     cr_assert_not_null(strstr(body_of(response), "\"overloaded\""));
-    cr_assert_eq(fake.lent_count, lent_count, "a value without room was read and checked");
+    cr_assert_eq(fake.lent_count, lent_count, "a value without memory was read and checked");
 
     make_slow(oldest_of(&server->http1->holding, offsetof(struct connection, holding)));
     cr_assert_eq(request("GET", "/v1/kv/k", "", NULL)->status, 200);
@@ -244,8 +244,8 @@ Test(http_connection, requests_that_a_client_has_sent_ahead_end_with_it)
     cr_assert_eq(server->connections_count, 0);
 }
 
-/* The answer is sent already, and h2o continues with what the client sent after the request. */
-Test(http_connection, one_that_is_aborted_while_its_answer_leaves_ends_once)
+/* The response is sent already, and h2o continues with what the client sent after the request. */
+Test(http_connection, one_that_is_aborted_while_its_response_leaves_ends_once)
 {
     const char *put = "PUT /v1/kv/a HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\n\r\n1";
     const char *malformed = "GET /livez HTTP/1.1\nHost: t\n";
@@ -266,7 +266,7 @@ Test(http_connection, one_that_is_aborted_while_its_answer_leaves_ends_once)
     (void)close(fd);
 }
 
-Test(http_connection, a_page_needs_room_for_what_it_has)
+Test(http_connection, a_page_needs_memory_for_what_it_has)
 {
     char key[KEY_BYTES_MAX];
     memset(key, '"', sizeof key); /* two bytes each in JSON */
@@ -412,7 +412,7 @@ Test(http_connection, metrics_are_served_beyond_the_limit_but_not_without_a_limi
 
 /* ---- connections ---- */
 
-Test(http_connection, one_that_has_been_idle_makes_room_for_a_new_one)
+Test(http_connection, one_that_has_been_idle_is_closed_for_a_new_one)
 {
     int fds[TEST_CONNECTIONS_MAX];
     for (uint32_t i = 0; i < TL_COUNT_OF(fds); i++) {

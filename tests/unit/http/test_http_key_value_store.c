@@ -464,7 +464,7 @@ Test(http_key_value_store, an_unsharded_store_is_not_resharded)
 {
     expect_json("PUT", SHARD "reshard", "{\"shard-count\": 1}", 200,
                 "{\"message\":\"Resharding done successfully\"}");
-    cr_assert_eq(fake.reads_count, 1, "a quorum has to answer");
+    cr_assert_eq(fake.reads_count, 1, "a quorum has to reply");
     expect_json("PUT", SHARD "reshard", "{\"shard-count\":2}", 400,
                 "{\"message\":\"The store was formed without shards: "
                 "export it and import it into a new one\"}");

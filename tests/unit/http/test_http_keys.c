@@ -39,7 +39,7 @@ Test(http_keys, get_of_what_is_no_list_is_an_empty_400)
     }
 }
 
-Test(http_keys, get_without_quorum_is_503_but_local_answers)
+Test(http_keys, get_without_quorum_is_503_but_local_succeeds)
 {
     fake.read_err = TL_ERR_NO_QUORUM;
     cr_assert_eq(request("GET", "/keys/k", "", NULL)->status, 503);

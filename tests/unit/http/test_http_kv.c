@@ -227,7 +227,7 @@ Test(http_kv, status_and_outcome_show_what_became_of_a_write)
     assert_failure(request("PUT", "/v1/kv/k", "", "v"), 503, "no_leader", "not_executed");
 }
 
-Test(http_kv, write_the_node_does_not_take_is_answered_at_once)
+Test(http_kv, write_the_node_does_not_take_is_refused_at_once)
 {
     fake.write_refusal = TL_ERR_FULL;
     struct response *response = request("PUT", "/v1/kv/k", "", "v");
@@ -489,7 +489,7 @@ Test(http_kv, large_values_are_given_to_the_sockets_in_shares_of_a_turn)
     struct client other = client_begin("GET /v1/kv/other HTTP/1.1\r\nHost: t\r\n\r\n");
     size_t all = 0;
     size_t most = 0;
-    size_t all_at_other = 0; /* when the other one was answered */
+    size_t all_at_other = 0; /* when the other one was served */
     for (uint32_t i = 0; i < 2000 && all < CLIENTS_COUNT * LARGE_BYTES; i++) {
         server_turn();
         size_t given = 0;

@@ -331,7 +331,7 @@ Test(http_kvs, partitions_are_shards_counted_from_0)
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
 }
 
-Test(http_kvs, view_update_answers_when_it_is_done)
+Test(http_kvs, view_update_responds_when_it_is_done)
 {
     fake.report = (struct node_change_report){.is_changed = true, .is_complete = true};
     expect_json("PUT", "/kvs/view_update?type=add", "ip_port=10.0.0.4%3A8080", 200,

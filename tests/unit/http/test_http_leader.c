@@ -24,7 +24,7 @@ static void expect_text(const json_t *root, const char *name, const char *value)
     cr_assert_str_eq(text, value);
 }
 
-Test(http_leader, a_transfer_is_answered_when_it_is_done)
+Test(http_leader, a_transfer_responds_when_it_is_done)
 {
     fake.leader_transfer_report =
         (struct node_leader_transfer_report){.is_changed = true, .from = FAKE_ID, .to = TWO_ID};
@@ -60,7 +60,7 @@ Test(http_leader, group_and_address_may_be_left_out)
     json_decref(root);
 }
 
-Test(http_leader, a_refusal_is_a_conflict_and_of_a_dry_run_an_answer)
+Test(http_leader, a_refusal_is_a_conflict_and_in_a_dry_run_a_result)
 {
     fake.leader_transfer_report =
         (struct node_leader_transfer_report){.from = FAKE_ID,

@@ -73,7 +73,7 @@ Test(http_members, an_address_that_no_member_has_is_not_found)
                    "unknown_member");
 }
 
-Test(http_members, a_refusal_is_a_conflict_and_in_a_dry_run_an_answer)
+Test(http_members, a_refusal_is_a_conflict_and_in_a_dry_run_a_result)
 {
     fake.report = (struct node_change_report){
         .can_lose_after = -1, .refusal_code = "would_lose_quorum", .refusal = "too few are left"};

@@ -8,28 +8,28 @@
 #include "src/http/syntax/parse.h"
 #include "trilith/base/prng.h"
 
-static struct bytes decoded(const char *source, uint8_t *room)
+static struct bytes decoded(const char *source, uint8_t *buffer)
 {
     size_t count;
-    if (!percent_decode(bytes_of(source), room, &count)) return bytes_make(NULL, SIZE_MAX);
-    return bytes_make(room, count);
+    if (!percent_decode(bytes_of(source), buffer, &count)) return bytes_make(NULL, SIZE_MAX);
+    return bytes_make(buffer, count);
 }
 
 Test(http_parse, escapes_are_decoded_once_and_nothing_is_normalised)
 {
-    uint8_t room[32];
-    cr_assert(bytes_equal(decoded("a%2Fb/../%2e", room), bytes_of("a/b/../.")));
-    cr_assert(bytes_equal(decoded("%2541", room), bytes_of("%41")));
-    cr_assert(bytes_equal(decoded("a+b", room), bytes_of("a+b")));
-    cr_assert(bytes_equal(decoded("%00%fF", room), bytes_make("\0\xff", 2)));
+    uint8_t buffer[32];
+    cr_assert(bytes_equal(decoded("a%2Fb/../%2e", buffer), bytes_of("a/b/../.")));
+    cr_assert(bytes_equal(decoded("%2541", buffer), bytes_of("%41")));
+    cr_assert(bytes_equal(decoded("a+b", buffer), bytes_of("a+b")));
+    cr_assert(bytes_equal(decoded("%00%fF", buffer), bytes_make("\0\xff", 2)));
 }
 
 Test(http_parse, bad_escapes_are_refused)
 {
     static const char *const bad[] = {"%", "a%", "a%2", "%zz", "%2", "%%41", "%-1"};
-    uint8_t room[8];
+    uint8_t buffer[8];
     for (size_t i = 0; i < TL_COUNT_OF(bad); i++) {
-        cr_assert_eq(decoded(bad[i], room).count, SIZE_MAX, "%s", bad[i]);
+        cr_assert_eq(decoded(bad[i], buffer).count, SIZE_MAX, "%s", bad[i]);
     }
 }
 
@@ -61,9 +61,9 @@ Test(http_parse, query_refuses_unknown_repeated_and_badly_escaped_parameters)
 }
 
 /* All of it, `step` bytes at a time. */
-static bool decode_form_value(struct bytes raw, size_t step, uint8_t *room, size_t *out_count)
+static bool decode_form_value(struct bytes raw, size_t step, uint8_t *buffer, size_t *out_count)
 {
-    struct form_value value = {.raw = raw, .data = room};
+    struct form_value value = {.raw = raw, .data = buffer};
     while (value.raw_at < raw.count) {
         if (!form_decode(&value, step)) return false;
     }
@@ -97,13 +97,14 @@ Test(http_parse, form_value_is_the_same_in_pieces_of_any_size)
     static const char raw[] = "a+b%2Bc%00%c3%A9%%%25";
     static const char good[] = "a+b%2Bc%00%c3%A9%25%25";
     static const char expected[] = "a b+c\0\xc3\xa9%%";
-    uint8_t room[sizeof raw];
+    uint8_t buffer[sizeof raw];
     size_t count;
     for (size_t step = 1; step <= sizeof good; step++) {
-        cr_assert(decode_form_value(bytes_of(good), step, room, &count));
-        cr_assert(bytes_equal(bytes_make(room, count), bytes_make(expected, sizeof expected - 1)));
-        cr_assert_not(decode_form_value(bytes_of(raw), step, room, &count));
-        cr_assert_not(decode_form_value(bytes_of("a%4"), step, room, &count));
+        cr_assert(decode_form_value(bytes_of(good), step, buffer, &count));
+        cr_assert(
+            bytes_equal(bytes_make(buffer, count), bytes_make(expected, sizeof expected - 1)));
+        cr_assert_not(decode_form_value(bytes_of(raw), step, buffer, &count));
+        cr_assert_not(decode_form_value(bytes_of("a%4"), step, buffer, &count));
     }
 }
 

@@ -86,7 +86,7 @@ Test(http_server, admin_status_of_a_lost_follower_names_no_leader)
     json_decref(root);
 }
 
-Test(http_server, status_pages_answer_before_there_is_a_cluster)
+Test(http_server, status_pages_respond_before_there_is_a_cluster)
 {
     fake.status.groups_count = 0;
     fake.status.members_count = 0;
@@ -173,7 +173,7 @@ Test(http_server, cluster_reports_what_can_be_lost)
     cr_assert_eq(can_lose(), -1);
 }
 
-Test(http_server, a_new_leader_counts_the_peers_that_cannot_have_answered_yet)
+Test(http_server, a_new_leader_counts_the_peers_that_cannot_have_replied_yet)
 {
     struct raft_status *raft = &fake.group.raft;
     raft->last = raft->commit = 5000;
@@ -186,7 +186,7 @@ Test(http_server, a_new_leader_counts_the_peers_that_cannot_have_answered_yet)
     cr_assert_eq(can_lose(), 0);
     raft->peers[0].is_awaited = false;
     raft->peers[0].is_recently_active = true;
-    cr_assert_eq(can_lose(), 0, "it has answered a heartbeat, and is flushing the first entry");
+    cr_assert_eq(can_lose(), 0, "it has replied to a heartbeat, and is flushing the first entry");
     raft->peers[0].next = 100;
     cr_assert_eq(can_lose(), -1, "it has rejected that entry");
 }
@@ -292,7 +292,7 @@ Test(http_server, readyz_gives_the_reason)
     struct response *response = request("GET", "/readyz", "", NULL);
     cr_assert_eq(response->status, 200);
     fake.readiness.is_ready = false;
-    const char *sentence = "waiting for three.test:8083 to answer";
+    const char *sentence = "waiting for three.test:8083 to reply";
     memcpy(fake.status.waits_for, sentence, strlen(sentence) + 1);
     response = request("GET", "/readyz", "", NULL);
     cr_assert_eq(response->status, 503);
@@ -356,7 +356,7 @@ static double sample(const struct response *response, const char *name)
     return -1;
 }
 
-Test(http_server, metrics_count_what_was_answered)
+Test(http_server, metrics_count_what_was_served)
 {
     (void)request("PUT", "/v1/kv/k", "", "v");
     (void)request("PUT", "/v1/kv/k", "", "v");
@@ -411,7 +411,7 @@ Test(http_server, log_lines_that_are_dropped_are_counted)
 
 /* ---- connections ---- */
 
-Test(http_server, pipelined_requests_are_answered_in_order)
+Test(http_server, pipelined_requests_are_served_in_order)
 {
     const char *three = "PUT /v1/kv/a HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\n\r\n1"
                         "GET /livez HTTP/1.1\r\nHost: t\r\n\r\n"
@@ -424,7 +424,7 @@ Test(http_server, pipelined_requests_are_answered_in_order)
     (void)close(fd);
 }
 
-Test(http_server, client_that_left_gets_its_write_answered_into_nothing)
+Test(http_server, client_that_left_has_the_response_to_its_write_discarded)
 {
     fake.is_held = true;
     const char *put = "PUT /v1/kv/a HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\n\r\n1";
@@ -444,7 +444,7 @@ static double metric(const char *name)
     return sample(request("GET", "/metrics", "", NULL), name);
 }
 
-/* Sends the text, and reads answers up to an error, after which the server closes. */
+/* Sends the text, and reads responses up to an error, after which the server closes. */
 static void send_unreadable(const char *text)
 {
     int fd = client_connect();
@@ -528,7 +528,7 @@ static int server_end_of(int client)
     return -1;
 }
 
-Test(http_server, client_that_does_not_take_its_answer_is_not_kept)
+Test(http_server, client_that_does_not_take_its_response_is_not_kept)
 {
     int fd = client_connect();
     int accepted = -1;
@@ -584,7 +584,7 @@ Test(http_server, what_comes_before_the_response_stays_in_the_socket)
     int fd = client_connect();
     send_and_hold(fd);
     static const char get[] = "GET /livez HTTP/1.1\r\nHost: t\r\n\r\n";
-    const uint32_t gets_count = 200; /* more than h2o's buffer has room for */
+    const uint32_t gets_count = 200; /* more than h2o's buffer has space for */
     for (uint32_t i = 0; i < gets_count; i++) client_send(fd, get, strlen(get));
     const int sent_bytes = (int)(gets_count * strlen(get));
     int unread_bytes = 0;
@@ -655,7 +655,7 @@ Test(http_server, connections_without_a_request_are_counted)
     cr_assert_eq(metric("trilith_http_connections_without_request_total"), 2);
 }
 
-/* ---- requests that end before their answer ---- */
+/* ---- requests that end before their response ---- */
 
 /* h2o reads nothing from a connection whose request waits for the node, so no client can end such a
  * request. But h2o may free its memory at any time nevertheless. */
@@ -699,7 +699,7 @@ Test(http_server, close_ends_idle_connections_and_accepts_no_more)
     (void)close(fd);
 }
 
-/* The answers are larger than the socket buffers, and the client does not read them. */
+/* The responses are larger than the socket buffers, and the client does not read them. */
 Test(http_server, close_does_not_wait_for_a_client_that_does_not_read, .timeout = 600)
 {
     static uint8_t value[VALUE_BYTES_MAX];
@@ -719,7 +719,7 @@ static void set_true(void *context)
     *(bool *)context = true;
 }
 
-Test(http_server, close_answers_what_is_under_way)
+Test(http_server, close_completes_what_is_under_way)
 {
     fake.is_held = true;
     int fd = client_connect();

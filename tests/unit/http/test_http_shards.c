@@ -141,7 +141,7 @@ Test(http_shards, causal_reads_are_linearizable)
     cr_assert_eq(fake.seen_read.causal_token_us, 0);
 }
 
-Test(http_shards, a_value_without_room_is_not_fetched)
+Test(http_shards, a_value_without_memory_is_not_fetched)
 {
     static char value[2 * HTTP_SMALL_BYTES + 1];
     memset(value, 'v', sizeof value - 1);
@@ -172,10 +172,10 @@ Test(http_shards, a_local_read_is_fetched_where_there_is_no_replica)
     cr_assert_null(header(response, "Trilith-Applied"), "nothing was read here");
 }
 
-/* The bytes of answers in a turn of the loop are limited. Fetched rows beyond the limit are not
+/* The bytes of responses in a turn of the loop are limited. Fetched rows beyond the limit are not
  * lost.
  */
-Test(http_shards, large_rows_that_arrive_together_are_all_answered)
+Test(http_shards, large_rows_that_arrive_together_are_all_served)
 {
     static char value[100001];
     memset(value, 'v', sizeof value - 1);
@@ -489,7 +489,7 @@ Test(http_shards, a_local_page_of_one_tablet_is_read_here_where_it_has_a_replica
     cr_assert_eq(fake.fetches_count, 2, "a replica that is not filled would hide keys");
 }
 
-/* ---- tablets that do not answer ---- */
+/* ---- tablets that do not reply ---- */
 
 Test(http_shards, a_tablet_without_a_quorum_fails_what_needs_it)
 {
@@ -601,7 +601,7 @@ Test(http_shards, a_node_may_belong_to_no_shard)
     cr_assert_eq(get("/key-value-store/k0001")->status, 200);
 }
 
-Test(http_shards, a_change_answers_when_it_is_done)
+Test(http_shards, a_change_responds_when_it_is_done)
 {
     fake.report.is_complete = true;
     expect("PUT", SHARD "reshard", "{\"shard-count\":2}", 200,

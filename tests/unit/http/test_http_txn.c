@@ -187,7 +187,7 @@ Test(http_txn, a_repeat_is_marked_and_may_have_lost_its_results)
     cr_assert_eq(post("{}")->status, 429);
 }
 
-Test(http_txn, an_empty_one_is_answered)
+Test(http_txn, an_empty_transaction_gets_a_response)
 {
     struct response *response = post("{}");
     cr_assert_eq(response->status, 200);
@@ -334,7 +334,7 @@ Test(http_txn, results_that_are_not_those_of_the_operations_are_no_outcome)
     cr_assert_eq(post("{}")->status, 504);
 }
 
-/* ---- large answers, which are made in slices ---- */
+/* ---- large responses, which are made in slices ---- */
 
 #define LARGE_BYTES (3000001u) /* neither a whole number of pieces nor of base64 */
 #define GET_THREE                                                               \
@@ -410,7 +410,7 @@ static void add_large_results(void)
     add_result(&(struct txn_result){.status = KV_NOT_FOUND});
 }
 
-/* Turns until the answer is being made. */
+/* Turns until the response is being made. */
 static int begin_large(const void *data, size_t count)
 {
     int fd = client_connect();
@@ -461,7 +461,7 @@ static void assert_large_response(int fd)
     free(expected);
 }
 
-static void assert_other_is_answered_meanwhile(void)
+static void assert_other_is_served_meanwhile(void)
 {
     static const char get[] = "GET /v1/kv/other HTTP/1.1\r\nHost: t\r\n\r\n";
     int fd = client_connect();
@@ -474,12 +474,12 @@ static void assert_other_is_answered_meanwhile(void)
     (void)close(fd);
 }
 
-Test(http_txn, large_results_are_exact_while_others_are_answered)
+Test(http_txn, large_results_are_exact_while_others_are_served)
 {
     add_large_results();
     int fd = post_large_results();
     memset(results->data, 0xee, results->count); /* were borrowed */
-    assert_other_is_answered_meanwhile();
+    assert_other_is_served_meanwhile();
     assert_large_response(fd);
     (void)close(fd);
 }
@@ -490,7 +490,7 @@ Test(http_txn, large_results_in_a_buffer_of_their_own_are_held_and_not_copied)
     fake.result.results_buf = results;
     int fd = post_large_results();
     cr_assert_eq(results->refs_count, 2);
-    assert_other_is_answered_meanwhile();
+    assert_other_is_served_meanwhile();
     assert_large_response(fd);
     (void)close(fd);
     for (int i = 0; i < 100 && server->connections_count > 0; i++) server_turn();
@@ -508,7 +508,7 @@ static void assert_nothing_is_left(void)
     cr_assert_eq(uv_is_active((const uv_handle_t *)&server->busy), 0, "the loop would not sleep");
 }
 
-Test(http_txn, client_that_goes_while_a_large_answer_is_made_leaves_nothing)
+Test(http_txn, client_that_goes_while_a_large_response_is_made_leaves_nothing)
 {
     add_large_results();
     fake.result.results_buf = results;

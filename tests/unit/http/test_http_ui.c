@@ -83,7 +83,7 @@ Test(http_ui, head_has_the_length_alone)
     response = client_receive(fd, false);
     cr_assert_eq(response->status, 200);
     cr_assert_eq(strtoull(header(response, "Content-Length"), NULL, 10), body_bytes);
-    cr_assert_str_eq(body_of(client_receive(fd, true)), "ok\n", "nothing between the answers");
+    cr_assert_str_eq(body_of(client_receive(fd, true)), "ok\n", "nothing between the responses");
     (void)close(fd);
 }
 

@@ -305,8 +305,9 @@ bool kv_fixture_row(const struct kv_fixture *fixture, const char *key,
                     struct row_header *out_header, struct bytes *out_content_type,
                     struct bytes *out_value)
 {
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    struct buf *row = kv_fake_find(fixture->table, env_key_make(ENV_KEY_ROW, bytes_of(key), room));
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct buf *row =
+        kv_fake_find(fixture->table, env_key_make(ENV_KEY_ROW, bytes_of(key), buffer));
     if (row == NULL) {
         return false;
     }

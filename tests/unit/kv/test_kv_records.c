@@ -57,24 +57,24 @@ static uint64_t records_count(void)
     return group_state_records_count(&fixture.state.group);
 }
 
-static struct bytes record_env_key(uint64_t n, uint8_t room[ENV_KEY_BYTES_MAX])
+static struct bytes record_env_key(uint64_t n, uint8_t buffer[ENV_KEY_BYTES_MAX])
 {
     uint8_t hash[HASH_BYTES];
     hash_put(hash, key_hash(n));
-    return env_key_make(ENV_KEY_RECORD, bytes_make(hash, sizeof hash), room);
+    return env_key_make(ENV_KEY_RECORD, bytes_make(hash, sizeof hash), buffer);
 }
 
 static struct buf *stored_record(uint64_t n)
 {
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    return kv_fake_find(fixture.table, record_env_key(n, room));
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    return kv_fake_find(fixture.table, record_env_key(n, buffer));
 }
 
-static struct bytes queue_env_key(uint64_t sequence, uint8_t room[ENV_KEY_BYTES_MAX])
+static struct bytes queue_env_key(uint64_t sequence, uint8_t buffer[ENV_KEY_BYTES_MAX])
 {
     uint8_t number[8];
     put_u64_be(number, sequence);
-    return env_key_make(ENV_KEY_QUEUE, bytes_make(number, sizeof number), room);
+    return env_key_make(ENV_KEY_QUEUE, bytes_make(number, sizeof number), buffer);
 }
 
 /* ---- replays ---- */
@@ -226,7 +226,7 @@ Test(kv_records, when_full_of_younger_ones_a_keyed_request_is_refused_and_change
     cr_assert_eq(fixture.state.group.revision, before.revision);
     cr_assert_eq(fixture.state.group.rows_count, before.rows_count);
     cr_assert_eq(fixture.state.group.records_next, before.records_next);
-    cr_assert_eq(do_keyed(1, 2).flags, KV_RESULT_REPLAYED, "a repeat needs no room");
+    cr_assert_eq(do_keyed(1, 2).flags, KV_RESULT_REPLAYED, "a repeat needs no space");
     fixture.time_us += 3;
     cr_assert_eq(do_keyed(3, 2).status, KV_CREATED, "a refusal is not recorded");
 }
@@ -264,7 +264,7 @@ Test(kv_records, a_lower_limit_is_reached_four_an_entry)
     cr_assert_eq(records_count(), 2);
 }
 
-Test(kv_records, a_repeat_of_an_old_request_is_still_known_until_another_needs_the_room)
+Test(kv_records, a_repeat_of_an_old_request_is_still_known_until_another_needs_the_space)
 {
     do_keyed(1, 0);
     fixture.time_us += 2 * RECORD_KEEP_US;
@@ -276,8 +276,8 @@ Test(kv_records, the_queue_is_in_the_order_of_the_requests)
 {
     for (uint64_t n = 0; n < 300; n++) do_keyed(n, 0);
     for (uint64_t n = 0; n < 300; n++) {
-        uint8_t room[ENV_KEY_BYTES_MAX];
-        struct buf *stored = kv_fake_find(fixture.table, queue_env_key(n, room));
+        uint8_t buffer[ENV_KEY_BYTES_MAX];
+        struct buf *stored = kv_fake_find(fixture.table, queue_env_key(n, buffer));
         struct queue_item item;
         cr_assert_eq(queue_item_decode(buf_bytes(stored), &item), TL_OK);
         cr_assert(hash_equal(item.key, key_hash(n)));
@@ -464,24 +464,24 @@ Test(kv_records, a_damaged_record_is_noticed_when_evicted)
 Test(kv_records, a_missing_record_is_noticed)
 {
     make_old_record();
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    kv_fake_remove(fixture.table, record_env_key(1, room));
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    kv_fake_remove(fixture.table, record_env_key(1, buffer));
     assert_fails(2, TL_ERR_CORRUPT);
 }
 
 Test(kv_records, a_hole_in_the_queue_is_noticed)
 {
     make_old_record();
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    kv_fake_remove(fixture.table, queue_env_key(0, room));
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    kv_fake_remove(fixture.table, queue_env_key(0, buffer));
     assert_fails(2, TL_ERR_CORRUPT);
 }
 
 Test(kv_records, a_damaged_queue_is_noticed)
 {
     make_old_record();
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    kv_fake_find(fixture.table, queue_env_key(0, room))->data[0] ^= 1;
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    kv_fake_find(fixture.table, queue_env_key(0, buffer))->data[0] ^= 1;
     assert_fails(2, TL_ERR_CORRUPT);
 }
 

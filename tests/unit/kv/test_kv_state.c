@@ -158,15 +158,15 @@ Test(kv_state, put_of_nothing_is_a_row)
 
 Test(kv_state, the_largest_row_fits)
 {
-    uint8_t *room = calloc(1, VALUE_BYTES_MAX);
+    uint8_t *buffer = calloc(1, VALUE_BYTES_MAX);
     struct command command = {
         .type = COMMAND_PUT,
-        .key = bytes_make(room, KEY_BYTES_MAX),
-        .content_type = bytes_make(room, CONTENT_TYPE_BYTES_MAX),
-        .value = bytes_make(room, VALUE_BYTES_MAX),
+        .key = bytes_make(buffer, KEY_BYTES_MAX),
+        .content_type = bytes_make(buffer, CONTENT_TYPE_BYTES_MAX),
+        .value = bytes_make(buffer, VALUE_BYTES_MAX),
     };
     cr_assert_eq(kv_fixture_do(&fixture, &command).status, KV_CREATED);
-    free(room);
+    free(buffer);
 }
 
 Test(kv_state, delete_removes_the_row_and_moves_the_revision)
@@ -351,14 +351,14 @@ Test(kv_state, append_up_to_the_limit_and_no_further)
 
 Test(kv_state, append_never_makes_a_row_that_cannot_be_stored)
 {
-    uint8_t *room = calloc(1, VALUE_BYTES_MAX);
+    uint8_t *buffer = calloc(1, VALUE_BYTES_MAX);
     struct command command = command_of(COMMAND_APPEND, "", "");
-    command.value = bytes_make(room, VALUE_BYTES_MAX);
+    command.value = bytes_make(buffer, VALUE_BYTES_MAX);
     command.value_bytes_max = UINT32_MAX;
     cr_assert_eq(kv_fixture_do(&fixture, &command).status, KV_CREATED);
     command.value.count = 1;
     cr_assert_eq(kv_fixture_do(&fixture, &command).status, KV_TOO_LARGE);
-    free(room);
+    free(buffer);
 }
 
 /* ---- lists of strings ---- */

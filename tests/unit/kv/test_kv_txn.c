@@ -288,7 +288,7 @@ Test(kv_txn, what_would_write_more_fails_as_a_whole)
     cr_assert_eq(run_keyed(0, VALUE_BYTES_MAX).status, KV_TXN);
 }
 
-Test(kv_txn, a_repeat_is_answered_with_the_first_results_and_does_nothing)
+Test(kv_txn, a_repeat_returns_the_first_results_and_does_nothing)
 {
     put("n", "1");
     add(TXN_THEN, COMMAND_INCR, "n", "")->by = 1;
@@ -370,7 +370,7 @@ static enum tl_err apply_unawaited(struct kv_fixture *replica, uint64_t idempote
     return err;
 }
 
-Test(kv_txn, where_no_request_waits_nothing_is_read_that_only_its_answer_needs)
+Test(kv_txn, where_no_request_waits_nothing_is_read_that_only_its_response_needs)
 {
     struct kv_result result = get_large_value(2);
     cr_assert_eq(result.results.count, 2 * (TXN_RESULT_HEAD_BYTES + VALUE_BYTES_MAX));

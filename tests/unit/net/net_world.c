@@ -308,7 +308,7 @@ void node_on_peer_down(struct node *node, raft_id peer, enum peer_class class, b
     leave(node);
 }
 
-/* The answer is the question with a prefix; "no" counts as garbage. */
+/* The reply is the question with a prefix; "no" counts as garbage. */
 struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
 {
     enter(node);

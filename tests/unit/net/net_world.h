@@ -22,7 +22,7 @@ struct node {
     bool is_drain_slow;                 /* drained only when the test says so */
     bool speaks_first; /* sends an urgent frame as soon as a raft connection is up */
     enum tl_err frame_reply;
-    bool is_misled; /* answers to its birth questions are of no use to it */
+    bool is_misled; /* replies to its bootstrap questions are of no use to it */
     /* Counted. */
     uint32_t turns_count;
     uint64_t turn_ns; /* when the last one was */
@@ -46,7 +46,7 @@ struct node {
     uint32_t bootstrap_replies_count;
     uint32_t bootstrap_refusals_count;
     char bootstrap_reply[64];
-    /* Answers to jobs, in order. */
+    /* Serves to jobs, in order. */
     uint32_t logs_done_count;
     struct node_log_batch *logs_done[WORLD_EVENTS_MAX];
     enum tl_err log_errs[WORLD_EVENTS_MAX];

@@ -137,7 +137,7 @@ Test(net_faults, link_broken_by_the_side_that_accepts_passes_nothing_until_it_is
     expect_nothing_passes();
     uint64_t wanted = pump_get_metrics(low)->connects_count + 2;
     cr_assert(world_run(has_connected, &wanted, 20000), "it tries again");
-    cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1, "and is not answered");
+    cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 1, "and gets no reply");
     cr_assert_eq(fault_fix_link(high, name_of(ports[0])), FAULT_LINK_CHANGED);
     expect_all_passes();
 }
@@ -170,7 +170,7 @@ static void ask_with(const char *peer_address)
     buf_release(payload);
 }
 
-static bool is_answered(void *context)
+static bool has_reply(void *context)
 {
     (void)context;
     const struct node *node = pump_node(low);
@@ -183,11 +183,11 @@ Test(net_faults, bootstrap_question_over_a_broken_link_is_not_heard)
     world_run_for(1);
     cr_assert_eq(fault_break_link(high, name_of(ports[0])), FAULT_LINK_CHANGED);
     ask_with("127.0.0.1:1"); /* of another node */
-    cr_assert(world_run(is_answered, NULL, 5000));
+    cr_assert(world_run(has_reply, NULL, 5000));
     cr_assert_eq(pump_node(high)->bootstraps_count, 1);
     pump_node(low)->bootstrap_replies_count = 0;
     ask_with(name_of(ports[0]));
-    cr_assert(world_run(is_answered, NULL, 5000));
+    cr_assert(world_run(has_reply, NULL, 5000));
     cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
     cr_assert_eq(pump_node(high)->bootstraps_count, 1);
 }
@@ -199,7 +199,7 @@ Test(net_faults, bootstrap_question_to_a_broken_link_does_not_leave)
     cr_assert_eq(fault_break_link(low, name_of(ports[1])), FAULT_LINK_CHANGED);
     uint64_t connects_count = pump_get_metrics(low)->connects_count;
     ask_with(name_of(ports[0]));
-    cr_assert(world_run(is_answered, NULL, 5000));
+    cr_assert(world_run(has_reply, NULL, 5000));
     cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
     cr_assert_eq(pump_node(high)->bootstraps_count, 0);
     cr_assert_eq(pump_get_metrics(low)->connects_count, connects_count);

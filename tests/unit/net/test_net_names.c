@@ -117,7 +117,7 @@ Test(net_names, look_up_may_take_longer_than_connect_and_hello)
     names_set(PEER, "127.0.0.1");
     names_set_delay(PEER, SLOW_MS);
     introduce();
-    cr_assert(world_run(is_up, NULL, 3 * SLOW_MS), "a late answer is an answer");
+    cr_assert(world_run(is_up, NULL, 3 * SLOW_MS), "a late reply is a reply");
     cr_assert_leq(names_count(PEER), 3, "and is good for all three connections");
 }
 
@@ -136,7 +136,7 @@ Test(net_names, lost_connection_does_not_wait_for_a_look_up)
 {
     names_set(PEER, "127.0.0.1");
     join();
-    world_run_for(1100); /* the answer is no longer fresh */
+    world_run_for(1100); /* the reply is no longer fresh */
     names_hold();
     cut();
     cr_assert(world_run(is_up, NULL, 500), "the addresses are known");
@@ -212,7 +212,7 @@ Test(net_names, stop_does_not_wait_for_a_look_up)
     world_close(TL_TAKE(&low));
     cr_assert_lt(uv_hrtime() / 1000000 - begin_ms, 1000);
     names_release();
-    world_run_for(50); /* its answer comes to no resolver */
+    world_run_for(50); /* its reply comes to no resolver */
 }
 
 /* ---- several addresses ---- */
@@ -309,7 +309,7 @@ Test(net_names, peer_is_not_gone_while_one_of_its_addresses_is_silent)
     cr_assert_eq(refusals_count(), 0);
 }
 
-/* ---- birth ---- */
+/* ---- bootstrap ---- */
 
 static void ask(const char *text)
 {
@@ -324,7 +324,7 @@ static void ask(const char *text)
     pump_wake(low);
 }
 
-static bool is_answered(void *context)
+static bool has_reply(void *context)
 {
     (void)context;
     return pump_node(low)->bootstrap_replies_count + pump_node(low)->bootstrap_refusals_count > 0;
@@ -335,7 +335,7 @@ Test(net_names, bootstrap_question_waits_for_a_slow_look_up)
     names_set(PEER, DEAD " 127.0.0.1");
     names_set_delay(PEER, SLOW_MS);
     ask("say");
-    cr_assert(world_run(is_answered, NULL, 2 * SLOW_MS));
+    cr_assert(world_run(has_reply, NULL, 2 * SLOW_MS));
     cr_assert_str_eq(pump_node(low)->bootstrap_reply, "hearsay");
 }
 
@@ -348,7 +348,7 @@ Test(net_names, bootstrap_questions_that_wait_for_one_name_become_one)
         world_run_for(1);
     }
     names_release();
-    cr_assert(world_run(is_answered, NULL, 1000));
+    cr_assert(world_run(has_reply, NULL, 1000));
     world_run_for(100);
     cr_assert_str_eq(pump_node(low)->bootstrap_reply, "hearnew");
     cr_assert_eq(pump_node(low)->bootstrap_replies_count, 1);
@@ -361,7 +361,7 @@ static bool has_replies(void *context)
 }
 
 /* A service's name leads to this node itself first, or to one that has no cluster either. */
-Test(net_names, answer_of_no_use_has_the_next_address_asked)
+Test(net_names, reply_of_no_use_has_the_next_address_asked)
 {
     struct pump *other = world_open_at(3, DEAD, &ports[1]);
     names_set(PEER, DEAD " 127.0.0.1");
@@ -393,7 +393,7 @@ Test(net_names, connection_to_itself_is_none_and_leaves_the_port_to_its_owner)
     names_set(PEER, "127.0.0.1");
     is_given_its_target = true;
     ask("say");
-    cr_assert(world_run(is_answered, NULL, 1000));
+    cr_assert(world_run(has_reply, NULL, 1000));
     is_given_its_target = false;
     cr_assert_eq(pump_node(low)->bootstrap_refusals_count, 1);
     struct listen_sockets sockets;
@@ -416,7 +416,7 @@ Test(net_names, endpoints_are_bounded)
     }
     pump_wake(low);
     world_run_for(500);
-    cr_assert_eq(node->bootstrap_refusals_count, 200, "each is answered");
+    cr_assert_eq(node->bootstrap_refusals_count, 200, "each gets a reply");
     ask("say"); /* of a name that is not known */
     world_run_for(100);
     names_set(PEER, "127.0.0.1");

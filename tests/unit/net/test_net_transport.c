@@ -215,7 +215,7 @@ Test(net_transport, queue_of_a_connection_is_bounded)
     cr_assert_eq(pump_get_metrics(low)->frames_dropped_count, 2);
     struct wanted wanted = {high, 31 + PUMP_QUEUE_FRAMES_MAX};
     cr_assert(world_run(has_frames, &wanted, 10000));
-    cr_assert(send_to(low, 2, PEER_CLASS_FORWARD, world_frame(10, 1)), "room again");
+    cr_assert(send_to(low, 2, PEER_CLASS_FORWARD, world_frame(10, 1)), "space again");
 }
 
 Test(net_transport, frame_the_node_refuses_closes_the_connection_and_is_counted)
@@ -529,7 +529,7 @@ static int listen_as_high(void)
     return listener;
 }
 
-/* Waits for the next connection of the raft class; the other classes' are closed unanswered.
+/* Waits for the next connection of the raft class; the other classes' are closed without a reply.
  * Returns -1 when none came. */
 static int accept_raft_within(int listener, uint32_t ms, struct hello *out_hello)
 {
@@ -1085,7 +1085,7 @@ Test(net_transport, accepting_side_learns_that_a_peer_is_gone)
     check_end_is_reported(&low, high);
 }
 
-/* The process is up (its port answers); only a connection was lost. */
+/* The process is up (its port replies); only a connection was lost. */
 Test(net_transport, lost_connection_is_not_called_gone)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -1114,7 +1114,7 @@ Test(net_transport, restarted_peer_is_found_again_within_the_back_off)
     cr_assert(world_run(are_up, &once, PUMP_BACKOFF_MAX_MS + 200));
 }
 
-/* ---- birth ---- */
+/* ---- bootstrap ---- */
 
 static struct buf *bootstrap_frame(const char *text)
 {
@@ -1130,7 +1130,7 @@ static void ask(uint16_t port, const char *text)
     struct node *node = pump_node(low);
     char address[32];
     (void)snprintf(address, sizeof address, "127.0.0.1:%u", (unsigned)port);
-    node->is_inside = true; /* no answer may come before ask() has returned */
+    node->is_inside = true; /* no reply may come before ask() has returned */
     node->io.ask(node->io.context, address, bootstrap_frame(text));
     node->is_inside = false;
     memset(address, 'x', sizeof address); /* borrowed for the call only */
@@ -1143,7 +1143,7 @@ static bool has_bootstrap_reply(void *context)
     return node->bootstrap_replies_count + node->bootstrap_refusals_count > 0;
 }
 
-Test(net_transport, bootstrap_question_is_answered_and_the_connection_closed)
+Test(net_transport, bootstrap_question_gets_a_reply_and_the_connection_closed)
 {
     ask(ports[1], "say");
     cr_assert(world_run(has_bootstrap_reply, NULL, 1000));
@@ -1185,7 +1185,7 @@ Test(net_transport, bootstrap_question_to_a_mute_address_ends_within_a_second)
     (void)close(fd);
 }
 
-Test(net_transport, bootstrap_question_to_an_address_that_is_none_is_answered_with_nothing)
+Test(net_transport, bootstrap_question_to_an_address_that_is_invalid_ends_without_a_reply)
 {
     struct node *node = pump_node(low);
     node->io.ask(node->io.context, "nonsense", bootstrap_frame("say"));

@@ -152,7 +152,7 @@ static bool are_logs_done(void *context)
     return node->logs_done_count >= *(uint32_t *)context;
 }
 
-Test(net_turn, batches_queued_during_a_commit_share_the_next_and_are_answered_in_order)
+Test(net_turn, batches_queued_during_a_commit_share_the_next_and_complete_in_order)
 {
     static struct node_log_batch batches[5];
     uint32_t all = 5;
@@ -225,7 +225,7 @@ static bool is_flushed_and_read(void *context)
     return node->flushes_done_count == 1 && node->reads_done_count == 1;
 }
 
-Test(net_turn, flush_and_log_read_are_carried_out_and_answered)
+Test(net_turn, flush_and_log_read_are_executed_and_completed)
 {
     static struct node_flush_job flush = {.group = 1};
     static struct node_log_read read = {.first = 5, .last = 9};
@@ -277,7 +277,7 @@ static bool are_snapshots_done(void *context)
     return node->snapshots_done_count == *(const uint32_t *)context;
 }
 
-Test(net_turn, snapshot_jobs_are_carried_out_and_answered_beside_log_reads)
+Test(net_turn, snapshot_jobs_are_executed_and_completed_beside_log_reads)
 {
     static struct node_snapshot_job jobs[2];
     uint32_t turns_count = node->turns_count;
@@ -376,7 +376,7 @@ Test(net_turn, stop_gives_up_on_a_node_that_does_not_drain)
     pump = world_open(1, &port);
 }
 
-Test(net_turn, jobs_under_way_are_answered_before_on_stopped)
+Test(net_turn, jobs_under_way_are_completed_before_on_stopped)
 {
     static struct node_log_batch batches[3];
     static struct node_flush_job flush;

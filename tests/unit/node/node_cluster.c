@@ -973,10 +973,10 @@ const char *site_get(struct site *site, const char *key)
     raft_index applied = 0;
     struct tl_fault fault;
     cr_assert_eq(view_begin(reader, &applied, &fault), TL_OK);
-    uint8_t room[ENV_KEY_BYTES_MAX];
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
     struct bytes row;
     enum tl_err err =
-        view_get(reader, env_key_make(ENV_KEY_ROW, bytes_of(key), room), &row, &fault);
+        view_get(reader, env_key_make(ENV_KEY_ROW, bytes_of(key), buffer), &row, &fault);
     if (err == TL_OK) {
         struct row_header header;
         cr_assert_eq(row_decode(row, true, &header), TL_OK);

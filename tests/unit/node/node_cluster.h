@@ -71,7 +71,7 @@ struct site {
     bool is_mute;          /* its frames are dropped silently */
     bool is_raft_mute;     /* ... those of the raft class */
     size_t backlog;        /* reported for each peer */
-    size_t queue_bytes;    /* larger frames find no room in a queue; 0: all do */
+    size_t queue_bytes;    /* larger frames find no space in a queue; 0: all do */
     enum tl_err log_err;   /* error of the next commit, which writes nothing */
     enum tl_err flush_err;
     enum tl_err read_err;

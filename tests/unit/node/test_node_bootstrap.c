@@ -101,7 +101,7 @@ Test(node_bootstrap, two_addresses_of_one_store_are_not_formed_with)
     snprintf(note.address, sizeof note.address, "%s", cluster->sites[1].address);
     snprintf(note.peer_address, sizeof note.peer_address, "%s", cluster->sites[1].peer_address);
     struct buf *own = node_on_bootstrap(site->node, bytes_make(NULL, 0));
-    cr_assert_null(own, "garbage is not answered");
+    cr_assert_null(own, "garbage gets no reply");
     struct buf *question = bootstrap_message_encode(&note);
     own = node_on_bootstrap(site->node, buf_bytes(question));
     struct bootstrap_message reply;
@@ -353,8 +353,8 @@ Test(node_bootstrap, view_of_two_clusters_joins_none)
     cluster_destroy(cluster);
 }
 
-/* The second one answers while the first is about to be asked. */
-Test(node_bootstrap, view_of_two_clusters_joins_none_though_one_answers_late)
+/* The second one replies while the first is about to be asked. */
+Test(node_bootstrap, view_of_two_clusters_joins_none_though_one_replies_late)
 {
     struct member view[3];
     struct cluster *cluster = two_clusters(view);

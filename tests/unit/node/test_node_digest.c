@@ -102,7 +102,7 @@ Test(node_digest, an_idle_cluster_sends_no_digests)
     frames_count = count_all_but_reports(&cluster->sites[follower]);
     cluster_pass(cluster, CLUSTER_S);
     uint32_t with_both = count_all_but_reports(&cluster->sites[follower]) - frames_count;
-    cr_assert_leq(with_both, with_leader_only + 2, "answers to heartbeats and nothing else");
+    cr_assert_leq(with_both, with_leader_only + 2, "replies to heartbeats and nothing else");
     cluster_destroy(cluster);
 }
 

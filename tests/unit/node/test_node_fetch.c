@@ -351,7 +351,7 @@ Test(node_fetch, cancelled_ones_are_not_heard_of_again)
     cluster_destroy(cluster);
 }
 
-Test(node_fetch, lost_link_is_answered_by_another_try)
+Test(node_fetch, lost_link_is_followed_by_another_try)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     cluster_form(cluster);
@@ -487,7 +487,7 @@ Test(node_fetch, refusal_leads_to_the_next_replica)
     cluster_destroy(cluster);
 }
 
-Test(node_fetch, answer_without_room_in_the_queue_becomes_a_refusal)
+Test(node_fetch, reply_without_space_in_the_queue_becomes_a_refusal)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
@@ -591,7 +591,7 @@ Test(node_fetch, hostile_peer_gets_no_more_than_its_share)
     cluster_destroy(cluster);
 }
 
-Test(node_fetch, answers_that_were_not_asked_for_are_not_taken)
+Test(node_fetch, replies_that_were_not_asked_for_are_not_taken)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);

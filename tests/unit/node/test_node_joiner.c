@@ -33,7 +33,7 @@ static bool is_admitted(void *context)
     return members_count(&cluster->sites[JOINER]) == CLUSTER_NODES + 1;
 }
 
-Test(node_joiner, store_that_does_not_answer_at_its_peer_address_is_not_admitted)
+Test(node_joiner, store_that_does_not_reply_at_its_peer_address_is_not_admitted)
 {
     struct cluster *cluster = cluster_with_joiner();
     struct site *joiner = &cluster->sites[JOINER];
@@ -49,8 +49,8 @@ Test(node_joiner, store_that_does_not_answer_at_its_peer_address_is_not_admitted
     cluster_destroy(cluster);
 }
 
-/* The answer to a store that asks under the address of `named`; the caller's. */
-static struct buf *answer_to(struct site *asked, const struct site *named, uint8_t number)
+/* The reply to a store that asks under the address of `named`; the caller's. */
+static struct buf *reply_to(struct site *asked, const struct site *named, uint8_t number)
 {
     struct bootstrap_message note = {.store_id = {{number, number, 1}}};
     snprintf(note.address, sizeof note.address, "%s", named->address);
@@ -63,10 +63,10 @@ static struct buf *answer_to(struct site *asked, const struct site *named, uint8
 
 static void ask_as(struct site *asked, const struct site *named, uint8_t number)
 {
-    buf_release(answer_to(asked, named, number));
+    buf_release(reply_to(asked, named, number));
 }
 
-/* The question names an address at which another store answers. */
+/* The question names an address at which another store replies. */
 Test(node_joiner, store_under_the_address_of_another_is_not_admitted)
 {
     struct cluster *cluster = cluster_with_joiner();
@@ -93,10 +93,10 @@ Test(node_joiner, store_is_admitted_while_more_stores_ask_than_there_are_slots)
     cluster_destroy(cluster);
 }
 
-/* Of an answer where another member should be. */
-static bool is_of_use(struct site *asker, struct site *answering)
+/* Of a reply where another member should be. */
+static bool is_of_use(struct site *asker, struct site *replier)
 {
-    struct buf *reply = answer_to(answering, asker, 8);
+    struct buf *reply = reply_to(replier, asker, 8);
     cr_assert_not_null(reply);
     struct bytes payload = bytes_skip(buf_bytes(reply), FRAME_HEADER_BYTES);
     bool is_of_use =
@@ -106,7 +106,7 @@ static bool is_of_use(struct site *asker, struct site *answering)
 }
 
 /* The name of a service may lead to any of its nodes: false has its next address asked. */
-Test(node_joiner, answers_of_itself_and_of_nodes_without_a_cluster_are_of_no_use)
+Test(node_joiner, replies_of_itself_and_of_nodes_without_a_cluster_are_of_no_use)
 {
     struct cluster *cluster = cluster_with_joiner();
     struct site *joiner = &cluster->sites[JOINER];

@@ -448,7 +448,7 @@ static void hang(struct cluster *cluster, uint32_t place, struct effort *effort)
     cr_assert_eq(effort_start(effort, &cluster->sites[place], entry, 30 * CLUSTER_S), TL_OK);
 }
 
-Test(node_disk, a_leader_whose_disk_hangs_hands_over_and_its_write_is_answered_later)
+Test(node_disk, a_leader_whose_disk_hangs_hands_over_and_its_write_completes_later)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);

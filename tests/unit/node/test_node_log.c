@@ -240,7 +240,7 @@ Test(node_log, checks_of_many_clients_share_the_reader_and_end)
     cluster_destroy(cluster);
 }
 
-Test(node_log, a_cancelled_query_gets_no_answer_and_delays_no_other)
+Test(node_log, a_cancelled_query_gets_no_reply_and_delays_no_other)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];
@@ -410,7 +410,7 @@ Test(node_log, a_replay_goes_first_and_every_query_is_refused_meanwhile)
     cluster_destroy(cluster);
 }
 
-Test(node_log, a_query_that_waits_is_answered_when_the_node_stops)
+Test(node_log, a_query_that_waits_is_completed_when_the_node_stops)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];

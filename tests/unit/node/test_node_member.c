@@ -276,7 +276,7 @@ Test(node_member, a_node_that_waits_to_be_added_asks_no_other_and_forms_nothing)
     cluster_destroy(cluster);
 }
 
-Test(node_member, adding_a_node_that_does_not_answer_is_refused)
+Test(node_member, adding_a_node_that_does_not_reply_is_refused)
 {
     struct cluster *cluster = formed();
     struct node_change_report report =
@@ -477,7 +477,7 @@ static bool is_member(void *context)
     return is_in(&status);
 }
 
-/* Its disk names only the nodes that have formed the cluster, and none of them answers. */
+/* Its disk names only the nodes that have formed the cluster, and none of them replies. */
 Test(node_member, a_node_whose_members_have_all_gone_asks_its_join_addresses)
 {
     struct cluster *cluster = formed();

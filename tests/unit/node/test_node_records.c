@@ -9,7 +9,7 @@
 
 TestSuite(node_records, .timeout = 600);
 
-/* Sends a keyed put to `site`; false: there is no room for its record. */
+/* Sends a keyed put to `site`; false: there is no space for its record. */
 static bool is_taken(struct site *site, uint64_t number)
 {
     struct command command = {

@@ -259,7 +259,7 @@ Test(node_replicas, a_new_leader_reports_a_loss_only_if_there_is_one)
     cluster_destroy(cluster);
 }
 
-Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_room)
+Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_space)
 {
     const uint64_t limit = 128ull * 1024 * 1024; /* free_bytes_min */
     struct cluster *cluster = form(3);

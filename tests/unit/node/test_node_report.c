@@ -262,8 +262,8 @@ Test(node_report, an_awaited_removal_ends_when_the_member_is_gone)
     cluster_destroy(cluster);
 }
 
-/* The answer is sent before the process ends. */
-Test(node_report, a_node_that_is_asked_to_remove_itself_answers)
+/* The reply is sent before the process ends. */
+Test(node_report, a_node_that_is_asked_to_remove_itself_replies)
 {
     for (uint32_t asked = 0; asked < CLUSTER_NODES; asked++) {
         struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -284,7 +284,7 @@ Test(node_report, an_awaited_change_that_is_not_complete_in_time_goes_on)
     cluster_form(cluster);
     struct site *joiner = &cluster->sites[3];
     site_wait_to_be_added(joiner);
-    joiner->is_raft_mute = true; /* it answers, and does not catch up */
+    joiner->is_raft_mute = true; /* it replies, and does not catch up */
     site_start(joiner);
     struct request request;
     start(&request, &cluster->sites[0], NODE_CHANGE_ADD, joiner);

@@ -322,7 +322,7 @@ Test(node_snapshot, a_flush_that_runs_is_waited_for)
 {
     struct scene scene = formed();
     struct site *away = &scene.cluster->sites[scene.away];
-    cluster_pass(scene.cluster, 500 * CLUSTER_MS); /* flushes the entries of the birth */
+    cluster_pass(scene.cluster, 500 * CLUSTER_MS); /* flushes the entries of the bootstrap */
     away->holds_flush = true;
     put_rows(&scene, 0, 5);
     cluster_pass(scene.cluster, 200 * CLUSTER_MS);
@@ -436,8 +436,8 @@ Test(node_snapshot, readers_of_the_replaced_table_end_on_what_they_began_with)
     cr_assert_eq(view_begin(reader, &applied, &fault), TL_OK);
     cluster_heal(scene.cluster);
     assert_level(&scene);
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    struct bytes key = env_key_make(ENV_KEY_ROW, bytes_of("key-0100"), room);
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct bytes key = env_key_make(ENV_KEY_ROW, bytes_of("key-0100"), buffer);
     struct bytes row;
     cr_assert_eq(view_get(reader, key, &row, &fault), TL_ERR_NOT_FOUND);
     view_end(reader);
@@ -603,7 +603,7 @@ static void restart_with_free_bytes_min(struct site *site, uint64_t free_bytes_m
 
 #define MORE_THAN_ANY_DISK (1ull << 60)
 
-Test(node_snapshot, what_a_receiver_has_no_room_for_is_offered_again_and_not_cut_again)
+Test(node_snapshot, what_a_receiver_has_no_space_for_is_offered_again_and_not_cut_again)
 {
     struct scene scene = isolate_and_compact();
     struct site *leader = &scene.cluster->sites[scene.leader];

@@ -65,7 +65,7 @@ static void pass(struct cluster *cluster)
     cluster_pass(cluster, 2 * CLUSTER_S);
 }
 
-Test(node_space, a_leader_without_room_hands_over_and_no_write_is_refused)
+Test(node_space, a_leader_without_space_hands_over_and_no_write_is_refused)
 {
     uint32_t leader;
     struct cluster *cluster = form_with(AMPLE, &leader);
@@ -117,7 +117,7 @@ static void expect_refused(const struct handover *handover, const char *code)
     cr_assert_str_eq(handover->transfer.report.refusal_code, code);
 }
 
-Test(node_space, a_transfer_to_a_node_without_room_is_refused)
+Test(node_space, a_transfer_to_a_node_without_space_is_refused)
 {
     uint32_t leader;
     struct cluster *cluster = form_with(AMPLE, &leader);
@@ -136,7 +136,7 @@ Test(node_space, a_transfer_to_a_node_without_room_is_refused)
     cluster_destroy(cluster);
 }
 
-Test(node_space, when_no_quorum_has_room_what_may_grow_is_refused_and_leadership_stays)
+Test(node_space, when_no_quorum_has_space_what_may_grow_is_refused_and_leadership_stays)
 {
     uint32_t leader;
     struct cluster *cluster = form_with(AMPLE, &leader);
@@ -145,10 +145,10 @@ Test(node_space, when_no_quorum_has_room_what_may_grow_is_refused_and_leadership
     cr_assert_eq(site_put(site, "b", "1", NULL), TL_OK);
     next_of(cluster, leader, 1)->free_bytes = LITTLE;
     pass(cluster);
-    cr_assert_eq(site_put(site, "a", "2", NULL), TL_OK, "two of three have room");
+    cr_assert_eq(site_put(site, "a", "2", NULL), TL_OK, "two of three have space");
     next_of(cluster, leader, 2)->free_bytes = LITTLE;
     pass(cluster);
-    cr_assert_eq(site_put(site, "a", "3", NULL), TL_ERR_NO_SPACE, "one of three has room");
+    cr_assert_eq(site_put(site, "a", "3", NULL), TL_ERR_NO_SPACE, "one of three has space");
     cr_assert_eq(site_put(next_of(cluster, leader, 1), "a", "3", NULL), TL_ERR_NO_SPACE);
     site->free_bytes = LITTLE;
     pass(cluster);
@@ -159,7 +159,7 @@ Test(node_space, when_no_quorum_has_room_what_may_grow_is_refused_and_leadership
     cr_assert_eq(transact(site, COMMAND_DELETE, TXN_THEN), TL_OK);
     cr_assert_eq(delete (next_of(cluster, leader, 1), "a"), TL_OK);
     cr_assert_null(site_get(site, "a"));
-    cr_assert_eq(cluster_await_leader(cluster), leader, "no other node has more room");
+    cr_assert_eq(cluster_await_leader(cluster), leader, "no other node has more space");
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = RESERVE;
     pass(cluster);
     cr_assert_eq(delete (site, "b"), TL_ERR_NO_SPACE, "below the last reserve");
@@ -170,7 +170,7 @@ Test(node_space, when_no_quorum_has_room_what_may_grow_is_refused_and_leadership
     cluster_destroy(cluster);
 }
 
-Test(node_space, a_voter_that_is_gone_is_not_one_that_has_room)
+Test(node_space, a_voter_that_is_gone_is_not_one_that_has_space)
 {
     uint32_t leader;
     struct cluster *cluster = form_with(AMPLE, &leader);
@@ -256,7 +256,7 @@ Test(node_space, a_table_at_its_limit_takes_deletions_and_opens_again)
     }
     pass(cluster);
     put_large(site, 0, &err);
-    cr_assert_eq(err, TL_OK, "there is room again");
+    cr_assert_eq(err, TL_OK, "there is space again");
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cr_assert_eq(cluster->sites[i].failures_count, 0);
     }

@@ -129,7 +129,7 @@ Test(node_store, drain_ends_while_others_go_on_writing)
         put_many(&cluster->sites[leader], i, 1);
         cluster_step(cluster);
     }
-    cr_assert_eq(waiting.err, TL_OK, "what was there before is answered");
+    cr_assert_eq(waiting.err, TL_OK, "what was there before is served");
     cr_assert_eq(waiting.calls_count, 1);
     cr_assert(node_is_drained(follower->node));
     cluster_destroy(cluster);

@@ -89,11 +89,11 @@ static const char *look(struct site *site, const char *key, bool is_causal)
     raft_index applied;
     struct tl_fault fault;
     cr_assert_eq(view_begin(reader, &applied, &fault), TL_OK);
-    uint8_t room[ENV_KEY_BYTES_MAX];
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
     struct bytes row;
     struct row_header header;
     enum tl_err err =
-        view_get(reader, env_key_make(ENV_KEY_ROW, bytes_of(key), room), &row, &fault);
+        view_get(reader, env_key_make(ENV_KEY_ROW, bytes_of(key), buffer), &row, &fault);
     if (err == TL_OK) cr_assert_eq(row_decode(row, true, &header), TL_OK);
     const struct outbox_entry *kept =
         node_tentative(site->node, is_causal, bytes_of(key), err == TL_OK ? &header : NULL);
@@ -158,7 +158,7 @@ Test(node_tentative, writes_are_seen_here_alone_and_then_everywhere)
     cluster_destroy(cluster);
 }
 
-Test(node_tentative, request_is_answered_when_the_loss_is_known)
+Test(node_tentative, request_is_completed_when_the_loss_is_known)
 {
     struct cluster *cluster = form(CLUSTER_NODES);
     struct site *site = &cluster->sites[CLUSTER_NODES - 1];
@@ -335,7 +335,7 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
     }
 }
 
-/* The node has sent a creation and does not hear its answer; another client deletes the key; the
+/* The node has sent a creation and does not hear its reply; another client deletes the key; the
  * record of the request goes. A repeat would bring the key back. */
 static void lose_reply(struct cluster *cluster, struct site *site)
 {

@@ -30,7 +30,7 @@ static void on_end(struct node_watch *watch, enum tl_err err)
     tally->err = err;
 }
 
-/* Watches all keys of a cluster from its birth on. */
+/* Watches all keys of a cluster from its bootstrap on. */
 static enum tl_err watch_open(struct node_watch *watch, struct site *site, struct tally *tally)
 {
     const uint64_t position = 1;

@@ -54,7 +54,7 @@ Test(node_write, is_applied_everywhere_whichever_node_receives_it)
     cluster_destroy(cluster);
 }
 
-Test(node_write, is_forwarded_in_one_hop_and_answered_with_the_leaders_result)
+Test(node_write, is_forwarded_in_one_hop_and_completed_with_the_leaders_result)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
@@ -84,7 +84,7 @@ Test(node_write, proposed_times_are_returned)
     cluster_destroy(cluster);
 }
 
-Test(node_write, losing_leadership_answers_nothing_and_another_entry_means_replaced)
+Test(node_write, losing_leadership_completes_nothing_and_another_entry_means_replaced)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
@@ -177,7 +177,7 @@ Test(node_write, an_older_term_at_its_index_means_replaced_too)
     cluster_destroy(cluster);
 }
 
-Test(node_write, proposed_one_that_comes_through_is_answered_by_the_old_leader)
+Test(node_write, proposed_one_that_comes_through_is_completed_by_the_old_leader)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
@@ -216,7 +216,7 @@ Test(node_write, deadline_of_a_forwarded_one_returns_unknown)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
-    cluster->sites[leader].is_mute = true; /* receives messages, and its answers are lost */
+    cluster->sites[leader].is_mute = true; /* receives messages, and its replies are lost */
     struct effort effort;
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
     cr_assert_eq(effort_start(&effort, follower, put_entry("a", "1"), 2 * CLUSTER_S), TL_OK);
@@ -297,7 +297,7 @@ Test(node_write, unkeyed_one_whose_link_is_lost_is_unknown)
     struct buf *entry = effort_entry("list", "x", true, 0, 0);
     cr_assert_eq(effort_start(&effort, follower, entry, 5 * CLUSTER_S), TL_OK);
     node_turn(follower->node);
-    cluster->sites[leader].is_mute = true; /* it is executed, the answer is lost */
+    cluster->sites[leader].is_mute = true; /* it is executed, the reply is lost */
     cluster_step(cluster);
     cluster->sites[leader].is_mute = false;
     cluster_cut(cluster, leader, follower->place);
@@ -319,7 +319,7 @@ Test(node_write, keyed_one_is_sent_again_after_a_lost_link_and_happens_once)
     struct buf *entry = effort_entry("list", "x", true, 42, 0);
     cr_assert_eq(effort_start(&effort, follower, entry, 5 * CLUSTER_S), TL_OK);
     node_turn(follower->node);
-    cluster->sites[leader].is_mute = true; /* it is executed, the answer is lost */
+    cluster->sites[leader].is_mute = true; /* it is executed, the reply is lost */
     cluster_step(cluster);
     cluster->sites[leader].is_mute = false;
     cluster_cut(cluster, leader, follower->place);
@@ -389,12 +389,12 @@ Test(node_write, follower_refuses_a_forward_and_the_asker_tries_again)
     struct forward_reply refusal = {.request_id = effort.write.request_id,
                                     .err = TL_ERR_NOT_LEADER};
     struct buf *reply = forward_reply_encode(&refusal);
-    struct bytes answer_bytes =
+    struct bytes reply_bytes =
         bytes_make(reply->data + FRAME_HEADER_BYTES, reply->count - FRAME_HEADER_BYTES);
-    cr_assert_eq(node_on_frame(asker->node, follower->id, FRAME_FORWARD_REPLY, answer_bytes),
+    cr_assert_eq(node_on_frame(asker->node, follower->id, FRAME_FORWARD_REPLY, reply_bytes),
                  TL_ERR_INVALID, "not the node that was asked");
     cr_assert_eq(
-        node_on_frame(asker->node, cluster->sites[leader].id, FRAME_FORWARD_REPLY, answer_bytes),
+        node_on_frame(asker->node, cluster->sites[leader].id, FRAME_FORWARD_REPLY, reply_bytes),
         TL_OK);
     cr_assert_eq(effort.calls_count, 0);
     node_turn(asker->node);
@@ -407,7 +407,7 @@ Test(node_write, follower_refuses_a_forward_and_the_asker_tries_again)
     cluster_destroy(cluster);
 }
 
-Test(node_write, answers_to_an_earlier_life_are_not_taken)
+Test(node_write, replies_to_an_earlier_incarnation_are_not_taken)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
@@ -477,7 +477,7 @@ static void fill_queue(struct cluster *cluster, struct site *site)
     }
     cr_assert_eq(more.calls_count, 0);
     cr_assert_eq(node_get_metrics(site->node)->writes_refused_count, 1);
-    cr_assert_eq(start_many(&more, site, entry), TL_OK, "room again");
+    cr_assert_eq(start_many(&more, site, entry), TL_OK, "space again");
     cluster_pass(cluster, CLUSTER_S);
     cr_assert_eq(more.err, TL_OK);
 }
@@ -693,7 +693,7 @@ Test(node_write, on_done_may_start_and_cancel_requests)
                                .on_done = on_chain_done};
     cr_assert_eq(node_write(chain_site->node, &write), TL_OK);
     /* Causal on a far future: it is still waiting when the first write is done, if its round is
-     * held up by followers that do not answer. */
+     * held up by followers that do not reply. */
     chain_read = (struct node_read){.group = NODE_DATA_GROUP,
                                     .consistency = NODE_CAUSAL,
                                     .causal_token_us = UINT64_MAX,
@@ -755,7 +755,7 @@ Test(node_write, garbage_from_a_peer_is_logged_and_counted)
     cluster_destroy(cluster);
 }
 
-Test(node_write, close_answers_all_that_waits)
+Test(node_write, close_completes_all_that_waits)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);

@@ -164,7 +164,7 @@ Test(placement_change, addresses_stand_in_the_order_in_which_they_came)
     expect_order("acdb");
 }
 
-/* Ids below the number that the context points to answer. */
+/* Ids below the number that the context points to reply. */
 static bool is_below(const void *context, raft_id id)
 {
     return id < *(const uint32_t *)context;

@@ -304,9 +304,9 @@ static void take_step(const struct step *step)
     check_plan();
 }
 
-static void describe_tablet(raft_group tablet, char *out_text, size_t room)
+static void describe_tablet(raft_group tablet, char *out_text, size_t capacity)
 {
-    size_t count = (size_t)snprintf(out_text, room, "%u", placement.tablets[tablet - 1].shard);
+    size_t count = (size_t)snprintf(out_text, capacity, "%u", placement.tablets[tablet - 1].shard);
     for (uint32_t i = 0; i < placement.members_count; i++) {
         const struct placement_member *member = &placement.members[i];
         if (holds(tablet, member)) out_text[count++] = member->member.address[0];
@@ -314,12 +314,12 @@ static void describe_tablet(raft_group tablet, char *out_text, size_t room)
     out_text[count] = 0;
 }
 
-static void describe(char *out_text, size_t room)
+static void describe(char *out_text, size_t capacity)
 {
     size_t count = 0;
     for (uint32_t i = 0; i < placement.members_count; i++) {
         if (placement.members[i].role != MEMBER_ACTIVE) continue;
-        count += (size_t)snprintf(out_text + count, room - count, count > 0 ? ",%u" : "%u",
+        count += (size_t)snprintf(out_text + count, capacity - count, count > 0 ? ",%u" : "%u",
                                   placement.members[i].shard);
     }
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT;) {
@@ -333,7 +333,7 @@ static void describe(char *out_text, size_t room)
         } while (tablet <= TABLETS_COUNT && strcmp(text, next) == 0);
         char times[8] = "";
         if (alike_count > 1) (void)snprintf(times, sizeof times, "%u*", alike_count);
-        count += (size_t)snprintf(out_text + count, room - count, " %s%s", times, text);
+        count += (size_t)snprintf(out_text + count, capacity - count, " %s%s", times, text);
     }
 }
 
@@ -525,18 +525,18 @@ Test(placement_plan, the_last_member_of_a_shard_is_replaced_or_stays)
     check_plan();
 }
 
-/* With --replicas there are always as few shards as have room for all members. */
+/* With --replicas there are always as few shards as have capacity for all members. */
 static void check_packed(void)
 {
-    uint32_t room = placement.genesis.replicas_count;
+    uint32_t capacity = placement.genesis.replicas_count;
     uint32_t members_count = placement_voters_count(&placement);
-    cr_assert_eq(shards_count(), (members_count + room - 1) / room);
+    cr_assert_eq(shards_count(), (members_count + capacity - 1) / capacity);
     uint32_t sizes[TABLETS_COUNT + 1] = {0};
     for (uint32_t i = 0; i < placement.members_count; i++) sizes[placement.members[i].shard]++;
     cr_assert_eq(sizes[0], 0);
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         bool is_there = (placement.shards >> shard & 1) != 0;
-        cr_assert(is_there ? sizes[shard] >= 1 && sizes[shard] <= room : sizes[shard] == 0);
+        cr_assert(is_there ? sizes[shard] >= 1 && sizes[shard] <= capacity : sizes[shard] == 0);
     }
 }
 

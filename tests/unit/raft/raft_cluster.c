@@ -567,7 +567,7 @@ uint32_t cluster_deliver(struct cluster *cluster, raft_id from, raft_id to, uint
 {
     uint32_t delivered_count = 0;
     uint32_t at = 0;
-    uint32_t end = cluster->messages_count; /* not what is sent in answer */
+    uint32_t end = cluster->messages_count; /* not what is sent in reply */
     while (at < end && delivered_count < count_max) {
         if (!matches(&cluster->messages[at], from, to)) {
             at++;

@@ -62,7 +62,7 @@ struct cluster_node {
     uint32_t ops_count;
     struct cluster_snapshot installing; /* the core of its sender gets the result */
     bool holds_apply;                   /* its table is slow: nothing is applied */
-    bool holds_log_reads;               /* false: answered in the turn of the request */
+    bool holds_log_reads;               /* false: served in the turn of the request */
     struct raft_log_read log_read;
     bool has_log_read;
 

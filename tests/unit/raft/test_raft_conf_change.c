@@ -228,24 +228,24 @@ Test(raft_conf_change, one_change_comes_to_the_same_as_many_small_ones)
 
 /* ---- votes in a joint configuration ---- */
 
-enum reply { NONE, GRANTED, REFUSED, ANSWERS };
+enum reply { NONE, GRANTED, REFUSED, REPLY_KINDS };
 
-static bool has_majority(const uint8_t half[3], const enum reply answers[6], enum reply wanted)
+static bool has_majority(const uint8_t half[3], const enum reply replies[6], enum reply wanted)
 {
     uint32_t count = 0;
-    for (uint32_t i = 0; i < 3; i++) count += answers[half[i]] == wanted;
+    for (uint32_t i = 0; i < 3; i++) count += replies[half[i]] == wanted;
     return count >= 2;
 }
 
-static enum raft_role outcome_of(const enum reply answers[6])
+static enum raft_role outcome_of(const enum reply replies[6])
 {
     static const uint8_t incoming[] = {1, 2, 3};
     static const uint8_t outgoing[] = {1, 4, 5};
-    if (has_majority(incoming, answers, REFUSED) || has_majority(outgoing, answers, REFUSED)) {
+    if (has_majority(incoming, replies, REFUSED) || has_majority(outgoing, replies, REFUSED)) {
         return RAFT_FOLLOWER;
     }
     bool is_won =
-        has_majority(incoming, answers, GRANTED) && has_majority(outgoing, answers, GRANTED);
+        has_majority(incoming, replies, GRANTED) && has_majority(outgoing, replies, GRANTED);
     return is_won ? RAFT_LEADER : RAFT_CANDIDATE;
 }
 
@@ -275,15 +275,15 @@ Test(raft_conf_change, vote_is_won_by_both_halves_and_lost_by_either)
     uint32_t outcomes[4] = {0};
     for (uint32_t pattern = 0; pattern < 81; pattern++) {
         become_candidate();
-        enum reply answers[6] = {[1] = GRANTED};
+        enum reply replies[6] = {[1] = GRANTED};
         uint32_t rest = pattern;
-        for (raft_id id = 2; id <= 5; id++, rest /= ANSWERS) {
-            if (outcome_of(answers) != RAFT_CANDIDATE) continue; /* decided: what is late is late */
-            answers[id] = (enum reply)(rest % ANSWERS);
-            if (answers[id] != NONE) reply(RAFT_VOTE_REPLY, id, answers[id] == GRANTED);
+        for (raft_id id = 2; id <= 5; id++, rest /= REPLY_KINDS) {
+            if (outcome_of(replies) != RAFT_CANDIDATE) continue; /* decided: what is late is late */
+            replies[id] = (enum reply)(rest % REPLY_KINDS);
+            if (replies[id] != NONE) reply(RAFT_VOTE_REPLY, id, replies[id] == GRANTED);
         }
-        cr_assert_eq(cluster_status(c, 1).role, outcome_of(answers), "pattern %u", pattern);
-        outcomes[outcome_of(answers)]++;
+        cr_assert_eq(cluster_status(c, 1).role, outcome_of(replies), "pattern %u", pattern);
+        outcomes[outcome_of(replies)]++;
         if (pattern < 80) cluster_destroy(c);
     }
     cr_assert_gt(outcomes[RAFT_LEADER], 0);

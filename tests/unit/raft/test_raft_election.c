@@ -98,7 +98,7 @@ Test(raft_election, late_prevote_replies_are_no_votes)
     cr_assert_eq(cluster_status(c, 1).role, RAFT_CANDIDATE);
 }
 
-Test(raft_election, one_peer_has_one_vote_however_often_it_answers)
+Test(raft_election, one_peer_has_one_vote_however_often_it_replies)
 {
     replace(5);
     cluster_timeout(c, 1);
@@ -340,7 +340,7 @@ Test(raft_election, fast_path_survives_the_end_of_an_own_write)
 }
 
 /* Thesis 4.2.3: the voter may not know the configuration that the candidate is in. */
-Test(raft_election, strangers_are_voted_for_and_may_lead_but_their_answers_do_not_count)
+Test(raft_election, strangers_are_voted_for_and_may_lead_but_their_replies_do_not_count)
 {
     for (raft_id id = 1; id <= 3; id++) cluster_at(c, id)->conf = cluster_conf(2, 0);
     cluster_start_all(c);

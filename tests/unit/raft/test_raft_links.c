@@ -116,7 +116,7 @@ static void send_probe(size_t bytes)
     cr_assert_eq(cluster_peer(c, 1, 2).state, RAFT_PROBE);
 }
 
-static void answer_heartbeat(uint64_t by_ns)
+static void reply_to_heartbeat(uint64_t by_ns)
 {
     cluster_advance(c, 1, by_ns);
     struct raft_message reply = {.type = RAFT_HEARTBEAT_REPLY, .from = 2, .to = 1, .term = 1};
@@ -128,7 +128,7 @@ static void answer_heartbeat(uint64_t by_ns)
 Test(raft_links, small_probe_is_sent_again_after_a_heartbeat)
 {
     send_probe(1000);
-    answer_heartbeat(CLUSTER_BEAT_NS);
+    reply_to_heartbeat(CLUSTER_BEAT_NS);
     cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 2), 2);
 }
 
@@ -136,10 +136,10 @@ Test(raft_links, large_probe_is_not_sent_again_while_it_may_be_on_its_way)
 {
     send_probe(500 * KIB);
     for (uint32_t i = 0; i < CLUSTER_T_NS / CLUSTER_BEAT_NS - 1; i++) {
-        answer_heartbeat(CLUSTER_BEAT_NS);
+        reply_to_heartbeat(CLUSTER_BEAT_NS);
         cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 2), 1);
     }
-    answer_heartbeat(CLUSTER_BEAT_NS);
+    reply_to_heartbeat(CLUSTER_BEAT_NS);
     cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 2), 2, "it is lost");
 }
 
@@ -148,14 +148,14 @@ Test(raft_links, probe_is_not_lost_while_it_waits_to_be_sent)
     send_probe(500 * KIB);
     for (uint32_t i = 0; i < 4 * CLUSTER_T_NS / CLUSTER_BEAT_NS; i++) {
         raft_set_peer_backlog(core(1), 2, 1);
-        answer_heartbeat(CLUSTER_BEAT_NS);
+        reply_to_heartbeat(CLUSTER_BEAT_NS);
         cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 2), 1);
         cr_assert_eq(cluster_status(c, 1).role, RAFT_LEADER);
     }
     raft_set_peer_backlog(core(1), 2, 0);
-    answer_heartbeat(CLUSTER_T_NS / 2);
+    reply_to_heartbeat(CLUSTER_T_NS / 2);
     cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 2), 1, "its last byte has just left");
-    answer_heartbeat(CLUSTER_T_NS / 2);
+    reply_to_heartbeat(CLUSTER_T_NS / 2);
     cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 2), 2);
 }
 
@@ -204,7 +204,7 @@ Test(raft_links, arriving_bytes_of_others_mean_nothing)
     cr_assert_neq(cluster_status(c, 2).role, RAFT_FOLLOWER);
 }
 
-/* Arriving bytes of followers do not keep a leader: CheckQuorum needs complete answers. */
+/* Arriving bytes of followers do not keep a leader: CheckQuorum needs complete replies. */
 Test(raft_links, leader_is_not_kept_by_arriving_bytes)
 {
     make_leader();

@@ -28,7 +28,7 @@ struct run {
     } reads[64];
     uint32_t reads_count;
     raft_index
-        acknowledged; /* highest index applied by a leader, so a client may have the answer */
+        acknowledged; /* highest index applied by a leader, so a client may have the response */
     uint64_t reads_done_count;
     uint64_t crashes_count;
     uint64_t changes_count;
@@ -240,7 +240,7 @@ static void cause_any(struct run *run)
     } else if (node->applied > node->base.index + 3) {
         cluster_compact(c, id, node->applied - 1 - prng_below(&run->prng, 2));
     }
-    /* A client may have the answer to an entry that a leader has applied in its own term. */
+    /* A client may have the response to an entry that a leader has applied in its own term. */
     for (raft_id other = 1; other <= c->nodes_count; other++) {
         if (cluster_at(c, other)->role == RAFT_LEADER) {
             run->acknowledged = TL_MAX(run->acknowledged, cluster_at(c, other)->applied);

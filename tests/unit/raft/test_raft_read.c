@@ -38,7 +38,7 @@ Test(raft_read, round_is_confirmed_by_a_quorum_and_gives_the_commit_index)
 }
 
 /* [etcd #7331] */
-Test(raft_read, none_is_answered_before_the_own_term_has_committed)
+Test(raft_read, no_read_is_served_before_the_own_term_has_committed)
 {
     cluster_timeout(c, 1);
     cluster_deliver(c, 1, 0, UINT32_MAX);
@@ -96,7 +96,7 @@ Test(raft_read, echo_of_what_was_sent_before_does_not_confirm)
     cr_assert_lt(ready(1), second);
 }
 
-Test(raft_read, deposed_leader_answers_none_and_the_round_is_asked_again)
+Test(raft_read, deposed_leader_serves_no_read_and_the_round_is_asked_again)
 {
     cluster_elect(c, 1);
     cluster_isolate(c, 1, true);
@@ -123,7 +123,7 @@ Test(raft_read, follower_asks_its_leader)
     cluster_settle(c);
     cr_assert_eq(ready(3), round);
     cr_assert_eq(cluster_at(c, 3)->output.read_index, 2);
-    cr_assert_geq(cluster_at(c, 3)->applied, 2, "the answer brings the commit index along");
+    cr_assert_geq(cluster_at(c, 3)->applied, 2, "the reply brings the commit index along");
 }
 
 /* [raft-rs #169] */
@@ -148,7 +148,7 @@ Test(raft_read, follower_without_a_leader_asks_once_there_is_one)
 }
 
 /* A quorum slower than the retry must not starve its readers. */
-Test(raft_read, answer_to_an_earlier_try_counts_for_its_rounds)
+Test(raft_read, reply_to_an_earlier_try_counts_for_its_rounds)
 {
     cluster_elect(c, 1);
     uint64_t round = cluster_read(c, 3);
@@ -161,7 +161,7 @@ Test(raft_read, answer_to_an_earlier_try_counts_for_its_rounds)
     cr_assert_eq(ready(3), round);
 }
 
-Test(raft_read, answer_to_an_earlier_life_of_the_node_does_not_count)
+Test(raft_read, reply_to_an_earlier_incarnation_of_the_node_does_not_count)
 {
     cluster_elect(c, 1);
     (void)cluster_read(c, 3);

@@ -329,7 +329,7 @@ Test(raft_replication, newest_committed_and_durable_entry_stays_in_memory)
 
 /* A follower that applies nothing accepts the entries that fit and reports that, and the leader
  * does not send it whole windows again. */
-Test(raft_replication, follower_without_room_takes_a_part_and_goes_on_later)
+Test(raft_replication, follower_without_space_takes_a_part_and_goes_on_later)
 {
     cluster_start_all(c);
     struct cluster_node *node = cluster_at(c, 1);
@@ -349,7 +349,7 @@ Test(raft_replication, follower_without_room_takes_a_part_and_goes_on_later)
     cr_assert_eq(cluster_find(c, RAFT_APPEND_REPLY, 1, 2)->index, limit);
     cr_assert_eq(node->entries_count, limit);
 
-    /* What is applied makes room. */
+    /* What is applied frees space. */
     struct raft_message beat = {
         .type = RAFT_HEARTBEAT, .from = 2, .to = 1, .term = 1, .commit = 1000};
     cluster_inject(c, &beat);

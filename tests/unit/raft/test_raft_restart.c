@@ -21,9 +21,9 @@ static void restart(raft_id id)
     cluster_start(c, id);
 }
 
-/* The leader's answer to a read of node 2 before its restart arrives after the restarted node has
+/* The leader's reply to a read of node 2 before its restart arrives after the restarted node has
  * asked again. Its read index may be older than writes acknowledged before the second read. */
-Test(raft_restart, a_read_is_not_answered_by_what_an_earlier_life_asked)
+Test(raft_restart, a_read_is_not_served_by_a_reply_to_an_earlier_incarnation)
 {
     c = cluster_create(3, 0);
     cluster_start_all(c);

@@ -191,7 +191,7 @@ Test(raft_snapshot, commit_index_heard_for_a_log_that_goes_away_is_not_taken)
     hear_commit_during_the_switch(RAFT_HEARTBEAT);
 }
 
-Test(raft_snapshot, nor_is_that_of_an_answered_read)
+Test(raft_snapshot, commit_index_of_a_read_reply_is_not_taken_while_installing)
 {
     hear_commit_during_the_switch(RAFT_READ_REPLY);
 }

@@ -98,7 +98,7 @@ Test(raft_transfer, joint_configuration_is_left_when_the_hand_over_has_ended)
     struct raft_conf target = {.voters_count = 3, .voters = {1, 2, 4}};
     cr_assert_eq(cluster_propose_conf(c, 1, &target), TL_OK);
     cr_assert_eq(cluster_transfer(c, 1, 2), TL_OK);
-    cluster_isolate(c, 2, true); /* messages sent before are still delivered, its answers are not */
+    cluster_isolate(c, 2, true); /* messages sent before are still delivered, its replies are not */
     (void)cluster_deliver(c, 1, 0, UINT32_MAX);
     for (raft_id id = 1; id <= 4; id++) cluster_write(c, id, UINT32_MAX);
     (void)cluster_deliver(c, 0, 1, UINT32_MAX);

@@ -200,7 +200,7 @@ Test(mem_disk, an_install_empties_the_log)
     close_log();
 }
 
-Test(mem_disk, an_install_after_the_end_leaves_room_to_append)
+Test(mem_disk, an_install_after_the_end_leaves_space_to_append)
 {
     open_log();
     struct log_group_info info = install(5000, false);

@@ -93,7 +93,7 @@ static void make_log(void)
     write_text("log/data.mdb", "the log");
 }
 
-/* ---- birth ---- */
+/* ---- bootstrap ---- */
 
 Test(data_dir, is_made_with_its_parents_and_has_an_identity)
 {
@@ -492,7 +492,7 @@ Test(data_dir, sub_directories_are_made_once_and_durably)
     cr_assert_eq(access(in_dir("kv.1.1/file"), F_OK), 0);
 }
 
-Test(data_dir, a_sub_directory_without_room_for_its_path_is_refused)
+Test(data_dir, a_sub_directory_without_space_for_its_path_is_refused)
 {
     open_dir();
     char sub[8];

@@ -211,9 +211,9 @@ Test(kv_table, dropping_a_memtable_within_a_batch_stops_the_process, .signal = S
 Test(kv_table, a_damaged_row_is_an_error_with_its_fault)
 {
     begin();
-    uint8_t *room = kv_table_put(rows, 1, bytes_of("ra"), rows_bytes(bytes_of("one")), 0);
-    rows_fill(room, 1, bytes_of("one"));
-    room[20] ^= 1; /* as it were flipped on the disk */
+    uint8_t *buffer = kv_table_put(rows, 1, bytes_of("ra"), rows_bytes(bytes_of("one")), 0);
+    rows_fill(buffer, 1, bytes_of("one"));
+    buffer[20] ^= 1; /* as it were flipped on the disk */
     kv_table_publish(rows, 1);
     kv_table_end(rows);
     freeze();

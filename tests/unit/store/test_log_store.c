@@ -574,7 +574,7 @@ Test(log_store, old_entries_go_in_pieces)
     model_assert_stored(model, "after");
 }
 
-/* The retention is the node's: one group's log may make room for another's. */
+/* The retention is the node's: one group's log may make space for another's. */
 Test(log_store, the_retention_counts_all_groups)
 {
     struct log_model *big = model_create(1);

@@ -282,7 +282,7 @@ Test(log_store_fault, a_full_disk_is_reported_as_such)
     fixture_open();
 }
 
-/* As the filters of older container engines answer. */
+/* As the filters of older container engines reply. */
 Test(log_store_fault, statx_that_is_forbidden_is_no_failing_disk)
 {
     scene_setup();

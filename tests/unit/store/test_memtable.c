@@ -27,8 +27,8 @@ TestSuite(memtable, .init = setup, .fini = teardown, .timeout = 600);
 static void put_text(raft_index index, const char *key, const char *text)
 {
     struct bytes value = bytes_of(text);
-    uint8_t *room = memtable_put(memtable, index, bytes_of(key), value.count, 0, false);
-    memcpy(room, value.data, value.count);
+    uint8_t *buffer = memtable_put(memtable, index, bytes_of(key), value.count, 0, false);
+    memcpy(buffer, value.data, value.count);
 }
 
 static void delete(raft_index index, const char *key)
@@ -406,8 +406,8 @@ static struct memtable *filled(void)
 {
     struct memtable *full = memtable_create(1);
     for (uint32_t i = 0; !memtable_is_full(full, 1000); i++) {
-        uint8_t *room = memtable_put(full, 2, bytes_make(&i, sizeof i), 4000, 0, false);
-        memset(room, 'x', 4000);
+        uint8_t *buffer = memtable_put(full, 2, bytes_make(&i, sizeof i), 4000, 0, false);
+        memset(buffer, 'x', 4000);
     }
     return full;
 }

@@ -155,7 +155,7 @@ Test(outbox, shares_a_commit_with_the_log)
     outbox_clear(&outbox);
 }
 
-Test(outbox, has_room_for_so_many_entries_and_bytes)
+Test(outbox, has_capacity_for_so_many_entries_and_bytes)
 {
     for (uint32_t i = 0; i < OUTBOX_ENTRIES_MAX; i++) {
         cr_assert(outbox_has_capacity(&outbox, 100));

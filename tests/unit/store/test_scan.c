@@ -89,8 +89,8 @@ static void change(struct bytes key, struct bytes value, bool is_deletion)
 {
     raft_index index = views_applied(views) + 1;
     struct memtable *active = views_active(views);
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    struct bytes env_key = env_key_make(ENV_KEY_ROW, key, room);
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct bytes env_key = env_key_make(ENV_KEY_ROW, key, buffer);
     size_t bytes = is_deletion ? 0 : rows_bytes(value);
     uint8_t *row = memtable_put(active, index, env_key, bytes, 0, is_deletion);
     if (!is_deletion) rows_fill(row, index, value);
@@ -220,22 +220,22 @@ static void assert_scan_is_valid(const struct scan_range *range, uint32_t rows_m
 
 /* Keys of few different bytes, so that prefixes match. The highest bytes test the computation of
  * the next key. */
-static struct bytes random_key(struct prng *prng, uint8_t room[KEY_BYTES_MAX], size_t bytes_max)
+static struct bytes random_key(struct prng *prng, uint8_t buffer[KEY_BYTES_MAX], size_t bytes_max)
 {
     static const uint8_t alphabet[] = {0, 'a', 'b', 0xfe, 0xff};
     size_t count = prng_between(prng, 1, bytes_max);
     if (prng_chance(prng, 5000)) count = KEY_BYTES_MAX;
     for (size_t i = 0; i < count; i++) {
-        room[i] = alphabet[prng_below(prng, sizeof alphabet)];
+        buffer[i] = alphabet[prng_below(prng, sizeof alphabet)];
     }
-    return bytes_make(room, count);
+    return bytes_make(buffer, count);
 }
 
 static void random_changes(struct prng *prng, uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++) {
-        uint8_t room[KEY_BYTES_MAX];
-        struct bytes key = random_key(prng, room, 3);
+        uint8_t buffer[KEY_BYTES_MAX];
+        struct bytes key = random_key(prng, buffer, 3);
         change(key, bytes_of("value"), prng_chance(prng, 300000));
         if (prng_chance(prng, 30000) && views_frozen_count(views) < VIEW_FROZEN_MAX) freeze();
         if (prng_chance(prng, 20000) && views_frozen_count(views) > 0) flush();
@@ -248,12 +248,12 @@ Test(scan, every_range_in_both_directions_is_the_models)
     prng_init(&prng, 1);
     for (uint32_t round = 0; round < 300; round++) {
         random_changes(&prng, 40);
-        uint8_t rooms[4][KEY_BYTES_MAX];
+        uint8_t buffers[4][KEY_BYTES_MAX];
         struct scan_range range = {.is_reverse = prng_chance(&prng, 500000)};
-        if (prng_chance(&prng, 500000)) range.prefix = random_key(&prng, rooms[0], 2);
-        if (prng_chance(&prng, 400000)) range.start = random_key(&prng, rooms[1], 3);
-        if (prng_chance(&prng, 400000)) range.end = random_key(&prng, rooms[2], 3);
-        if (prng_chance(&prng, 300000)) range.after = random_key(&prng, rooms[3], 3);
+        if (prng_chance(&prng, 500000)) range.prefix = random_key(&prng, buffers[0], 2);
+        if (prng_chance(&prng, 400000)) range.start = random_key(&prng, buffers[1], 3);
+        if (prng_chance(&prng, 400000)) range.end = random_key(&prng, buffers[2], 3);
+        if (prng_chance(&prng, 300000)) range.after = random_key(&prng, buffers[3], 3);
         uint32_t rows_max = (uint32_t)prng_between(&prng, 1, 30);
         assert_scan_is_valid(&range, rows_max, prng_chance(&prng, 300000));
     }
@@ -300,7 +300,7 @@ Test(scan, a_page_ends_after_the_row_that_fills_it)
     cr_assert_eq(page.rows_count, 1, "whatever its size");
 }
 
-Test(scan, without_values_they_take_no_room)
+Test(scan, without_values_they_take_no_space)
 {
     put("a", "12345");
     put("b", "12345");

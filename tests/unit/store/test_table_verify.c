@@ -111,7 +111,7 @@ static void edit_end(struct edit *edit)
 static MDB_val find_nth(const struct edit *edit, uint8_t kind, uint32_t n, uint8_t *out_value,
                         size_t *out_value_bytes)
 {
-    static uint8_t key_room[ENV_KEY_BYTES_MAX];
+    static uint8_t key_buffer[ENV_KEY_BYTES_MAX];
     MDB_cursor *cursor = NULL;
     MDB_val key = {.mv_size = 1, .mv_data = &kind};
     MDB_val value;
@@ -120,11 +120,11 @@ static MDB_val find_nth(const struct edit *edit, uint8_t kind, uint32_t n, uint8
     for (uint32_t i = 0; i < n; i++) {
         cr_assert_eq(mdb_cursor_get(cursor, &key, &value, MDB_NEXT), 0);
     }
-    memcpy(key_room, key.mv_data, key.mv_size);
+    memcpy(key_buffer, key.mv_data, key.mv_size);
     memcpy(out_value, value.mv_data, value.mv_size);
     *out_value_bytes = value.mv_size;
     mdb_cursor_close(cursor);
-    return (MDB_val){.mv_size = key.mv_size, .mv_data = key_room};
+    return (MDB_val){.mv_size = key.mv_size, .mv_data = key_buffer};
 }
 
 /* Flips byte `at` (from the end when negative) of the n-th value of a kind. */

@@ -333,10 +333,10 @@ Test(view, walk_starts_at_the_key_and_stops_on_request)
 Test(view, a_damaged_value_from_the_table_is_not_given_out)
 {
     struct memtable *memtable = memtable_create(0);
-    uint8_t *room =
+    uint8_t *buffer =
         memtable_put(memtable, 1, bytes_of("ra"), rows_bytes(bytes_of("stone")), 0, false);
-    rows_fill(room, 1, bytes_of("stone"));
-    room[ROW_HEADER_BYTES] ^= 1; /* as it were flipped on the disk */
+    rows_fill(buffer, 1, bytes_of("stone"));
+    buffer[ROW_HEADER_BYTES] ^= 1; /* as it were flipped on the disk */
     memtable_publish(memtable, 1);
     struct group_state final = rows_final(1);
     memtable_freeze(memtable, &final, bytes_make(NULL, 0));

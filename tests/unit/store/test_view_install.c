@@ -219,7 +219,7 @@ Test(view_install, a_reader_made_after_it_reads_the_new_table)
     view_reader_destroy(other);
 }
 
-Test(view_install, a_new_table_without_room_for_readers_is_reported)
+Test(view_install, a_new_table_without_slots_for_readers_is_reported)
 {
     struct view_reader *others[4];
     struct table *installed = table_at(1, INSTALLED_INDEX);

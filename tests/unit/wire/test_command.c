@@ -102,17 +102,17 @@ Test(command, values_that_mean_nothing_are_refused)
 
 Test(command, lengths_at_their_limits_are_accepted_and_beyond_refused)
 {
-    uint8_t *room = calloc(1, VALUE_BYTES_MAX);
+    uint8_t *buffer = calloc(1, VALUE_BYTES_MAX);
     struct command command = {.type = COMMAND_PUT, .has_idempotency_key = true};
-    command.key = bytes_make(room, KEY_BYTES_MAX);
-    command.content_type = bytes_make(room, CONTENT_TYPE_BYTES_MAX);
-    command.value = bytes_make(room, VALUE_BYTES_MAX);
+    command.key = bytes_make(buffer, KEY_BYTES_MAX);
+    command.content_type = bytes_make(buffer, CONTENT_TYPE_BYTES_MAX);
+    command.value = bytes_make(buffer, VALUE_BYTES_MAX);
     cr_assert(encodes(&command));
     command.key.count = 1;
     command.content_type.count = 0;
     command.value.count = 0;
     cr_assert(encodes(&command));
-    free(room);
+    free(buffer);
 
     /* One byte is moved from the value to the key, and so on, so that the sum stays the same. */
     struct buf *entry = command_encode(&sample_command_value);

@@ -16,7 +16,7 @@ static bool accepts_fetch(struct bytes source)
     return fetch_decode(source, &fetch) == TL_OK;
 }
 
-/* As the answer to a fetch of the row "cat". */
+/* As the reply to a fetch of the row "cat". */
 static bool accepts_row(struct bytes source)
 {
     const struct fetch fetch = {.kind = FETCH_ROW, .key = bytes_of("cat")};
@@ -272,7 +272,7 @@ Test(fetch_reply, damaged_and_miscounted_rows_are_refused)
     buf_release(frame);
 }
 
-/* A peer may answer with another form than the fetch asks for. */
+/* A peer may reply with another form than the fetch asks for. */
 Test(fetch_reply, a_result_has_the_form_that_was_asked_for)
 {
     struct buf *frame = sample_fetch_reply();

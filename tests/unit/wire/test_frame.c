@@ -220,14 +220,14 @@ Test(raft_batch, head_is_the_documented_one_and_read_back)
 
 Test(raft_batch, more_messages_than_bytes_are_refused)
 {
-    uint8_t room[RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_HEAD_BYTES] = {0};
+    uint8_t buffer[RAFT_BATCH_HEAD_BYTES + RAFT_MESSAGE_HEAD_BYTES] = {0};
     struct raft_batch_head head = {.messages_count = 1};
-    raft_batch_head_encode(&head, room);
-    cr_assert(accepts_batch_head(bytes_make(room, sizeof room)));
-    cr_assert_not(accepts_batch_head(bytes_make(room, sizeof room - 1)));
+    raft_batch_head_encode(&head, buffer);
+    cr_assert(accepts_batch_head(bytes_make(buffer, sizeof buffer)));
+    cr_assert_not(accepts_batch_head(bytes_make(buffer, sizeof buffer - 1)));
     head.messages_count = 2;
-    raft_batch_head_encode(&head, room);
-    cr_assert_not(accepts_batch_head(bytes_make(room, sizeof room)));
+    raft_batch_head_encode(&head, buffer);
+    cr_assert_not(accepts_batch_head(bytes_make(buffer, sizeof buffer)));
 }
 
 /* ---- forwarded writes ---- */
@@ -295,7 +295,7 @@ Test(snapshot_ack, is_the_documented_one_and_read_back)
     buf_release(frame);
 }
 
-Test(snapshot_ack, an_unknown_answer_and_a_number_where_none_belongs_are_refused)
+Test(snapshot_ack, an_unknown_status_and_a_number_where_none_belongs_are_refused)
 {
     struct buf *frame = sample_snapshot_ack();
     frame->data[FRAME_HEADER_BYTES + 4] = SNAPSHOT_REPLY_BROKEN;

@@ -404,7 +404,7 @@ Test(replica_id, names_the_store_and_the_epoch_in_which_it_joined)
     cr_assert_not(raft_id_is_same_store(store, store ^ (UINT64_C(1) << 63)));
 }
 
-/* ---- birth notes ---- */
+/* ---- bootstrap notes ---- */
 
 Test(bootstrap_message, encoding_is_the_documented_one)
 {

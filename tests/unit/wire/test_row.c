@@ -144,16 +144,16 @@ Test(row, element_depends_on_key_header_and_through_its_checksum_on_the_value)
 Test(row, encoding_a_value_beyond_the_limit_stops_the_process, .signal = SIGABRT)
 {
     struct row_header header = {.value_bytes = VALUE_BYTES_MAX + 1};
-    uint8_t room[ROW_HEADER_BYTES];
-    row_encode_head(&header, bytes_make(NULL, 0), room);
+    uint8_t buffer[ROW_HEADER_BYTES];
+    row_encode_head(&header, bytes_make(NULL, 0), buffer);
 }
 
 Test(row, env_keys_are_one_kind_byte_and_the_rest)
 {
-    uint8_t room[ENV_KEY_BYTES_MAX];
-    struct bytes key = env_key_make(ENV_KEY_ROW, bytes_of("stone"), room);
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct bytes key = env_key_make(ENV_KEY_ROW, bytes_of("stone"), buffer);
     cr_assert(bytes_equal(key, bytes_of("rstone")));
-    cr_assert(bytes_equal(env_key_make(ENV_KEY_META, bytes_make(NULL, 0), room), bytes_of("m")));
+    cr_assert(bytes_equal(env_key_make(ENV_KEY_META, bytes_make(NULL, 0), buffer), bytes_of("m")));
 }
 
 /* ---- records and the queue ---- */
@@ -275,16 +275,16 @@ Test(group_state, every_prefix_longer_source_and_flipped_bit_is_refused)
 Test(group_state, an_empty_and_the_largest_configuration_fit)
 {
     static uint8_t conf_bytes[GROUP_STATE_CONF_BYTES_MAX];
-    static uint8_t room[GROUP_STATE_BYTES_MAX];
+    static uint8_t buffer[GROUP_STATE_BYTES_MAX];
     struct group_state state;
     struct bytes conf;
-    size_t count = group_state_encode(&sample_group_state_value, bytes_make(NULL, 0), room);
-    cr_assert_eq(group_state_decode(bytes_make(room, count), &state, &conf), TL_OK);
+    size_t count = group_state_encode(&sample_group_state_value, bytes_make(NULL, 0), buffer);
+    cr_assert_eq(group_state_decode(bytes_make(buffer, count), &state, &conf), TL_OK);
     cr_assert_eq(conf.count, 0);
     count = group_state_encode(&sample_group_state_value, bytes_make(conf_bytes, sizeof conf_bytes),
-                               room);
+                               buffer);
     cr_assert_leq(count, GROUP_STATE_BYTES_MAX);
-    cr_assert_eq(group_state_decode(bytes_make(room, count), &state, &conf), TL_OK);
+    cr_assert_eq(group_state_decode(bytes_make(buffer, count), &state, &conf), TL_OK);
     cr_assert_eq(conf.count, sizeof conf_bytes);
 }
 

@@ -103,14 +103,14 @@ Test(snapshot_chunk, newer_formats_are_not_reported_as_damage)
 
 Test(snapshot_chunk, items_come_back_as_they_were_written)
 {
-    uint8_t room[64];
+    uint8_t buffer[64];
     struct bytes key = bytes_of("rkey");
     struct bytes value = bytes_of("value");
-    snapshot_item_write(room, key, value);
+    snapshot_item_write(buffer, key, value);
     size_t first_bytes = snapshot_item_bytes(key, value);
-    snapshot_item_write(room + first_bytes, bytes_of("s"), bytes_make(NULL, 0));
+    snapshot_item_write(buffer + first_bytes, bytes_of("s"), bytes_make(NULL, 0));
     size_t count = first_bytes + snapshot_item_bytes(bytes_of("s"), bytes_make(NULL, 0));
-    struct reader reader = reader_make(bytes_make(room, count));
+    struct reader reader = reader_make(bytes_make(buffer, count));
     struct bytes read_key;
     struct bytes read_value;
     cr_assert(snapshot_item_read(&reader, &read_key, &read_value));
@@ -120,7 +120,7 @@ Test(snapshot_chunk, items_come_back_as_they_were_written)
     cr_assert_eq(read_value.count, 0);
     cr_assert(reader_is_done(&reader));
     for (size_t cut = 1; cut < count; cut++) {
-        reader = reader_make(bytes_make(room, cut));
+        reader = reader_make(bytes_make(buffer, cut));
         bool is_read = snapshot_item_read(&reader, &read_key, &read_value);
         if (is_read) is_read = snapshot_item_read(&reader, &read_key, &read_value);
         cr_assert_not(is_read, "%zu bytes", cut);

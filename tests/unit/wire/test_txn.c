@@ -130,10 +130,10 @@ Test(txn, as_many_operations_as_there_may_be_are_accepted_and_no_more)
 
 Test(txn, a_transaction_over_the_limit_is_not_encoded)
 {
-    uint8_t *room = calloc(1, TXN_EXTENDED_BYTES_MAX);
+    uint8_t *buffer = calloc(1, TXN_EXTENDED_BYTES_MAX);
     struct txn *txn = with_gets(1);
     txn->ops[TXN_THEN][0].type = COMMAND_PUT;
-    txn->ops[TXN_THEN][0].value = bytes_make(room, TXN_EXTENDED_BYTES_MAX - 8 - 20 - 1);
+    txn->ops[TXN_THEN][0].value = bytes_make(buffer, TXN_EXTENDED_BYTES_MAX - 8 - 20 - 1);
     struct buf *buf = txn_encode(txn);
     cr_assert_not_null(buf);
     cr_assert_eq(buf->count, TXN_EXTENDED_BYTES_MAX);
@@ -142,7 +142,7 @@ Test(txn, a_transaction_over_the_limit_is_not_encoded)
     txn->ops[TXN_THEN][0].value.count++;
     cr_assert_null(txn_encode(txn));
     txn_destroy(txn);
-    free(room);
+    free(buffer);
 }
 
 Test(txn, a_key_is_written_once_in_a_branch)
