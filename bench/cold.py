@@ -38,7 +38,7 @@ from lib.needs import require  # noqa: E402
 from lib.slow_disk import slow_copy  # noqa: E402
 
 PARTS = ("disk", "gets", "puts", "scan", "backup", "mixed")
-WARM_UP_S = 1                               # the time before trilith-bench begins to count
+WARM_UP_S = 1                               # the warm-up period that trilith-bench excludes from its results
 
 
 class ColdCluster(Cluster):

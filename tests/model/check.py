@@ -14,7 +14,7 @@ import tempfile
 
 MODEL = os.path.join(os.path.dirname(os.path.abspath(__file__)), "commit.pml")
 SKIPPED = 77
-# Compiling takes most of the time, and clang needs a third less than gcc.
+# clang is preferred, because it compiles spin's verifier in a third less time than gcc.
 COMPILER = "clang" if shutil.which("clang") else "gcc"
 
 # The parameters of each instance of the model, which commit.pml explains. Sets of tablets are bit masks: 3 means
@@ -39,7 +39,8 @@ LARGE = {
 }
 INSTANCES = SMALL | LARGE
 
-# Each broken variant has an instance, the violation that spin must find there, and a description of the bug.
+# For each deliberately broken variant of the protocol: the model instance, the violation that spin must find, and a
+# description of the bug.
 VARIANTS = {
     "NO_FENCE": ("retry", "wrong_value", "RESOLVE does not raise the fence"),
     "FENCE_FALLS": ("two-requests", "wrong_value", "RESOLVE of an older attempt lowers the fence"),
@@ -78,14 +79,15 @@ def run(directory, *command):
 
 
 def search(instance, variant):
-    """Searches all states, and returns the first violation or None, the number of states, and the run of the violation."""
+    """Runs spin on the model. Returns the first violation or None, the number of states, and the trace that leads to
+    the violation."""
     macros = [f"-D{macro}" for macro in INSTANCES[instance].split()] + ([f"-DBUG_{variant}"] if variant else [])
     # For a small model, compiling with optimization would take longer than the search itself.
     flags, hash_bits = (["-O2"], 24) if instance in LARGE else (["-O0"], 18)
     with tempfile.TemporaryDirectory(prefix="trilith-model-") as directory:
-        shutil.copy(MODEL, directory)  # spin writes the failing run beside the model.
+        shutil.copy(MODEL, directory)  # The model is copied, because spin writes its trace file next to the model.
         run(directory, "spin", *macros, "-a", "commit.pml")
-        # All steps use global variables, so partial order reduction would gain nothing.
+        # All steps of the model use global variables, so partial order reduction would gain nothing.
         run(directory, COMPILER, *flags, "-w", "-DSAFETY", "-DNOREDUCE", "-DNOFAIR", "-DMEMLIM=4096", "-o", "pan", "pan.c")
         output = run(directory, "./pan", "-n", f"-w{hash_bits}")
         violation = re.search(r"assertion violated \(+([a-z_]+)\|\|", output)

@@ -768,7 +768,7 @@ class Description:
 # ---- comparing the OpenAPI file with running nodes ----
 
 def read_watch(node, request):
-    """Returns the lines of a watch up to the revision that was current when it began."""
+    """Opens a watch, and returns its output up to the revision that was current when the watch began."""
     connection = node.connection(30)
     connection.request("GET", request.path, headers=request.headers)
     with connection.getresponse() as response:
@@ -908,7 +908,7 @@ class OwnNode(Node):
 
 
 class Nodes(Cluster):
-    """Nine nodes, because some responses need a node in a special state. The last two are a sharded cluster."""
+    """Nine nodes in the various states that the documented responses require. The last two form a sharded cluster."""
 
     def make_nodes(self, count):
         *ports, absent = free_ports(count + 1)

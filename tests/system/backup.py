@@ -46,7 +46,8 @@ def measure(what, path, nodes, *words):
     seconds, megabytes = time.monotonic() - began, os.path.getsize(path) / 1e6
     print(f"{what}: {megabytes:.0f} MB in {seconds:.2f} s, {megabytes / seconds:.0f} MB/s, peak RSS {peak >> 20} MiB", flush=True)
     with open(program("trilith"), "rb") as file:
-        assert peak < RSS_BYTES_MAX or b"san_init" in file.read(), peak      # Sanitizers need more memory.
+        # The memory limit does not apply to a build with sanitizers.
+        assert peak < RSS_BYTES_MAX or b"san_init" in file.read(), peak
 
 
 # ---- writing and comparing rows ----
@@ -117,7 +118,7 @@ def check_restored(cluster, wanted, highest_revision):
         assert node.request("DELETE", f"/v1/kv/new%7B{account}%7D").status in (200, 204)
 
 
-# ---- tests ----
+# ---- tests of backup and restore ----
 
 def back_up_under_load(cluster, path, rows):
     """Takes a backup while transactions run. Returns the highest revision that the cluster has assigned, including
@@ -238,7 +239,8 @@ def test_failed_source(_):
     with filled_cluster(3, 8000) as old:
         path = os.path.join(old.dir, "backup")
         node, other = old.followers()
-        rest = [other, old.leader()]      # With fewer endpoints than members, the command would bypass the proxy.
+        # All members are listed, because trilith would otherwise discover their addresses and bypass the proxy.
+        rest = [other, old.leader()]
 
         def fail():
             node.kill()
@@ -299,7 +301,7 @@ def test_lost_majority(_):
             acked = load.acked
             wait_for(lambda: load.acked > acked + 500, 30, "writes")
             kill_all(old)
-        # The longest log has every acknowledged write, so the clients know what must be restored.
+        # The node with the longest log is kept, because that log contains every acknowledged write.
         survivor = max(old.nodes, key=lambda node: log_ends(node)[1])
         for node in old.nodes:
             if node is not survivor:
@@ -381,7 +383,7 @@ def test_lost_shard(_):
     with filled_cluster(6, 2000, "--shards", "2") as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
         first, second = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)
-        # Two of three replicas have every acknowledged write between them.
+        # Any two of three replicas together contain every acknowledged write.
         survivors, tablets = first[:2] + second[:2], shards[0]["tablets"]
         assert first[0].put("changed", "1").status == 201
         whole = os.path.join(old.dir, "whole")

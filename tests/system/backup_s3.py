@@ -21,7 +21,7 @@ SETTINGS = "/etc/trilith/backup.conf"
 RCLONE = "sudo rclone --config /etc/trilith/rclone.conf"
 NODES = "trilithd@1 trilithd@2"
 DIGEST_OF_BLOBS = """export - | grep -F '"blob/' | sort | sha256sum"""
-# The keys are written in order, so a backup of one moment has them without a gap.
+# The keys are written in order, so a consistent backup has no gaps in their numbers.
 WRITER = "for i in `seq 100000`; do until trilith put count/$i $i; do sleep 1; done; sleep 0.3; done"
 
 
@@ -119,7 +119,7 @@ def failing_run(manual, what, *settings):
 
 
 def pause_upload(machine):
-    """Stops the uploader when it has read a megabyte, and returns its pid."""
+    """Suspends rclone with SIGSTOP once it has read a megabyte of the backup, and returns its pid."""
     return machine.run("""sudo -u trilith sh -c '
         until pid=$(pgrep -f "^rclone rcat") && grep -Eq "^rchar: [0-9]{7}" /proc/$pid/io; do sleep 0.02; done
         kill -STOP $pid; echo $pid'""")

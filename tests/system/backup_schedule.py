@@ -19,7 +19,8 @@ from lib.cluster import BUILD, ROOT, Cluster, run_trilith, wait_for
 TIMEOUT = 180
 KEEP_NOTHING = {f"BACKUP_KEEP_{period}": "0" for period in ("HOURLY", "DAILY", "WEEKLY")}
 OTHER_CLUSTER = "0123456789abcdef"
-# A fault is a program, a pattern for its arguments, and the commands that replace that call. `real` runs the program.
+# An injected fault is (program, pattern for its arguments, shell commands that replace the call). In the commands,
+# `real` runs the original program.
 PASS_PART = "dd bs=100K count=1 iflag=fullblock status=none"
 PAUSE = ("zstd", "-q", f"{{ {PASS_PART}; touch paused; while [ -e paused ]; do sleep 0.1; done; cat; }} | real")
 SLOW = ("dd", "*status=progress", f"{{ for _ in {{1..14}}; do {PASS_PART}; [ -e slowed ] || sleep 0.5; done; touch slowed; cat; }} | real")
@@ -44,7 +45,7 @@ def finish(process, code=0, message=""):
 
 
 class Site:
-    """A cluster of one node, its backup token, and a destination."""
+    """A single-node cluster with the token, configuration and destination directory for trilith-backup."""
 
     def __init__(self, cluster):
         self.cluster, self.node, self.dir = cluster, cluster.nodes[0], Path(cluster.dir)
@@ -102,7 +103,8 @@ class Site:
 
 
 def test_mistakes(site):
-    """Wrong settings are reported before the cluster makes a snapshot, and no message repeats a credential."""
+    """Checks that wrong settings are reported before the cluster makes a snapshot, and no message repeats a
+    credential."""
     (site.dir / "fstab").write_text(f"server:/backups {site.dir.resolve()} nfs defaults 0 0\n")
     (site.dir / "wrong.token").write_text("trl_" + "0" * 64)
     (site.dir / "quoted.conf").write_text('RCLONE_CONFIG_PASS="hunter2"')

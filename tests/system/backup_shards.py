@@ -226,7 +226,8 @@ def catch_intent(node, homes, transact):
 
 
 def salvage(node, table):
-    """Salvages the node's directory with this table for tablet 1. Returns the skipped ranges and the rows."""
+    """Replaces the table of tablet 1 and runs `backup --salvage` on the node's directory. Returns the skipped key
+    ranges and the saved rows."""
     path = node.dir + ".salvaged"
     change(node.dir, TABLE, lambda _: table)
     expect(1, "Saved", [], "backup", "--dir", node.dir, "--salvage", path, env={**os.environ, "TMPDIR": node.cluster.dir})

@@ -13,7 +13,8 @@ SHARDS = ["--shards", "2"]
 
 
 class HiddenNode(Node):
-    """A node whose own address leads only to its peer port. Clients have to use 127.0.0.1, as the balancer does."""
+    """A node whose advertised address serves only its peer port. Clients must connect to 127.0.0.1, as the load
+    balancer does."""
 
     def __init__(self, cluster, port):
         super().__init__(cluster, port)
@@ -38,7 +39,7 @@ def trilith(cluster, balancer, *words, code=0, **options):
 
 
 def jobs(cluster):
-    """Returns how many scrubs and rewrites each node has executed."""
+    """Returns how many scrubs and defragmentations each node has executed."""
     statuses = (node.request("GET", "/v1/status").json() for node in cluster.nodes)
     return [(s["scrub"]["completed"], (s.get("defrag") or {}).get("number", 0)) for s in statuses]
 

@@ -612,7 +612,7 @@ def a_port_that_is_taken_during_the_start_leaves_nothing(cluster):
     directory = os.path.join(cluster.dir, "overtaken")
     port = free_ports(1)[0]
     shim = Shim(os.path.join(cluster.dir, "overtaken.shim"))
-    shim.set("hold", 1)                   # The node stops at the first flush of its log, before it binds the port.
+    shim.set("hold", 1)  # Block the node at the first flush of its log, which precedes binding the port.
     with subprocess.Popen([program("trilithd"), "--address", f"127.0.0.1:{port}", "--start-timeout", "0s", "--data-dir", directory],
                           stderr=subprocess.DEVNULL, env={**os.environ, **shim.env}) as process:
         try:
@@ -743,7 +743,7 @@ def restarts(cluster):
     elections = cluster.data_group(leader)["term"] - term
     at_most("elections because a follower was away and back", elections, 0)
     assert elections > 0 or follower.status()["state"] == 0
-    # SIGTERM flushes, so there is nothing to replay. A node with data ignores the view, even an invalid one.
+    # After SIGTERM, a node has no log entries to replay. A node with data ignores --view, even if the value is invalid.
     stopped = cluster.followers()[0]
     assert stopped.kill(signal.SIGTERM) == 0
     stopped.start(view="127.0.0.1:9/10,127.0.0.1:9", options=["--join", stopped.address])

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A client that is generated from docs/api_description.yml stores, appends and reads binary data."""
+"""Checks that a client that is generated from docs/api_description.yml stores, appends and reads binary data."""
 
 import os
 import pathlib
@@ -10,7 +10,7 @@ from lib import npm
 from lib.cluster import ROOT, Cluster, base_directory
 
 VALUE = bytes(range(256))
-# The program stores its input, appends to the value, and prints the result.
+# This program uses the generated client to store its input, append to the value, and print the result.
 PROGRAM = """
 import { readFileSync } from "node:fs";
 import { getValue, putValue, updateValue } from "./generated";

@@ -27,7 +27,7 @@ def run_node(project, *words, env=None):
 
 
 def check_types(project, tools):
-    """Checks the examples against the declarations of the installed package."""
+    """Type-checks the JavaScript examples against the TypeScript declarations of the installed package."""
     run_node(project, tools / "typescript/bin/tsc", "--strict", "--noEmit", "--allowJs", "--checkJs", "--module", "nodenext",
              "--lib", "es2022", "--skipDefaultLibCheck", "--typeRoots", tools / "@types", "--types", "node",
              *project.glob("*.mjs"))

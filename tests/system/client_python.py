@@ -35,7 +35,7 @@ def python(*words, **options):
 
 
 def install(directory):
-    """Builds and installs the package without a network, and lets all later processes find it."""
+    """Builds and installs the Python library without a network, and makes it importable for later processes."""
     for name in ("", "/trilith"):       # The source tree may be read-only, and copytree() would copy that mode.
         os.makedirs(f"{directory}/source{name}")
         for path in filter(os.path.isfile, glob.glob(f"{glob.escape(SOURCE)}{name}/*")):
@@ -43,7 +43,8 @@ def install(directory):
     python("-m", "build", "--no-isolation", "--outdir", directory, f"{directory}/source")
     version = re.search(r"AC_INIT\(\[trilith\], \[(.*?)\]", read(f"{ROOT}/configure.ac"))[1]
     pip_install = ("-m", "pip", "install", "--no-index", f"{directory}/trilith-{version}-py3-none-any.whl")
-    python(*pip_install, "--dry-run", "--report", os.devnull)       # The system's packages must satisfy the dependencies.
+    # The dry run checks that the system's Python packages satisfy the library's dependencies.
+    python(*pip_install, "--dry-run", "--report", os.devnull)
     python(*pip_install, "--no-deps", "--target", f"{directory}/site")
     assert os.path.exists(f"{directory}/site/trilith/py.typed")
     os.environ["PYTHONPATH"] = f"{directory}/site"

@@ -43,7 +43,7 @@ def value_of(key, version, size=1000):
 
 
 class Table:
-    """A cluster, and the rows that it must have."""
+    """A cluster together with the keys and values that the test expects it to contain."""
 
     def __init__(self, cluster, kind):
         self.cluster, self.nodes, self.kind, self.part = cluster, cluster.nodes, kind, "fill"
@@ -244,7 +244,8 @@ def expiry(table):
     def deadlines():
         return sum(g["deadlines"] for g in table.groups())
 
-    for ttl in (2, 6, 18, 54):                      # On a busy machine, the keys may expire before the restart is complete.
+    # Longer TTLs are tried, because on a busy machine the keys may expire before the restart is complete.
+    for ttl in (2, 6, 18, 54):
         keys = table.sample(300)
         table.each(lambda node, key: table.put(node, key, query=f"?ttl={ttl}"), keys)
         for key in keys:
@@ -291,7 +292,7 @@ PARTS = {
     "after_idling": after_idling,
 }
 KINDS = {"plain": [], "shards": ["--shards", "1"]}
-# A cluster with shards lacks etcd's API, and idling does not depend on the kind of cluster.
+# These parts run only without shards: sharded clusters lack etcd's API, and after_idling would behave the same.
 PLAIN_ONLY = ("etcd_gets", "compared_values", "compared_range", "after_idling")
 
 

@@ -49,7 +49,8 @@ def test_mistakes_in_endpoints():
 def test_urls(node):
     online(node, "-e", f"http://{node.address}/", "put", "url", "1")
     assert online(node, "-e", f"http://127.0.0.1:1,HTTP://{node.address}", "get", "url") == "1"
-    ca_file = Keys(os.path.join(node.cluster.dir, "keys")).ca_file     # A container may lack the CAs of the system.
+    # An explicit CA file is given, because a container may have no system CAs.
+    ca_file = Keys(os.path.join(node.cluster.dir, "keys")).ca_file
     assert "the node has no TLS" in offline("-e", f"https://{node.address}", "--ca", ca_file, "get", "url", code=5)
 
 

@@ -164,7 +164,7 @@ def load(cluster, rounds, seconds):
         """Runs trilith-bench, and returns the responses per second and the CPU time of all nodes per response."""
         command = [program("trilith-bench"), "-t", ",".join(n.address for n in cluster.nodes), "-k", str(KEYS),
                    "--family", family, *arguments]
-        for _ in range(10):         # On a busy machine a short run may end before its first response.
+        for _ in range(10):  # The benchmark is retried, because on a busy machine a short run may get no response.
             before = cpu_us(pids)
             result = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
             if result["ok"] > 0:

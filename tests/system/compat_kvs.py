@@ -142,7 +142,7 @@ def add_and_remove(store):
 def lose_quorum(store):
     left, lost = store.nodes
     lost.kill()
-    # A tablet that still has its leader would append the PUT to its log, and could commit the PUT later.
+    # Wait until all leaders have stepped down, because a leader would log the next PUT and might commit it later.
     wait_for(lambda: len(left.request("GET", "/readyz?verbose").json()["without_leader"]) == 25, 20,
              "every group to notice that the node is alone", left)
     for method, fields in (("PUT", {"value": "v"}), ("GET", {}), ("DELETE", {})):

@@ -303,7 +303,7 @@ def die_changing(run, joiner, points):
 
 
 def remove(cluster, node):
-    """Repeats the request until the node is removed, because the node that gets the request may be killed."""
+    """Removes a member from the cluster. Retries, because the node that gets the request may be killed."""
     def is_removed():
         for other in cluster.nodes:
             try:

@@ -226,7 +226,8 @@ def rounds(args, chance):
         loads = []
         for number in range(args.rounds):
             load, steps = Load(cluster, 0), []
-            load.clients = [Client(cluster, 2 * number + i, args.seed) for i in range(2)]     # Each round has its own keys.
+            # New client numbers give each round its own keys.
+            load.clients = [Client(cluster, 2 * number + i, args.seed) for i in range(2)]
             loads.append(load)
             try:
                 with load:

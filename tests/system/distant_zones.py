@@ -86,7 +86,7 @@ def median_ms(node, method, path, body=None):
         response = node.request(method, path, body)
         times.append(1000 * (time.monotonic() - began))
         assert response.status in (200, 201), response
-        time.sleep(0.15)        # A transaction holds its locks for a moment after the response.
+        time.sleep(0.15)  # The pause lets a transaction release its locks, which it holds briefly after its response.
     return statistics.median(times)
 
 

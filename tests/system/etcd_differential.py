@@ -1,9 +1,9 @@
 #!/usr/bin/python3
-"""The same random requests go to etcd and to a cluster of three nodes, and the responses must be equal.
+"""Sends the same random requests to etcd and to a cluster of three nodes, and checks that the responses are equal.
 
 Each request goes through gRPC or through the JSON gateway, and to any node. One watch that is open all the time, and
 watches from past revisions, must return the same events. The reference is Debian's etcd, 3.4 or 3.5. The functions
-under "differences" list all exceptions.
+under "known differences" list all exceptions.
 """
 # This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
@@ -25,7 +25,7 @@ KEYS = sorted([b"\0", b"\0\0", b"a", b"a\0", b"a/", b"a/1", b"a/2", b"a/3", b"a0
 LONG_KEYS = [b"k" * 480 + b"\0", b"k" * 600, b"j" * 481, b"\xff" * 481]
 VALUES = [b"", b"\0", b"1", b"2", b"10", b"x", b"xy", b"\xff\xfe", b'"\\\n', b"v" * 5000]
 LEASES = [1, 2, 3, 2**63 - 1, -5]
-TTL_S = 10000                           # No lease expires during the test.
+TTL_S = 10000                           # This TTL is long enough that no lease expires during the test.
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
 
@@ -171,7 +171,7 @@ def is_known_to_differ(name, request, generator):
     # A negative revision means the newest revision, but within a transaction etcd reports it as compacted.
     if any(revision < 0 for revision in revisions):
         return True
-    # Before a transaction that may write, Trilith checks the revisions of the gets in all branches.
+    # If a transaction may write, Trilith rejects an invalid revision even in a branch that is not taken.
     if ops_of(branches, "request_put") or ops_of(branches, "request_delete_range"):
         if any(revision > 0 and not generator.compacted <= revision <= generator.revision for revision in revisions):
             return True

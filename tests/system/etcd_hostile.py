@@ -47,7 +47,7 @@ def end(node):
     finish(node)
 
 
-# ---- bad input ----
+# ---- malformed and oversized requests ----
 
 
 def check_limits(client):
@@ -214,7 +214,7 @@ def pieces_and_resets():
         end(node)
 
 
-# ---- clients that do not read ----
+# ---- clients that do not read their responses ----
 
 def stall(name, attack, afterwards=None, count=4):
     """Checks that other clients are served while attack() requests many times --client-memory and reads nothing."""

@@ -46,7 +46,8 @@ def wait_for_watches(node, count):
 
 
 def check_lock(node, client):
-    """Waiters get the lock in the order of their calls. A waiter that cancels its call leaves the queue."""
+    """Checks that waiters get a lock in the order of their calls, and that a waiter that cancels its call leaves the
+    queue."""
     leases = [grant(client) for _ in range(4)]
     for _ in range(2):
         assert client.must("lock", name=b"m", lease=leases[0])["key"] == key_of(b"m", leases[0])
@@ -142,7 +143,7 @@ def wake_one_at_a_time(node, client):
         for lease, call in zip([holder] + leases, calls):
             client.must("revoke", ID=lease)
             assert "key" in call.result()
-        # The holder's keys are deleted in two revisions, each of which may wake the first waiter.
+        # One extra wakeup is allowed, because the lock holder's keys are deleted in two revisions.
         assert node.metrics()["trilith_watch_messages_total"] - before[0] <= len(leases) + 1
         assert client.must("status")["raftIndex"] - before[1] < 2 * len(leases)
 

@@ -44,7 +44,7 @@ def keys_of(response):
     return [event["kv"]["key"] for event in response["events"]]
 
 
-# ---- watches ----
+# ---- tests of watch streams ----
 
 def check_half_closed_watch(node):
     with Grpcio(node) as client:

@@ -49,8 +49,8 @@ class Reader:
         self.commands, self.done_count = commands, 0
 
     def expect(self, text, claim="", holds=lambda _: True):
-        """Executes the commands up to the next one that contains the text, and checks the claim about its output. Returns
-        the lines of that output, with JSON objects decoded."""
+        """Executes the document's commands up to the next one that contains the text, and checks the claim about its
+        output. Returns the lines of that output, with JSON objects decoded."""
         while self.done_count < len(self.commands):
             command = self.commands[self.done_count]
             is_meant = text in command[0]

@@ -418,7 +418,8 @@ def unfinished_requests_of(cluster):
 
 
 def use_watches(client, watches, seconds):
-    """Reads events and large values for some seconds. Each round also sends a probe, on a new connection."""
+    """Checks for `seconds` that watches and large reads keep working, and that health checks on new connections
+    succeed."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         revision = client.must("put", key=b"watched", value=bytes(50000))["header"]["revision"]
@@ -470,7 +471,7 @@ def unfinished(cluster, node, args):
         with strangers(node, *attacks):
             use_watches(client, watches, args.seconds)
         attacks += [(2000, [unfinished_block()]), *floods_of(cluster)[:2]]
-        # In the control run the attackers take the same CPU time from the machine, but a follower gets their attacks.
+        # As a baseline, a follower is attacked instead of the leader, which costs the machine the same CPU time.
         with strangers(next(other for other in cluster.nodes if other is not node), *attacks):
             control = rate_of(node, args.seconds)
         with judging_turns("all attacks", cluster), strangers(node, *attacks):

@@ -136,14 +136,15 @@ def many_streams():
             client.send(b"".join(data for _, data in heads))
             client.read_until(lambda: all(client.responses[stream].has_ended for stream, _ in heads))
             assert client.ended[-3] == heads[-1][0], "the small response waited for a large one"
-            for _ in range(10):                      # A client that reads may send any number of pings.
+            for _ in range(10):  # A client that reads the acknowledgments may send any number of PING frames.
                 count = client.pings_count + 3000
                 client.send(frame(PING, payload=bytes(8)) * 3000)
                 client.read_until(lambda: client.pings_count == count)
             heads = [client.head(fields_of("GET", "/v1/watch")) for _ in range(3000)]
             client.send(b"".join(data + frame(RST_STREAM, 0, stream, u32(CANCEL)) for stream, data in heads))
             expect(client.request("GET", "/v1/kv/k1"), 200)
-        with Client(node, window=0) as client:       # With 4 MiB unsent, a request waits until the client reads.
+        # Once a connection has 4 MiB of unsent responses, further requests wait until the client reads.
+        with Client(node, window=0) as client:
             streams = [client.begin(fields_of("GET", "/v1/kv/large")) for _ in range(4)]
             client.read_until(lambda: all(client.responses[stream].status for stream in streams))
             late = client.begin(fields_of("PUT", "/v1/kv/late"), b"1")
@@ -185,7 +186,7 @@ def watch_and_stop():
         assert (node.get("upload").body == b"12") == (client.responses[upload].status == 201)
 
 
-# ---- bad input ----
+# ---- malformed requests and floods of frames ----
 
 def malformed():
     good = fields_of("PUT", "/v1/kv/bad")

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Checks without a Docker engine that the image can be built.
+"""Checks without a Docker engine that the container image can be built.
 
-The test copies the files that .dockerignore admits to an empty directory, checks the sources of each COPY instruction, and
+The test copies the files that .dockerignore admits to an empty directory, checks the sources of each COPY instruction,
+and
 runs the Dockerfile's build command there. It also runs the health check against a secured node, with proxy
 variables set, and checks the ports and mounts of the compose files. containers.py tests the image itself.
 """
@@ -61,7 +62,7 @@ def the_context_builds(directory):
             for source in words[:-1]:
                 assert os.path.exists(os.path.join(context, source)), f"COPY: .dockerignore hides {source}"
     [build] = [command for command in instructions("RUN") if "./configure" in command]
-    if h2o := h2o_directory():          # The image's Debian has a libh2o that works, but this machine may not.
+    if h2o := h2o_directory():          # This machine may need its private libh2o, although the image uses Debian's.
         build = build.replace("./configure", f"./configure --with-h2o={h2o}")
     # -O0 cuts the build time to a third. The environment is cleared, because a Docker build would not inherit make's
     # variables.

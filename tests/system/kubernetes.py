@@ -84,7 +84,7 @@ class Writers:
         self.plane.wait_for(has_progressed, TIMEOUT, "new objects")
 
 
-# ---- the tests ----
+# ---- tests of the Kubernetes control plane ----
 
 def wait_pods(plane, count):
     def are_assigned():

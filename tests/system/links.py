@@ -48,7 +48,7 @@ def run(*command):
 
 
 class Network:
-    """One namespace per node, held by a process that ends with the test."""
+    """One network namespace per node, each kept alive by a process that ends with the test."""
 
     def __init__(self, count, mbit):
         self.count, self.mbit = count, mbit

@@ -364,7 +364,7 @@ def pids_in_queue(c, key):
 
 
 def enqueue(c, key, *options, ttl=600):
-    """Starts a waiter that prints its fencing token, and returns when it is in the queue."""
+    """Starts a `trilith lock` that will print its fencing token, and waits until it has joined the lock's queue."""
     waiter = c.start(*options, "lock", key, "--ttl", str(ttl), "--", "printenv", "TRILITH_FENCE")
     wait_for(lambda: waiter.process.pid in pids_in_queue(c, key), 20, "the waiter's entry")
     return waiter
@@ -490,7 +490,7 @@ def test_watch_failover(_):
             count = len(watch.lines)
             watch.until(lambda: len(watch.lines) > count + 50, "more changes")
 
-        # Every node is killed once while it leads, so the one that serves the watch is among them.
+        # Each node is made the leader and killed in turn, so the watch loses its node at least once.
         for node in c.nodes:
             advance()
             wait_for(lambda: c.leader() is node or run_trilith(c.nodes, "leader", "transfer", node.address).returncode == 0,

@@ -127,7 +127,7 @@ def test_other_endpoints(cluster):
     assert "name a token" in trilith("get", "stone", code=1, env=variables)
     assert trilith("--config", CONFIG, "get", "stone", env={"TRILITH_ENDPOINTS": "127.0.0.1:1"}) == "granite"
     trilith("get", "stone", code=2, env={"TRILITH_ENDPOINTS": ""})
-    # A process that has taken the address of a node gets no request.
+    # A server that has taken over a node's address must not receive any request.
     impostor = Fake(lambda *_: {})
     configure(f"address = {impostor.address}", SECURED)
     trilith("--timeout", "500ms", "get", "stone", code=5)

@@ -55,7 +55,7 @@ def expect_error(response, status, code):
 
 
 def replicas(node):
-    """Returns the state of each replica of group 1."""
+    """Returns the Raft state of each replica of the data group, as this node's /v1/overview reports it."""
     return {address: next(r for r in each["report"]["raft"] if r["group"] == 1) for address, each in overview(node).items()}
 
 
@@ -339,7 +339,7 @@ def poll(node, offset_s, end):
 
 
 def measure(cluster, polled, seconds):
-    """Returns each node's percentage of a core while there is a dashboard for each element of `polled`."""
+    """Returns each node's CPU usage in percent of a core, while a simulated dashboard polls each node in `polled`."""
     began, before = time.monotonic(), [cpu_us([n.process.pid]) for n in cluster.nodes]
     threads = [threading.Thread(target=poll, args=(node, i / len(polled), began + seconds)) for i, node in enumerate(polled)]
     for thread in threads:

@@ -173,7 +173,7 @@ def check_bootstrap(group):
 def check_switchover(group):
     old = group.wait_primary(1)
     new = next(member for member in group.members if member is not old)
-    # Debian 13's Patroni reports a replica as streaming.
+    # Debian 13's Patroni reports a healthy replica as "streaming" instead of "running".
     group.wait_for(lambda: sum(member["state"] in ("running", "streaming") for member in old.api("/cluster").get("members", [])) == 3,
                    TIMEOUT, "all members to be registered")
     done = subprocess.run(["/usr/bin/patronictl", "-c", old.file, "switchover", "--leader", old.name, "--candidate", new.name, "--force"],

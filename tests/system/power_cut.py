@@ -40,7 +40,7 @@ LARGE_BYTES = 1 << 20
 KINDS = {"one": (10, 1), "all": (4, 1), "two": (2, 1), "snapshot": (3, 2), "member": (2, 2)}
 
 
-# ---- clients ----
+# ---- clients that write during the power cuts ----
 
 def large_body(number):
     return (f"{number} " + f"{number % 97:02d}" * (LARGE_BYTES // 2))[:LARGE_BYTES]

@@ -111,7 +111,7 @@ class Prober(Caller):
     def run(self):
         while not self.stop_now.wait(0.005):
             if self.random.randrange(10) == 0:
-                self.hang_up()                      # The next request goes to a random node.
+                self.hang_up()                      # After the disconnect, the next request goes to a random node.
             self.random.choice(self.probes)(self.random.choice(self.keys))
 
 
@@ -190,7 +190,8 @@ def flip_structure(args, chance):
     Responses may then be wrong until the scrub."""
     parts = ("branch key", "leaf node header", "branch node header")
     flips = [(parts[n % len(parts)], None) for n in range(max(args.flips // 3, len(parts)))]
-    flips.append(("leaf node header", (4, 2)))      # F_DUPDATA makes LMDB follow a null pointer.
+    # This bit sets the flag F_DUPDATA, which makes LMDB follow a null pointer.
+    flips.append(("leaf node header", (4, 2)))
     restarts_count, repairs_count, misled_count = 0, 0, 0
     with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
         for part, place in flips:

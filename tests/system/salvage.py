@@ -197,7 +197,7 @@ class Salvage:
         return not self.ranges and not self.is_truncated
 
 
-# ---- tests ----
+# ---- tests of the salvage ----
 
 def test_intact(source, _):
     assert source.salvage().is_complete() and source.salvage(is_early=True).is_complete()

@@ -124,13 +124,15 @@ def stay_idle(cluster, seconds):
 
 
 def lose_zone(cluster, wait_progress):
-    """Kills the zone of the leader of group 0. So many dead members look like a failure of the network, and are not replaced."""
+    """Kills all nodes in the zone of group 0's leader. Checks that they are not replaced, because so many dead members
+    suggest a network failure."""
     zone = zone_of(leader_of_members(cluster) or cluster.nodes[0])
     lost = [node for node in cluster.nodes if zone_of(node) == zone]
     others = [node for node in cluster.nodes if node not in lost]
     wait_for(lambda: run_trilith(others[:1], "members", "can-stop", "--zone", zone).returncode == 0, 20, "can-stop")
     for node in lost:
-        node.process.kill()     # Node.kill() waits for the exit, so the nodes would fail one by one.
+        # The signal is sent directly, because Node.kill() waits for each exit and the nodes must fail together.
+        node.process.kill()
     for node in lost:
         node.wait()
     seconds = write_probes(others, "without a zone")
@@ -169,7 +171,7 @@ def lose_node(cluster, wait_progress):
     assert (len(new) == 1 and new <= set(spares) and not shard["guests"]) if spares else (shard["guests"] and not new), shard
     wait_progress()
 
-    # The shard now survives the loss of a second of its original members.
+    # After the replacement, the shard must survive the loss of another of its original members.
     second = next(node for node in cluster.nodes if node.address in set(shard["members"]) - new and node is not first)
     expect(0, "", [first], "members", "pause-replacement", "--for", "2h")
     second.kill()

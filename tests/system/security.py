@@ -497,7 +497,7 @@ def plain_http():
         assert node.get("a").body == b"1" and node.metrics()["trilith_plain_requests_total"] == 1
 
 
-# ---- TLS ----
+# ---- TLS on the client port ----
 
 def is_refused(node, context, name=None):
     try:
@@ -575,7 +575,7 @@ def check_streams(cluster, node, authorization):
         session.sock.sendall(b"%x\r\n%s\r\n0\r\n\r\n" % (MIB, value))
         expect(read_response(session.stream), 201)
 
-    # The client's buffer is small and it reads late, so the server has to keep encrypted bytes.
+    # The client has a small buffer and reads late, which forces the server to queue encrypted output.
     sock = socket.socket()
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)
     sock.settimeout(TIMEOUT)

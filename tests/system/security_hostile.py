@@ -184,7 +184,7 @@ def issue_as_cluster(cluster):
 
 
 def receive_as_impostor(listener, context):
-    """Accepts a connection, and returns all plaintext that it brings."""
+    """Accepts a connection as a fake member, and returns all plaintext that the connecting node sends."""
     sock, _ = listener.accept()
     sock.settimeout(TIMEOUT)
     with sock, contextlib.suppress(ssl.SSLError, ConnectionError):
@@ -384,7 +384,7 @@ def tls_to_an_open_node():
         stop(node)
 
 
-# ---- expensive handshakes ----
+# ---- TLS handshakes that cost much CPU time ----
 
 def expensive_handshakes():
     """Checks that the node refuses TLS handshakes whose key exchange or client certificates would cost too much CPU

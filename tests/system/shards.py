@@ -154,7 +154,7 @@ def storm(seed, kills):
               f"acknowledged, none lost; {scanner.scans} scans complete; {load.judged()}")
 
 
-# ---- idle tablets ----
+# ---- the CPU cost of idle tablets ----
 
 def is_flushed(cluster):
     return all(group["flushed"] == group["applied"] for node in cluster.nodes
@@ -177,7 +177,7 @@ def idle():
     print(f"shards: a node with {TABLETS} idle tablets takes {share:.1f} % of a core and {memory:.1f} MB", flush=True)
 
 
-# ---- throughput ----
+# ---- measuring throughput ----
 
 
 def bench(cluster, *arguments):

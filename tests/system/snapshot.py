@@ -53,7 +53,7 @@ def installs_of(node):
 
 
 def compact_past(cluster, away, rows):
-    """Kills `away` and writes until the leader's log lacks entries that it needs."""
+    """Kills the node `away`, and writes until the leader has deleted log entries that the node still needs."""
     away.kill()
     leader = cluster.leader()
     needed = commit_of(leader)

@@ -475,7 +475,7 @@ def leases_with_shards(_):
         write(plain, "DELETE", "/v1/kv/stray")
         restore_leases(plain, second, leases)
 
-        # The removal of a node moves its tablets.
+        # Leases must survive the move of their tablets, which removing a node causes.
         done = run_trilith(second.nodes[:1], "members", "remove", second.nodes[1].address, timeout=300)
         assert done.returncode == 0, done
         wait_for(lambda: len(read(second.nodes[0], "/v1/cluster").json()["members"]) == 1, 60, "the end of the removal")

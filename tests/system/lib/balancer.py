@@ -13,7 +13,7 @@ from .cluster import free_ports
 
 
 class Connection:
-    """A client's connection. `node` is the node behind it, or the node that got its latest request."""
+    """A client's connection to the load balancer. `node` is the node that currently serves the client."""
 
     def __init__(self, client):
         self.client, self.upstreams = client, {}
@@ -136,7 +136,7 @@ class Balancer:
                 connection.upstreams.pop(nodes[source]).close()
 
     def _begin_request(self, connection, head):
-        """Chooses the node for the request with this head, and returns the size of the whole request."""
+        """Chooses a node for the request with these headers, and returns the size of the request including its body."""
         assert not re.search(rb"(?im)^transfer-encoding:", head), "chunked requests are not supported"
         self._choose(connection)
         self.requests.append((connection.node, *head.decode("latin-1").split()[:2]))

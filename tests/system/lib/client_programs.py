@@ -75,7 +75,7 @@ class Program:
         print(line, file=self.process.stdin, flush=True)
 
     def finish(self):
-        """Ends the input, and waits for a successful exit."""
+        """Closes the program's standard input, and waits until the program exits with 0."""
         self.process.stdin.close()
         assert self.process.wait(3 * PATIENCE) == 0, self.process
         self.reader.join()

@@ -28,7 +28,7 @@ ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)),
 TIMING = "TRILITH_TEST_TIMING"  # the environment variable in which run.py passes the test's timing mode from tests.txt
 IS_STRICT = os.environ.get(TIMING) == "strict"
 PATIENCE_S = 90 if os.environ.get(TIMING) == "long" else 0
-os.umask(os.umask(0) | 0o022)           # A node refuses credential files that the group can write.
+os.umask(os.umask(0) | 0o022)  # The umask is restricted, because a node refuses group-writable credential files.
 
 
 def program(name):

@@ -36,7 +36,7 @@ def read_tree(data):
                 pages.append(number | flags << 32)
                 branches.append(Item(at, key, None, 0))
                 continue
-            if flags & 1:                           # F_BIGDATA: the row is in overflow pages.
+            if flags & 1:  # LMDB's flag F_BIGDATA means that the value is stored in overflow pages.
                 data_at = struct.unpack_from("<Q", data, data_at)[0] * page_bytes + PAGE_HEADER_BYTES
             leaves.append(Item(at, key, data_at, number))
     return leaves, branches

@@ -50,7 +50,7 @@ def enter():
 class Disk:
     def __init__(self, image, mount):
         self.image, self.mount_point, self.is_mounted = image, mount, False
-        self.pinned = {}                  # the locked mapping of each file that overwrite() has damaged
+        self.pinned = {}  # locked mappings that keep the intact copy of each damaged file in the page cache
         os.makedirs(mount, exist_ok=True)
         self.format()
 

@@ -156,7 +156,7 @@ def from_json(kind, value):
     return int(value) if kind.endswith("int64") else value
 
 
-# ---- clients ----
+# ---- the gRPC and gateway clients ----
 
 def error_of(code, text):
     return {"code": code, "error": text}
@@ -217,7 +217,7 @@ class GrpcStream:
         return decode(CALLS[self.name][3], data)
 
     def result(self):
-        """Returns the only message of a call, or its error."""
+        """Returns the response of a unary gRPC call, or its error."""
         first = self.read()
         assert "code" in first or self.read() == error_of(0, ""), self.response
         return first

@@ -174,7 +174,7 @@ def judge(operations):
     return Judge(operations).judge()
 
 
-# ---- clients ----
+# ---- clients that record their operations ----
 
 class History:
     def __init__(self):

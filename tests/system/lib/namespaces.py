@@ -14,7 +14,8 @@ def enter():
     Where user namespaces are not permitted, root is required. tests.txt must list `namespaces` among the test's
     needs."""
     if INSIDE in os.environ:
-        if os.path.isdir("/etc/trilith"):       # A command without endpoints would use the configuration of an installed node.
+        # /etc/trilith is hidden, because trilith would otherwise use the configuration of an installed node.
+        if os.path.isdir("/etc/trilith"):
             run("mount", "-t", "tmpfs", "-o", "mode=755", "empty", "/etc/trilith")
         return
     command = [*NAMESPACES, *USER_NAMESPACE * has_user_namespaces()]

@@ -35,7 +35,8 @@ class Machine(Container):
     def __init__(self, network, image, name, limits_memory=False):
         needs_version_1 = limits_memory and docker("info", "--format", "{{.CgroupVersion}}") == "1"
         command = ("sh", "-ec", BOOT_WITH_CGROUPS_1) if needs_version_1 else ()
-        # systemd needs to mount file systems. Data needs a volume, because a node refuses the container's own file system.
+        # systemd needs SYS_ADMIN to mount file systems. The data is on a volume, because a node refuses the container's
+        # own file system.
         super().__init__(network.run(
             "--hostname", name, "--network-alias", name, "--cap-add", "SYS_ADMIN", "--security-opt", "apparmor=unconfined",
             "--cgroupns", "private", "--env", "container=docker", "--tmpfs", "/run", "--volume", "/var/lib/trilith",

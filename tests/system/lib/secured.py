@@ -45,17 +45,18 @@ def replace(path, *lines):
     os.replace(path + ".new", path)
 
 
-# ---- clients ----
+# ---- HTTP clients with explicit credentials ----
 
 def connect(node, tls=None, name=None, port=None, source="127.0.0.1"):
-    """Returns a socket, after the handshake if there is a TLS context. An end without close_notify raises an error."""
+    """Connects to the node, with TLS if a context is given, and returns the socket. Reads fail if the node closes TLS
+    without close_notify."""
     sock = socket.create_connection((node.host, port or node.port), TIMEOUT, (source, 0))
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return tls.wrap_socket(sock, server_hostname=name or node.host, suppress_ragged_eofs=False) if tls else sock
 
 
 def head(method, path, *lines):
-    """Returns the bytes of a request's head."""
+    """Returns the request line and headers of an HTTP/1.1 request as bytes."""
     host = () if any(line.startswith("Host:") for line in lines) else ("Host: localhost",)
     return "\r\n".join((f"{method} {path} HTTP/1.1", *host, *lines, "", "")).encode()
 
@@ -94,7 +95,8 @@ class Session:
         self.sock.close()
 
     def request(self, method, path, body=b"", headers=None):
-        """Sends a body that is not bytes as JSON. Repeats a request that met an election and was not executed."""
+        """Sends a request, encoding a body that is not bytes as JSON. Retries if an election kept the request from
+        being executed."""
         body = body if isinstance(body, bytes) else json.dumps(body).encode()
         lines = [f"{name}: {value}" for name, value in {**self.headers, **(headers or {})}.items()]
         end = time.monotonic() + PATIENCE
@@ -108,7 +110,8 @@ class Session:
 
 
 def ask(node, headers, method, path, body=b"", tls=True):
-    """Sends one request with only these headers. `tls` is a context, True for that of the cluster, or None."""
+    """Sends one request with only these headers. `tls` is a TLS context, True for the cluster's context, or None for
+    plain HTTP."""
     with Session(node, node.cluster.tls if tls is True else tls, headers) as session:
         return session.request(method, path, body)
 
@@ -176,7 +179,7 @@ def stop(*nodes):
         assert node.wait(TIMEOUT) == 0, node.log_text()[-3000:]
 
 
-# ---- certificates ----
+# ---- creating certificates with openssl ----
 
 def openssl(*words):
     done = subprocess.run(["openssl", *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT)
@@ -206,7 +209,7 @@ class Certificate:
             return
         names = ",".join(f"IP:{host}" for host in hosts)
         openssl(*request, "-addext", f"subjectAltName={names}", "-addext", f"extendedKeyUsage={usage}")
-        if days < 0:                    # OpenSSL 3.5 rejects a negative -days.
+        if days < 0:  # An expired certificate needs explicit dates, because OpenSSL 3.5 rejects a negative -days.
             period = (time.time() + (days - 1) * 86400, time.time() + days * 86400)
         if period:
             self.sign_for(issuer, *(time.strftime("%Y%m%d%H%M%SZ", time.gmtime(moment)) for moment in period))

@@ -59,7 +59,7 @@ class Worker(Caller):
             self.error = error
 
     def insist(self, method, path, body=None, headers=None):
-        """Repeats a request that is safe to repeat until it has an outcome."""
+        """Retries an idempotent request until its outcome is known, and returns the response."""
         while (response := self.request(method, path, body, headers or {})).status in (None, 429, 503, 504):
             pass
         return response
