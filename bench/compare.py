@@ -233,7 +233,7 @@ def ask(sides, *arguments):
         result = json.loads(output)
         assert result["failed"] == 0 and result["not_found"] == 0, (generator.args, result)
         side.settle()
-        result["cpu_us"] = (cpu_us(side.pids()) - cpu_before) / result["answers"]
+        result["cpu_us"] = (cpu_us(side.pids()) - cpu_before) / result["responses"]
         result["ops_per_s"] *= len(sides)
         results.append(result)
     return results

@@ -1,9 +1,7 @@
-# The load generator, and scripts that compare and soak.
+# trilith-bench, and scripts that measure and compare. The load generator is in src/trilith/load.
 bin_PROGRAMS += trilith-bench
-# `trilith bench` has it too.
-load_sources = bench/leaders.c bench/leaders.h bench/load.c bench/load.h bench/protocol.c bench/protocol.h
 trilith_bench_SOURCES = bench/trilith_bench.c $(load_sources)
-trilith_bench_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS)
+trilith_bench_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith $(JANSSON_CFLAGS)
 bench/trilith_bench-trilith_bench.$(OBJEXT): version.h
 trilith_bench_LDADD = libtrilith.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) \
     $(XXHASH_LIBS) $(OPENSSL_LIBS)

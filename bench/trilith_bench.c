@@ -6,9 +6,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "load.h"
+#include "load/load.h"
 #include "version.h"
-#include "protocol.h"
+#include "load/protocol.h"
 
 const char *argp_program_version = "trilith-bench " TL_VERSION;
 

@@ -1,6 +1,6 @@
 #!/bin/bash
 # partition.sh - divides the nodes of the lab into groups that do not hear each other: all packets between them are
-# dropped, without an answer. It replaces the partition before it. Published ports stay open.
+# dropped, without a reply. It replaces the partition before it. Published ports stay open.
 set -euo pipefail
 # shellcheck source-path=SCRIPTDIR
 . "$(dirname "$0")/lab.sh"

@@ -865,8 +865,8 @@ static bool is_not_enabled(const struct trilith_client *client,
 }
 
 /* Returns whether no retry of the refused request can succeed. */
-static bool is_hopeless(const struct trilith_client *client,
-                        const struct trilith_response *response, uint32_t tried)
+static bool is_retry_useless(const struct trilith_client *client,
+                             const struct trilith_response *response, uint32_t tried)
 {
     return is_not_enabled(client, response, tried) || strcmp(response->code, "stale_sequence") == 0;
 }
@@ -923,7 +923,7 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
-        if (is_hopeless(client, response, tried)) {
+        if (is_retry_useless(client, response, tried)) {
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         if (verdict == CLIENT_NOT_EXECUTED)

@@ -5,7 +5,7 @@
  * would mistake the second write for a retry of the first. Two rules prevent that:
  *
  * 1. Each write gets its own random key until a response shows that the cluster supports sessions.
- * 2. The session's key is used again only if the previous write was answered by a node that
+ * 2. The session's key is used again only if the previous write got its response from a node that
  *    supports sessions, or was certainly not executed. So if the cluster is replaced by one with
  *    older software, that cluster executes at most one write with the session's key.
  */

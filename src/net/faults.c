@@ -76,7 +76,7 @@ static enum fault_link find(const struct transport *transport, const char *name,
     search_in(&search, transport->broken.members, transport->broken.count);
     search_in(&search, transport->members, transport->members_count);
     if (transport->members_count == 0) {
-        search_in(&search, transport->view, transport->view_count);
+        search_in(&search, transport->seeds, transport->seeds_count);
     }
     if (search.found == NULL) return FAULT_LINK_UNKNOWN;
     if (search.is_ambiguous) return FAULT_LINK_AMBIGUOUS;
@@ -86,7 +86,7 @@ static enum fault_link find(const struct transport *transport, const char *name,
 
 /* ---- simulated network partitions ---- */
 
-static bool is_with(const struct connection *connection, const struct member *member)
+static bool connects_to(const struct connection *connection, const struct member *member)
 {
     const struct link *link = connection->link;
     if (connection->purpose == CONNECTION_INQUIRY) return false;
@@ -106,7 +106,7 @@ enum fault_link fault_break_link(struct pump *pump, const char *name)
     struct connection *next;
     for (struct connection *each = transport->connections; each != NULL; each = next) {
         next = each->next; /* `each` may be removed from the list */
-        if (is_with(each, &member)) connection_silence(each);
+        if (connects_to(each, &member)) connection_silence(each);
     }
     return FAULT_LINK_CHANGED;
 }
@@ -127,7 +127,7 @@ enum fault_link fault_fix_link(struct pump *pump, const char *name)
     struct connection *next;
     for (struct connection *each = transport->connections; each != NULL; each = next) {
         next = each->next;
-        if (each->is_silenced && is_with(each, &member)) connection_end(each, END_LOST);
+        if (each->is_silenced && connects_to(each, &member)) connection_end(each, END_LOST);
     }
     return FAULT_LINK_CHANGED;
 }

@@ -130,7 +130,7 @@ static void on_hello(struct connection *connection, const struct hello *hello)
     link_on_up(link, connection, is_successor);
 }
 
-static bool is_of_broken_link(struct transport *transport, struct bytes bootstrap)
+static bool uses_broken_link(struct transport *transport, struct bytes bootstrap)
 {
     struct bootstrap_message message;
     return transport->broken.count > 0 && bootstrap_message_decode(bootstrap, &message) == TL_OK &&
@@ -140,7 +140,7 @@ static bool is_of_broken_link(struct transport *transport, struct bytes bootstra
 static void on_bootstrap(struct connection *connection, struct bytes payload)
 {
     struct transport *transport = connection->transport;
-    if (is_of_broken_link(transport, payload)) {
+    if (uses_broken_link(transport, payload)) {
         connection_silence(connection);
         return;
     }

@@ -17,7 +17,7 @@
 #define READ_BYTES 4096u
 #define FLUSH_S 1
 /* A byte that no log line contains; it tells the thread that writes the log to exit. */
-#define END_MARK '\0'
+#define END_BYTE '\0'
 
 static struct {
     int read_fd;
@@ -50,7 +50,7 @@ static void *relay_run(void *unused)
         ssize_t count = read(relay.read_fd, data, sizeof data);
         if (count < 0 && errno == EINTR) continue;
         if (count <= 0) return unused;
-        const char *end = memchr(data, END_MARK, (size_t)count);
+        const char *end = memchr(data, END_BYTE, (size_t)count);
         write_all(data, end != NULL ? (size_t)(end - data) : (size_t)count);
         if (end != NULL) return unused;
     }
@@ -60,13 +60,13 @@ static void *relay_run(void *unused)
  * if the pipe that buffers them is full, because stderr is then blocked. */
 static void relay_flush(void)
 {
-    const char mark = END_MARK;
+    const char end_byte = END_BYTE;
     if (atomic_exchange(&relay.is_ending, true)) {
         /* Another thread is already flushing the log, and will end the process. */
         (void)sleep(FLUSH_S);
         return;
     }
-    if (write(relay.write_fd, &mark, 1) != 1) return;
+    if (write(relay.write_fd, &end_byte, 1) != 1) return;
     for (uint32_t i = 0; i < FLUSH_S * 1000; i++) {
         if (pthread_tryjoin_np(relay.thread, NULL) == 0) return;
         (void)usleep(1000); /* a sleep that a signal interrupts is harmless */

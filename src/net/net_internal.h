@@ -590,8 +590,8 @@ struct transport {
     struct broken_links broken;
     /* The nodes listed in the --view and --join command-line options, so that fault injection can
      * name them before the cluster has members. */
-    uint32_t view_count;
-    struct member view[CLUSTER_MEMBERS_MAX + 1];
+    uint32_t seeds_count;
+    struct member seeds[CLUSTER_MEMBERS_MAX + 1];
 };
 
 /* Starts to accept peer connections; the node must be open. Takes ownership of the listening

@@ -196,13 +196,13 @@ static enum tl_err bind_peers(const struct pump_options *options, const char *pe
     return listen_sockets_open(host, port, out_sockets, out_fault);
 }
 
-static void record_view(struct transport *transport, const struct node_options *options)
+static void record_seeds(struct transport *transport, const struct node_options *options)
 {
-    TL_ASSERT(options->view_count <= CLUSTER_MEMBERS_MAX);
-    for (uint32_t i = 0; i < options->view_count; i++) {
-        transport->view[transport->view_count++] = options->view[i];
+    TL_ASSERT(options->seeds_count <= CLUSTER_MEMBERS_MAX);
+    for (uint32_t i = 0; i < options->seeds_count; i++) {
+        transport->seeds[transport->seeds_count++] = options->seeds[i];
     }
-    if (options->join != NULL) transport->view[transport->view_count++] = *options->join;
+    if (options->join != NULL) transport->seeds[transport->seeds_count++] = *options->join;
 }
 
 enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop,
@@ -220,7 +220,7 @@ enum tl_err pump_open(const struct pump_options *options, struct uv_loop_s *loop
     }
     pump->transport.node = pump->node;
     pump->transport.credentials = options->credentials;
-    record_view(&pump->transport, &options->node);
+    record_seeds(&pump->transport, &options->node);
     struct listen_sockets sockets = {.count = 0};
     err = bind_peers(options, node_peer_address(pump->node), &sockets, out_fault);
     if (err == TL_OK) {

@@ -224,14 +224,14 @@ static enum tl_err step_message(struct node *node, struct node_peer *peer, uint6
     enum tl_err err = raft_message_decode(reader, &message);
     if (err != TL_OK) return err;
     struct node_group *group = node_find_group(node, message.group);
-    bool is_its = node_store_of(node, message.from) == peer->id;
-    if (is_its && !node_disk_state_admits(node, peer, incarnation)) {
+    bool is_included = node_store_of(node, message.from) == peer->id;
+    if (is_included && !node_disk_state_admits(node, peer, incarnation)) {
         node->metrics.messages_ignored_count++;
         raft_message_clear(&message);
         return TL_OK;
     }
-    if (!is_its || group == NULL || group->replica.is_muted) {
-        err = is_its ? TL_OK : TL_ERR_INVALID;
+    if (!is_included || group == NULL || group->replica.is_muted) {
+        err = is_included ? TL_OK : TL_ERR_INVALID;
         raft_message_clear(&message);
         return err;
     }

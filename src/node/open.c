@@ -44,7 +44,7 @@ static char *text_copy(const char *text)
 
 static void copy_options(struct node *node, const struct node_options *options)
 {
-    TL_ASSERT(options->view_count >= 1);
+    TL_ASSERT(options->seeds_count >= 1);
     TL_ASSERT(options->data_groups_count >= 1);
     TL_ASSERT(options->data_groups_count < NODE_GROUPS_MAX);
     TL_ASSERT(options->election_timeout_ns > 0);
@@ -55,7 +55,7 @@ static void copy_options(struct node *node, const struct node_options *options)
     node->options.peer_address = text_copy(options->peer_address);
     node->options.data_dir = text_copy(options->data_dir);
     /* the initial member addresses are copied separately, by node_open() */
-    node->options.view = NULL;
+    node->options.seeds = NULL;
     node->options.join = NULL;
     node->options.bootstrap_refusal = NULL;
 }
@@ -287,13 +287,13 @@ enum tl_err node_open(const struct node_options *options, const struct node_io *
     node->deletions.bytes_max = (size_t)node_limit(node, NODE_DELETIONS_BYTES);
     node->deletions.block_bytes = node->histories.block_bytes;
     node_enter(node);
-    node->bootstrap.view_count = TL_MIN(options->view_count, SHARDED_MEMBERS_MAX);
-    for (uint32_t i = 0; i < node->bootstrap.view_count; i++)
-        node->bootstrap.view[i].member = options->view[i];
+    node->bootstrap.seeds_count = TL_MIN(options->seeds_count, SHARDED_MEMBERS_MAX);
+    for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++)
+        node->bootstrap.seeds[i].member = options->seeds[i];
     node->bootstrap.is_joining = options->join != NULL || options->waits_to_be_added;
     if (options->join != NULL) {
-        TL_ASSERT(node->bootstrap.view_count < TL_COUNT_OF(node->bootstrap.view));
-        node->bootstrap.view[node->bootstrap.view_count++].member = *options->join;
+        TL_ASSERT(node->bootstrap.seeds_count < TL_COUNT_OF(node->bootstrap.seeds));
+        node->bootstrap.seeds[node->bootstrap.seeds_count++].member = *options->join;
     }
     raft_index stopped[NODE_GROUPS_MAX];
     enum tl_err err = open_stores(node, stopped, out_fault);

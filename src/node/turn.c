@@ -7,7 +7,7 @@
  *   2. start waiting reads, and propose or forward queued writes;
  *   3. write one log batch for all groups, and send the Raft messages (host/core.c);
  *   4. apply committed entries;
- *   5. answer the writes and reads that are now complete;
+ *   5. respond to the writes and reads that are now complete;
  *   6. flush memtables to disk if that is due;
  *   7. let other threads prefetch the pages that waiting reads and new entries need.
  */
@@ -93,7 +93,7 @@ static void run_pass(struct node *node, uint64_t apply_limit_ns)
         struct node_group *group = node->groups[i];
         if (node_group_input(group) == NULL) return;
         node_group_begin_reads(group);
-        if (group->repair.is_damaged || group->repair.is_unchecked || node_defrag_is_lengthy(group))
+        if (group->repair.is_damaged || group->repair.is_unchecked || node_defrag_is_slow(group))
             node_group_hand_over(group);
         node_group_yield(group);
         node_group_copy_mark(group);

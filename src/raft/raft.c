@@ -302,7 +302,7 @@ static bool is_vote_request(enum raft_message_type type)
     return type == RAFT_PREVOTE || type == RAFT_VOTE;
 }
 
-static bool is_of_leader(enum raft_message_type type)
+static bool is_sent_by_leader(enum raft_message_type type)
 {
     return type == RAFT_APPEND || type == RAFT_HEARTBEAT || type == RAFT_READ_REPLY ||
            type == RAFT_TIMEOUT_NOW;
@@ -315,7 +315,7 @@ static bool is_for_us(struct raft *raft, const struct raft_message *message)
                    message->commit <= RAFT_NUMBER_MAX;
     return message->group == raft->group && message->to == raft->self &&
            message->from != raft->self && message->from != RAFT_ID_NONE && is_sane &&
-           (is_member || is_vote_request(message->type) || is_of_leader(message->type));
+           (is_member || is_vote_request(message->type) || is_sent_by_leader(message->type));
 }
 
 /* Handles a message of an older term. The reply carries the current term, which makes an old leader

@@ -72,8 +72,8 @@ static void check_own_chain(struct raft *raft, const struct raft_message *append
 {
     TL_ASSERT(index <= raft->log.last);
     if (append->commit <= index) return;
-    bool is_again = raft->differs_since_ns != 0 && raft->differs_index == index;
-    if (!is_again) {
+    bool is_repeated = raft->differs_since_ns != 0 && raft->differs_index == index;
+    if (!is_repeated) {
         raft->differs_index = index;
         raft->differs_since_ns = TL_MAX(raft->now_ns, 1u);
     } else if (raft->now_ns >= raft->differs_since_ns + raft->election_timeout_ns) {

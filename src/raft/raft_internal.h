@@ -241,7 +241,7 @@ struct raft_reads {
     uint64_t context;
     uint64_t context_first; /* id of the oldest read request whose reply is still accepted */
     /* For each recent read index request sent to the leader, the number of the newest batch of
-     * local reads that its reply will answer. Indexed by request id modulo the array size. */
+     * local reads that its reply will complete. Indexed by request id modulo the array size. */
     uint64_t tries[RAFT_READ_TRIES_MAX];
 
     /* Fields that a leader uses. */

@@ -8,11 +8,11 @@
  * of its own term. It takes its commit index as the read index, and increments a sequence number
  * that appends and heartbeats carry and their replies echo. The check succeeds when a quorum has
  * echoed that number or a higher one in this term. A follower sends a request to its leader, which
- * answers it with the result of its next check.
+ * replies with the result of its next check.
  *
- * The echoes answer messages sent after all reads of the batch had arrived. So no newer leader had
- * been elected when the reads arrived, and every write acknowledged by then is at or below the read
- * index. This does not depend on clocks.
+ * The echoes reply to messages sent after all reads of the batch had arrived. So no newer leader
+ * had been elected when the reads arrived, and every write acknowledged by then is at or below the
+ * read index. This does not depend on clocks.
  *
  * A follower never reuses a request id, because a late reply to the old request would give newer
  * reads an outdated index (etcd #20418). To avoid reuse after a restart, ids count up from a random

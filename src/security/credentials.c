@@ -413,7 +413,7 @@ static enum tl_err configure_clients(SSL_CTX *context, const struct credentials 
     const struct file *client_ca = &files[FILE_CLIENT_CA];
     if (client_ca->path != NULL) {
         if (client_ca->text != NULL &&
-            !tls_store_add(SSL_CTX_get_cert_store(context), client_ca->text)) {
+            !tls_add_trusted(SSL_CTX_get_cert_store(context), client_ca->text)) {
             return refuse(client_ca, "the file must have PEM certificates", out_fault);
         }
         client_chain_request(context);

@@ -368,7 +368,7 @@ STACK_OF(X509) * tls_parse_certificates(const char *pem)
     return NULL;
 }
 
-bool tls_store_add(X509_STORE *store, const char *pem)
+bool tls_add_trusted(X509_STORE *store, const char *pem)
 {
     STACK_OF(X509) *certificates = tls_parse_certificates(pem);
     bool is_added = certificates != NULL;
@@ -390,7 +390,7 @@ struct tls_trust *tls_trust_create(const char *pem)
     long rc = SSL_CTX_set1_groups_list(trust->context, TLS_CERTIFICATE_GROUPS);
     TL_ASSERT(rc == 1);
     SSL_CTX_set_verify(trust->context, SSL_VERIFY_PEER, NULL);
-    bool is_loaded = pem != NULL ? tls_store_add(SSL_CTX_get_cert_store(trust->context), pem)
+    bool is_loaded = pem != NULL ? tls_add_trusted(SSL_CTX_get_cert_store(trust->context), pem)
                                  : SSL_CTX_set_default_verify_paths(trust->context) == 1;
     ERR_clear_error();
     if (is_loaded) return trust;

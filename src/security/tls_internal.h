@@ -68,7 +68,7 @@ SSL_CTX *tls_context_create(int version_min);
 struct tls *tls_create(SSL_CTX *context, bool is_server);
 /* Adds all certificates of the text to the store, and returns false if there are none or one is
  * malformed. */
-bool tls_store_add(X509_STORE *store, const char *pem);
+bool tls_add_trusted(X509_STORE *store, const char *pem);
 /* Returns all certificates of the text, or NULL if there are none or one is malformed. */
 STACK_OF(X509) * tls_parse_certificates(const char *pem);
 /* Returns the first private key of the text, or NULL if there is none or it is encrypted. */

@@ -506,7 +506,7 @@ static enum tl_err generate_store_id(struct store_id *out_id, struct tl_fault *f
 
 /* Deletes the marker files of an earlier store, which do not apply to a new store. The deletion
  * becomes durable together with the new identity. */
-static enum tl_err remove_marks(const struct data_dir *dir, struct tl_fault *fault)
+static enum tl_err remove_markers(const struct data_dir *dir, struct tl_fault *fault)
 {
     TL_ASSERT(dir->lock_fd >= 0); /* invariant 1 */
     static const char *const names[] = {"diverged", "refused", NAME_DAMAGED};
@@ -546,7 +546,7 @@ static enum tl_err identity_create(struct data_dir *dir, const char *address,
     TL_ASSERT(strlen(address) < sizeof dir->address);
     struct store_id store_id;
     enum tl_err err = generate_store_id(&store_id, fault);
-    if (err == TL_OK) err = remove_marks(dir, fault);
+    if (err == TL_OK) err = remove_markers(dir, fault);
     if (err != TL_OK) {
         return err;
     }
@@ -633,7 +633,7 @@ static enum tl_err find_identity(const char *path, bool *out_exists, struct tl_f
     return TL_OK;
 }
 
-bool data_dir_is_made(const char *path)
+bool data_dir_is_created(const char *path)
 {
     bool exists = false;
     return find_identity(path, &exists, NULL) != TL_OK || exists;

@@ -1,5 +1,5 @@
 /* data_dir_mark.c - marks a directory whose state differs from that of the other replicas, which
- * the cluster has refused, or which is damaged: FORMAT.md 1. A mark is a file of its own, so no
+ * the cluster has refused, or which is damaged: FORMAT.md 1. A marker is a file of its own, so no
  * other file has to be rewritten. Marks are deleted when a new identity is created (data_dir.c),
  * and after a repair. */
 
@@ -21,11 +21,12 @@
 #define NAME_REFUSED "refused"
 #define NAME_SCRUBBED "scrubbed"
 #define NAME_STOPPED "stopped"
-#define MARK_BYTES_MAX 64u
+#define MARKER_BYTES_MAX 64u
 #define MEMBER_LINE_BYTES_MAX (2u * ADDRESS_BYTES_MAX + 1u)
 #define FILE_MODE 0600
 
-static enum tl_err mark_path(const struct data_dir *dir, const char *name, char out_path[PATH_MAX])
+static enum tl_err marker_path(const struct data_dir *dir, const char *name,
+                               char out_path[PATH_MAX])
 {
     int count = snprintf(out_path, PATH_MAX, "%s/%s", data_dir_path(dir), name);
     return count > 0 && count < PATH_MAX ? TL_OK : TL_ERR_IO;
@@ -63,10 +64,10 @@ static int write_file(const char *path, const char *text)
 }
 
 /* Creates a marker file durably. Returns 0 or an errno. */
-static int add_mark(const struct data_dir *dir, const char *name, const char *text)
+static int add_marker(const struct data_dir *dir, const char *name, const char *text)
 {
     char path[PATH_MAX];
-    if (mark_path(dir, name, path) != TL_OK) {
+    if (marker_path(dir, name, path) != TL_OK) {
         return ENAMETOOLONG;
     }
     int error = write_file(path, text);
@@ -76,11 +77,11 @@ static int add_mark(const struct data_dir *dir, const char *name, const char *te
 enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group, raft_index index,
                                    struct tl_fault *out_fault)
 {
-    char text[MARK_BYTES_MAX];
+    char text[MARKER_BYTES_MAX];
     int count = snprintf(text, sizeof text, "group %" PRIu32 " index %" PRIu64 "\n", group, index);
     TL_ASSERT(count > 0);
     TL_ASSERT((size_t)count < sizeof text);
-    int error = add_mark(dir, NAME_DIVERGED, text);
+    int error = add_marker(dir, NAME_DIVERGED, text);
     if (error == 0) {
         return TL_OK;
     }
@@ -92,13 +93,13 @@ enum tl_err data_dir_mark_diverged(const struct data_dir *dir, raft_group group,
 void data_dir_unmark_diverged(const struct data_dir *dir)
 {
     char path[PATH_MAX];
-    if (mark_path(dir, NAME_DIVERGED, path) == TL_OK && unlink(path) == 0)
+    if (marker_path(dir, NAME_DIVERGED, path) == TL_OK && unlink(path) == 0)
         (void)flush_directory(data_dir_path(dir));
 }
 
 enum tl_err data_dir_mark_refused(const struct data_dir *dir, struct tl_fault *out_fault)
 {
-    int error = add_mark(dir, NAME_REFUSED, "an old copy\n");
+    int error = add_marker(dir, NAME_REFUSED, "an old copy\n");
     if (error == 0) {
         return TL_OK;
     }
@@ -109,11 +110,11 @@ enum tl_err data_dir_mark_refused(const struct data_dir *dir, struct tl_fault *o
 
 /* Returns TL_OK if the marker file exists, TL_ERR_NOT_FOUND if it does not, and another error if
  * that cannot be determined. */
-static enum tl_err find_mark(const struct data_dir *dir, const char *name, char out_path[PATH_MAX],
-                             struct tl_fault *out_fault)
+static enum tl_err find_marker(const struct data_dir *dir, const char *name,
+                               char out_path[PATH_MAX], struct tl_fault *out_fault)
 {
     int error = ENAMETOOLONG;
-    if (mark_path(dir, name, out_path) == TL_OK) error = access(out_path, F_OK) == 0 ? 0 : errno;
+    if (marker_path(dir, name, out_path) == TL_OK) error = access(out_path, F_OK) == 0 ? 0 : errno;
     if (error == 0 || error == ENOENT) {
         return error == 0 ? TL_OK : TL_ERR_NOT_FOUND;
     }
@@ -125,14 +126,14 @@ static enum tl_err find_mark(const struct data_dir *dir, const char *name, char 
 enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fault)
 {
     char path[PATH_MAX];
-    return find_mark(dir, NAME_REFUSED, path, out_fault);
+    return find_marker(dir, NAME_REFUSED, path, out_fault);
 }
 
 enum tl_err data_dir_diverged(const struct data_dir *dir, raft_group *out_group,
                               raft_index *out_index, struct tl_fault *out_fault)
 {
     char path[PATH_MAX];
-    enum tl_err err = find_mark(dir, NAME_DIVERGED, path, out_fault);
+    enum tl_err err = find_marker(dir, NAME_DIVERGED, path, out_fault);
     if (err != TL_OK) {
         return err;
     }
@@ -161,7 +162,7 @@ enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
                                member->peer_address);
         TL_ASSERT(at < sizeof text);
     }
-    int error = add_mark(dir, NAME_DAMAGED, text);
+    int error = add_marker(dir, NAME_DAMAGED, text);
     if (error == 0) return TL_OK;
     return lmdb_env_fail(error, "marking the directory", data_dir_path(dir), UINT32_MAX, out_fault);
 }
@@ -184,7 +185,7 @@ static bool read_members(const struct data_dir *dir, const char *name,
 {
     out_members->count = 0;
     char path[PATH_MAX];
-    FILE *file = mark_path(dir, name, path) == TL_OK ? fopen(path, "re") : NULL;
+    FILE *file = marker_path(dir, name, path) == TL_OK ? fopen(path, "re") : NULL;
     if (file == NULL) return false;
     char line[MEMBER_LINE_BYTES_MAX];
     for (uint32_t i = 0; i < CLUSTER_MEMBERS_MAX && fgets(line, sizeof line, file) != NULL; i++) {
@@ -214,8 +215,8 @@ void data_dir_former_members(const struct data_dir *dir, struct data_dir_members
 bool data_dir_has_set_aside(const struct data_dir *dir)
 {
     char path[PATH_MAX];
-    return find_mark(dir, NAME_ASIDE, path, NULL) != TL_ERR_NOT_FOUND ||
-           find_mark(dir, NAME_ASIDE_PART, path, NULL) != TL_ERR_NOT_FOUND;
+    return find_marker(dir, NAME_ASIDE, path, NULL) != TL_ERR_NOT_FOUND ||
+           find_marker(dir, NAME_ASIDE_PART, path, NULL) != TL_ERR_NOT_FOUND;
 }
 
 /* ---- stopped ---- */
@@ -223,7 +224,7 @@ bool data_dir_has_set_aside(const struct data_dir *dir)
 void data_dir_set_stopped(const struct data_dir *dir, const raft_index *indexes, uint32_t count)
 {
     char path[PATH_MAX];
-    if (mark_path(dir, NAME_STOPPED, path) != TL_OK) return;
+    if (marker_path(dir, NAME_STOPPED, path) != TL_OK) return;
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, FILE_MODE);
     if (fd < 0) return;
     for (uint32_t i = 0; i < count; i++) {
@@ -238,7 +239,7 @@ void data_dir_take_stopped(const struct data_dir *dir, raft_index *out_indexes, 
 {
     char path[PATH_MAX];
     memset(out_indexes, 0, count * sizeof *out_indexes);
-    if (mark_path(dir, NAME_STOPPED, path) != TL_OK) return;
+    if (marker_path(dir, NAME_STOPPED, path) != TL_OK) return;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     bool is_deleted = unlink(path) == 0;
     if (fd < 0) return;
@@ -256,7 +257,7 @@ uint64_t data_dir_scrubbed_us(const struct data_dir *dir)
 {
     char path[PATH_MAX];
     struct stat status;
-    bool is_known = mark_path(dir, NAME_SCRUBBED, path) == TL_OK && stat(path, &status) == 0;
+    bool is_known = marker_path(dir, NAME_SCRUBBED, path) == TL_OK && stat(path, &status) == 0;
     if (!is_known || status.st_mtim.tv_sec < 0) return 0;
     return (uint64_t)status.st_mtim.tv_sec * 1000000 + (uint64_t)status.st_mtim.tv_nsec / 1000;
 }
@@ -264,7 +265,7 @@ uint64_t data_dir_scrubbed_us(const struct data_dir *dir)
 void data_dir_set_scrubbed(const struct data_dir *dir, uint64_t time_us)
 {
     char path[PATH_MAX];
-    if (mark_path(dir, NAME_SCRUBBED, path) != TL_OK) return;
+    if (marker_path(dir, NAME_SCRUBBED, path) != TL_OK) return;
     int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
     if (fd < 0) return;
     const struct timespec time = {.tv_sec = (time_t)(time_us / 1000000),

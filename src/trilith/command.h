@@ -7,7 +7,7 @@
 #include <argp.h>
 
 #include "common/cli.h"
-#include "load.h"
+#include "load/load.h"
 
 /* The argp keys of the options. Every verb accepts the options up to OPTION_TIMEOUT. */
 enum {

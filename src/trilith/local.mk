@@ -1,7 +1,9 @@
 trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/literal.h \
     src/trilith/literal/literal_internal.h src/trilith/literal/literal_number.c \
-    src/trilith/literal/literal_store.c src/trilith/literal/literal_string.c \
+    src/trilith/literal/literal_codec.c src/trilith/literal/literal_string.c \
     src/trilith/common/text.c src/trilith/common/text.h
+load_sources = src/trilith/load/leaders.c src/trilith/load/leaders.h src/trilith/load/load.c \
+    src/trilith/load/load.h src/trilith/load/protocol.c src/trilith/load/protocol.h
 EXTRA_DIST += src/trilith/backup/FORMAT.md
 bin_PROGRAMS += trilith
 trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/help.c \
@@ -44,7 +46,7 @@ trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c \
     src/trilith/shell/shell_child.c src/trilith/shell/shell_complete.c \
     src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \
     src/trilith/shell/shell_verbs.c
-trilith_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/bench $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
+trilith_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
     $(INIH_CFLAGS) $(OPENSSL_CFLAGS)
 trilith_LDADD = libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
     $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(INIH_LIBS) \

@@ -414,8 +414,8 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     node_options_init(&pump_options.node);
     pump_options.node.address = options->address;
     pump_options.node.peer_address = options->peer_address;
-    pump_options.node.view = options->view;
-    pump_options.node.view_count = options->view_count;
+    pump_options.node.seeds = options->seeds;
+    pump_options.node.seeds_count = options->seeds_count;
     pump_options.node.join = options->has_join ? &options->join : NULL;
     pump_options.node.waits_to_be_added = options->waits_to_be_added;
     pump_options.node.shards_count = (uint16_t)options->shards_count;
@@ -483,14 +483,15 @@ static void log_listening(const struct program *program)
  * a cluster. The check runs before the data directory is created. */
 static bool may_open(const struct options *options, char out_message[OPTIONS_MESSAGE_BYTES])
 {
-    if (options->bootstrap_refusal[0] == '\0' || data_dir_is_made(options->data_dir)) return true;
+    if (options->bootstrap_refusal[0] == '\0' || data_dir_is_created(options->data_dir))
+        return true;
     memcpy(out_message, options->bootstrap_refusal, sizeof options->bootstrap_refusal);
     return false;
 }
 
 static bool is_sharded(const struct options *options)
 {
-    if (data_dir_is_made(options->data_dir)) return data_dir_has_tablets(options->data_dir);
+    if (data_dir_is_created(options->data_dir)) return data_dir_has_tablets(options->data_dir);
     return options->shards_count > 0 || options->replicas_count > 0;
 }
 
@@ -553,8 +554,8 @@ static void enable_fault_injection(const struct program *program)
 static void widen_listeners(struct options *options)
 {
     struct member members[CLUSTER_MEMBERS_MAX + 1];
-    uint32_t count = options->view_count;
-    memcpy(members, options->view, count * sizeof members[0]);
+    uint32_t count = options->seeds_count;
+    memcpy(members, options->seeds, count * sizeof members[0]);
     if (options->has_join) members[count++] = options->join;
     if (!listen_misses_others(options->address, members, count)) return;
     struct address *const places[] = {options->has_listen ? NULL : &options->listen,
@@ -644,7 +645,7 @@ static enum tl_err open_in_time(struct program *program, struct tl_fault *out_fa
     char logged[sizeof out_fault->reason] = "";
     for (;;) {
         bool is_last = uv_hrtime() >= deadline_ns;
-        bool has_data = data_dir_is_made(options->data_dir);
+        bool has_data = data_dir_is_created(options->data_dir);
         widen_listeners(options);
         enum tl_err err = security_open(&program->security, options, out_fault);
         if (err == TL_OK && !(is_last && has_data)) err = try_ports(options, out_fault);

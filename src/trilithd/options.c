@@ -259,18 +259,18 @@ static void view_add(const struct settings *settings, struct options *options,
                      const struct view_entry *entry, uint32_t peer_port_default)
 {
     const char *source = settings->all[SETTING_VIEW].source;
-    if (options->view_count == SHARDED_MEMBERS_MAX) {
+    if (options->seeds_count == SHARDED_MEMBERS_MAX) {
         refuse_bootstrap(options, "%s: more than %u members", source, SHARDED_MEMBERS_MAX);
         return;
     }
-    for (uint32_t i = 0; i < options->view_count; i++) {
-        if (strcmp(options->view[i].address, entry->address) == 0) {
+    for (uint32_t i = 0; i < options->seeds_count; i++) {
+        if (strcmp(options->seeds[i].address, entry->address) == 0) {
             refuse_bootstrap(options, "%s: %s is there twice", source, entry->address);
             return;
         }
     }
     uint32_t peer_port = peer_port_of(entry, peer_port_default);
-    struct member *member = &options->view[options->view_count++];
+    struct member *member = &options->seeds[options->seeds_count++];
     (void)text_format(member->address, sizeof member->address, "%s", entry->address);
     if (peer_port > UINT16_MAX) {
         refuse_bootstrap(options,
@@ -290,7 +290,7 @@ static enum tl_err get_view(struct settings *settings, struct options *options,
         view_add(settings, options, self, self_peer_port);
         return TL_OK;
     }
-    bool is_self_there = false;
+    bool lists_self = false;
     for (const char *at = view->text; at != NULL;) {
         const char *comma = strchr(at, ',');
         size_t count = comma == NULL ? strlen(at) : (size_t)(comma - at);
@@ -300,11 +300,11 @@ static enum tl_err get_view(struct settings *settings, struct options *options,
                                    view->source, (int)count, at);
         }
         bool is_self = strcmp(entry.address, self->address) == 0;
-        is_self_there = is_self_there || is_self;
+        lists_self = lists_self || is_self;
         view_add(settings, options, &entry, is_self ? self_peer_port : 0);
         at = comma == NULL ? NULL : comma + 1;
     }
-    if (!is_self_there) {
+    if (!lists_self) {
         refuse_bootstrap(options, "%s: this node's own address %s is not in \"%s\"", view->source,
                          self->address, view->text);
     }
@@ -319,9 +319,9 @@ static void find_peer_address(struct options *options, const struct view_entry *
     if (peer_port <= UINT16_MAX) {
         format_peer_address(self->address, peer_port, options->peer_address);
     }
-    for (uint32_t i = 0; i < options->view_count; i++) {
-        if (strcmp(options->view[i].address, options->address) == 0) {
-            memcpy(options->peer_address, options->view[i].peer_address,
+    for (uint32_t i = 0; i < options->seeds_count; i++) {
+        if (strcmp(options->seeds[i].address, options->address) == 0) {
+            memcpy(options->peer_address, options->seeds[i].peer_address,
                    sizeof options->peer_address);
         }
     }
@@ -445,13 +445,13 @@ static enum tl_err get_shards(struct settings *settings, struct options *options
         refuse_bootstrap(options, "%s: the number of shards follows from %s; give only one of them",
                          shards->source, replicas->source);
     }
-    if (count > 1 && !options->has_join && options->view_count < 2 * count) {
+    if (count > 1 && !options->has_join && options->seeds_count < 2 * count) {
         refuse_bootstrap(options,
                          "%s: %lu shards need at least %lu nodes in the view, which has %lu",
                          shards->source, (unsigned long)count, 2 * (unsigned long)count,
-                         (unsigned long)options->view_count);
+                         (unsigned long)options->seeds_count);
     }
-    if (count == 0 && options->replicas_count == 0 && options->view_count > RAFT_MEMBERS_MAX) {
+    if (count == 0 && options->replicas_count == 0 && options->seeds_count > RAFT_MEMBERS_MAX) {
         refuse_bootstrap(options, "%s: more than %u members need --shards or --replicas",
                          settings->all[SETTING_VIEW].source, RAFT_MEMBERS_MAX);
     }

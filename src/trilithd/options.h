@@ -39,8 +39,8 @@ struct options {
      * node can start. */
     char bootstrap_refusal[OPTIONS_MESSAGE_BYTES];
     /* At least 1. The view includes this node unless bootstrap_refusal is set. */
-    uint32_t view_count;
-    struct member view[SHARDED_MEMBERS_MAX]; /* the initial members; their store ids are zero */
+    uint32_t seeds_count;
+    struct member seeds[SHARDED_MEMBERS_MAX]; /* the initial members; their store ids are zero */
     bool has_join;
     struct member join; /* the member named by --join; its store id is zero */
     /* The values of --shards and --replicas; 0 if not given. Without either, a new cluster has no

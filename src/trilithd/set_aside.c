@@ -67,10 +67,10 @@ static bool ask_at(const struct addrinfo *place, const struct question *question
     const struct credentials *credentials = question->credentials;
     struct tls *tls = credentials != NULL ? credentials_connect_peer(credentials) : NULL;
     struct dial dial;
-    bool is_yes = dial_open(&dial, place, tls, REPLY_TIMEOUT_NS) &&
-                  dial_send(&dial, question->frame) && receives_yes(&dial);
+    bool is_approved = dial_open(&dial, place, tls, REPLY_TIMEOUT_NS) &&
+                       dial_send(&dial, question->frame) && receives_yes(&dial);
     dial_close(&dial);
-    return is_yes;
+    return is_approved;
 }
 
 static bool confirms(const struct addrinfo *place, const struct question *question)
@@ -93,12 +93,13 @@ static bool ask_member(const struct member *member, const struct question *quest
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
     struct addrinfo *places;
     if (getaddrinfo(address.host, port, &hints, &places) != 0) return false;
-    bool is_yes = false;
-    for (const struct addrinfo *place = places; place != NULL && !is_yes; place = place->ai_next) {
-        is_yes = uv_hrtime() < deadline_ns && confirms(place, question);
+    bool is_approved = false;
+    for (const struct addrinfo *place = places; place != NULL && !is_approved;
+         place = place->ai_next) {
+        is_approved = uv_hrtime() < deadline_ns && confirms(place, question);
     }
     freeaddrinfo(places);
-    return is_yes;
+    return is_approved;
 }
 
 /* ---- all members ---- */
@@ -140,7 +141,7 @@ static const struct member *ask_all(const struct options *options, const struct 
 {
     struct candidates candidates = {.count = 0};
     add_candidates(&candidates, options, marked->members, marked->count);
-    add_candidates(&candidates, options, options->view, options->view_count);
+    add_candidates(&candidates, options, options->seeds, options->seeds_count);
     add_candidates(&candidates, options, &options->join, options->has_join ? 1 : 0);
     if (candidates.count == 0) return NULL;
     struct buf *frame = make_question(options, dir);
@@ -194,7 +195,8 @@ static bool get_flushed(void *context, raft_group group, uint64_t number, struct
                                           .map_bytes = tables->options->maps.table_bytes,
                                           .readers_max = 4};
     if (data_dir_table_path(tables->dir, name, path, sizeof path, &fault) != TL_OK ||
-        table_get_mark(path) != TABLE_MARK_NONE || table_open(&options, &table, &fault) != TL_OK) {
+        table_get_marker(path) != TABLE_MARKER_NONE ||
+        table_open(&options, &table, &fault) != TL_OK) {
         return false;
     }
     const struct group_state *state = table_state(table);

@@ -9,7 +9,7 @@
 /* What this process has done about the marker file `damaged`. */
 enum store_repair {
     STORE_REPAIR_NONE = 0,
-    STORE_REPAIR_REBUILT, /* the log is rebuilt; the mark stays until the node has opened it */
+    STORE_REPAIR_REBUILT, /* the log is rebuilt; the marker stays until the node has opened it */
     STORE_REPAIR_ENDED,   /* the store was set aside, or has to be kept */
 };
 

@@ -145,7 +145,7 @@ static struct bytes read_key(struct reader *reader)
 }
 
 /* Returns whether flags and rows_max are valid for the kind. */
-static bool is_of_kind(const struct fetch *fetch, uint8_t flags)
+static bool matches_kind(const struct fetch *fetch, uint8_t flags)
 {
     switch (fetch->kind) {
     case FETCH_ROW:
@@ -196,7 +196,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     }
     fetch.is_at = (flags & FLAG_AT) != 0;
     if (fetch.kind == FETCH_EVENTS || fetch.is_at) fetch.position = read_u64(&reader);
-    if (!reader_is_done(&reader) || fetch.group == 0 || !is_of_kind(&fetch, flags)) {
+    if (!reader_is_done(&reader) || fetch.group == 0 || !matches_kind(&fetch, flags)) {
         return TL_ERR_INVALID;
     }
     fetch.is_reverse = (flags & FLAG_REVERSE) != 0;

@@ -28,7 +28,7 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define SNAPSHOT_ACK_BYTES 32u
 #define REPORT_HEAD_BYTES 24u
 #define REPORT_GROUP_BYTES 56u /* size of a tablet's entry before the replicas and the revision */
-#define REPORT_TAIL_BYTES 48u  /* size of the fields between the entries and the rates */
+#define REPORT_NODE_BYTES 48u  /* size of the fields between the entries and the rates */
 #define REPORT_TABLES_BYTES 8u
 #define REPORT_RATES_BYTES (8u * TABLETS_COUNT)
 #define REPORT_FLAG_JOINT 1u
@@ -418,7 +418,7 @@ struct buf *report_encode(const struct report *report)
     uint32_t group_bytes = report_group_bytes(report);
     struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
                                     report->down_count * sizeof report->down[0] +
-                                    REPORT_TAIL_BYTES + REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
+                                    REPORT_NODE_BYTES + REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
     write_u64(frame, report->placement_epoch);
     write_u8(frame, (uint8_t)report->groups_count);
     write_u8(frame, (uint8_t)((report->is_slow ? REPORT_FLAG_SLOW : 0) |

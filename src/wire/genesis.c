@@ -193,7 +193,7 @@ bool genesis_is_valid(const struct genesis *genesis)
     return !genesis_is_sharded(genesis) || shards_are_valid(genesis);
 }
 
-struct hash128 genesis_view_hash(const struct genesis *genesis)
+struct hash128 genesis_seeds_hash(const struct genesis *genesis)
 {
     uint8_t numbers[4];
     put_u16(numbers, genesis->shards_count);
@@ -305,8 +305,8 @@ struct buf *bootstrap_message_encode(const struct bootstrap_message *message)
     size_t peer_address_bytes = strlen(message->peer_address);
     struct buf *buf = buf_create(BOOTSTRAP_HEAD_BYTES + 4 + address_bytes + 4 + peer_address_bytes +
                                  4 + message->placement.count + traits_bytes);
-    uint8_t view_hash[HASH_BYTES];
-    hash_put(view_hash, message->view_hash);
+    uint8_t seeds_hash[HASH_BYTES];
+    hash_put(seeds_hash, message->seeds_hash);
     write_u8(buf, BOOTSTRAP_FORMAT);
     write_u8(buf, (uint8_t)message->status);
     write_u8(buf, message->formats);
@@ -314,7 +314,7 @@ struct buf *bootstrap_message_encode(const struct bootstrap_message *message)
     write_u32(buf, 0);
     store_id_write(buf, &message->store_id);
     store_id_write(buf, &message->cluster_id);
-    write_bytes(buf, bytes_make(view_hash, sizeof view_hash));
+    write_bytes(buf, bytes_make(seeds_hash, sizeof seeds_hash));
     write_block(buf, bytes_make(message->address, address_bytes));
     write_block(buf, bytes_make(message->peer_address, peer_address_bytes));
     write_block(buf, message->placement);
@@ -334,12 +334,12 @@ enum tl_err bootstrap_message_decode(struct bytes source, struct bootstrap_messa
     uint32_t zero_4 = read_u32(&reader);
     store_id_read(&reader, &message.store_id);
     store_id_read(&reader, &message.cluster_id);
-    struct bytes view_hash = read_bytes(&reader, HASH_BYTES);
+    struct bytes seeds_hash = read_bytes(&reader, HASH_BYTES);
     if (reader.failed || format != BOOTSTRAP_FORMAT || flags > FLAG_TRAITS || zero_4 != 0 ||
         message.status > JOIN_STATUS_LAST) {
         return TL_ERR_INVALID;
     }
-    message.view_hash = hash_get(view_hash.data);
+    message.seeds_hash = hash_get(seeds_hash.data);
     if (!address_read(&reader, message.address) || !address_read(&reader, message.peer_address)) {
         return TL_ERR_INVALID;
     }

@@ -53,7 +53,7 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 
 #define STATE_AT_FORMAT 0u
 #define STATE_AT_ZERO_1 1u
-#define STATE_AT_TAIL_BYTES 4u
+#define STATE_AT_REST_BYTES 4u
 #define STATE_AT_INDEX 8u
 #define STATE_AT_TERM 16u
 #define STATE_AT_TIME 24u
@@ -67,10 +67,10 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_FORMATS 112u
 #define STATE_AT_ZERO_113 113u
 #define STATE_AT_CHECKSUM 120u
-/* The tail of a group state is its configuration. From FORMATS_WATCH on, the tail begins with the
- * extension fields below. The tail's length and checksum are still correct for an older version,
+/* The rest of a group state is its configuration. From FORMATS_WATCH on, the rest begins with the
+ * extension fields below. The rest's length and checksum are still correct for an older version,
  * which therefore reports a newer format and not damage. */
-#define STATE_AT_TAIL 128u
+#define STATE_AT_REST 128u
 #define STATE_AT_LEASE_TIME 128u
 #define STATE_AT_DEADLINES_COUNT 136u
 #define STATE_AT_LEASES_COUNT 144u
@@ -85,7 +85,7 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_ZERO_216 216u
 #define STATE_EXTENSION_BYTES 64u
 #define STATE_LONG_EXTENSION_BYTES 128u /* from FORMATS_ATTEMPTS on */
-_Static_assert(STATE_AT_TAIL + STATE_LONG_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
+_Static_assert(STATE_AT_REST + STATE_LONG_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
                    GROUP_STATE_BYTES_MAX,
                "state and configuration fit");
 
@@ -364,10 +364,10 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
     TL_ASSERT(group_state_records_are_valid(state));
 
     size_t extension_bytes = extension_bytes_of(state->formats);
-    struct bytes tail = bytes_make(out_bytes + STATE_AT_TAIL, extension_bytes + conf.count);
-    memset(out_bytes, 0, STATE_AT_TAIL + extension_bytes);
+    struct bytes rest = bytes_make(out_bytes + STATE_AT_REST, extension_bytes + conf.count);
+    memset(out_bytes, 0, STATE_AT_REST + extension_bytes);
     out_bytes[STATE_AT_FORMAT] = GROUP_STATE_FORMAT;
-    put_u32(out_bytes + STATE_AT_TAIL_BYTES, (uint32_t)tail.count);
+    put_u32(out_bytes + STATE_AT_REST_BYTES, (uint32_t)rest.count);
     put_u64(out_bytes + STATE_AT_INDEX, state->index);
     put_u64(out_bytes + STATE_AT_TERM, state->term);
     put_u64(out_bytes + STATE_AT_TIME, state->time_us);
@@ -395,23 +395,23 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
         put_u64(out_bytes + STATE_AT_HOLD, state->hold_id);
     }
     if (conf.count > 0) {
-        memcpy(out_bytes + STATE_AT_TAIL + extension_bytes, conf.data, conf.count);
+        memcpy(out_bytes + STATE_AT_REST + extension_bytes, conf.data, conf.count);
     }
     put_u64(out_bytes + STATE_AT_CHECKSUM,
-            checksum_of(bytes_make(out_bytes, STATE_AT_CHECKSUM), tail));
-    return STATE_AT_TAIL + tail.count;
+            checksum_of(bytes_make(out_bytes, STATE_AT_CHECKSUM), rest));
+    return STATE_AT_REST + rest.count;
 }
 
-/* Decodes the tail of a state whose checksum is correct. */
-static enum tl_err decode_tail(struct bytes source, struct group_state *state,
+/* Decodes the rest of a state whose checksum is correct. */
+static enum tl_err decode_rest(struct bytes source, struct group_state *state,
                                struct bytes *out_conf)
 {
-    size_t conf_at = STATE_AT_TAIL + extension_bytes_of(state->formats);
+    size_t conf_at = STATE_AT_REST + extension_bytes_of(state->formats);
     if (source.count < conf_at || source.count - conf_at > GROUP_STATE_CONF_BYTES_MAX) {
         return TL_ERR_CORRUPT;
     }
     *out_conf = bytes_skip(source, conf_at);
-    if (conf_at == STATE_AT_TAIL) return TL_OK;
+    if (conf_at == STATE_AT_REST) return TL_OK;
     const uint8_t *at = source.data;
     size_t zero_at = STATE_AT_COMPACTED;
     if (state->formats >= FORMATS_ETCD) zero_at = STATE_AT_RECORD_HOLES_COUNT;
@@ -436,7 +436,7 @@ static enum tl_err decode_tail(struct bytes source, struct group_state *state,
 enum tl_err group_state_decode(struct bytes source, struct group_state *out_state,
                                struct bytes *out_conf)
 {
-    if (source.count < STATE_AT_TAIL || source.count > GROUP_STATE_BYTES_MAX) {
+    if (source.count < STATE_AT_REST || source.count > GROUP_STATE_BYTES_MAX) {
         return TL_ERR_CORRUPT;
     }
     const uint8_t *at = source.data;
@@ -444,12 +444,12 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
     if (err != TL_OK) {
         return err;
     }
-    struct bytes tail = bytes_skip(source, STATE_AT_TAIL);
-    if (tail.count != get_u32(at + STATE_AT_TAIL_BYTES) ||
-        get_u64(at + STATE_AT_CHECKSUM) != checksum_of(bytes_make(at, STATE_AT_CHECKSUM), tail)) {
+    struct bytes rest = bytes_skip(source, STATE_AT_REST);
+    if (rest.count != get_u32(at + STATE_AT_REST_BYTES) ||
+        get_u64(at + STATE_AT_CHECKSUM) != checksum_of(bytes_make(at, STATE_AT_CHECKSUM), rest)) {
         return TL_ERR_CORRUPT;
     }
-    if (!is_zero(at + STATE_AT_ZERO_1, STATE_AT_TAIL_BYTES - STATE_AT_ZERO_1) ||
+    if (!is_zero(at + STATE_AT_ZERO_1, STATE_AT_REST_BYTES - STATE_AT_ZERO_1) ||
         at[STATE_AT_FORMATS] > FORMATS_NEWEST ||
         !is_zero(at + STATE_AT_ZERO_113, STATE_AT_CHECKSUM - STATE_AT_ZERO_113)) {
         return TL_ERR_NEWER_FORMAT;
@@ -467,7 +467,7 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
         .records_next = get_u64(at + STATE_AT_RECORDS_NEXT),
         .formats = at[STATE_AT_FORMATS],
     };
-    err = decode_tail(source, &state, out_conf);
+    err = decode_rest(source, &state, out_conf);
     if (err == TL_OK && !group_state_records_are_valid(&state)) return TL_ERR_CORRUPT;
     if (err == TL_OK) *out_state = state;
     return err;

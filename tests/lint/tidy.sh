@@ -12,7 +12,7 @@ sources=$(find src include tests bench -name '*.[ch]' | sort)
 node_folders="rules host peers requests fetch outbox replica snapshot leadership cluster"
 http_folders="syntax exchange status overview kv admin compat etcd router protocol"
 store_folders="env log memtable table view"
-trilith_folders="common literal keys cluster admin backup export shell"
+trilith_folders="load common literal keys cluster admin backup export shell"
 
 # A folder includes and calls only its own folder and lower ones. Calls are checked besides includes, because
 # the public header of a layer declares functions of all its folders. The first pass finds the functions.

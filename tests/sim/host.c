@@ -554,22 +554,22 @@ static void set_member(struct member *member, const struct sim_node *node)
 static void fill_options(struct sim *sim, struct sim_node *node, struct member *view,
                          struct node_options *options)
 {
-    uint32_t view_count = 0;
+    uint32_t seeds_count = 0;
     for (uint32_t i = 0; i < sim->swarm.founders_count && node->is_founder; i++) {
-        set_member(&view[view_count++], &sim->nodes[i]);
+        set_member(&view[seeds_count++], &sim->nodes[i]);
     }
     if (!node->is_founder) {
-        set_member(&view[view_count++], node);
+        set_member(&view[seeds_count++], node);
         const struct sim_node *introducer = draw_introducer(sim, node);
-        set_member(&view[view_count],
+        set_member(&view[seeds_count],
                    introducer == NULL ? &sim->nodes[node->number == 0] : introducer);
     }
     *options = (struct node_options){
         .address = node->address,
         .peer_address = node->peer_address,
-        .view = view,
-        .view_count = view_count,
-        .join = node->is_founder ? NULL : &view[view_count],
+        .seeds = view,
+        .seeds_count = seeds_count,
+        .join = node->is_founder ? NULL : &view[seeds_count],
         .data_dir = node->data_dir,
         .shards_count = node->is_founder ? sim->swarm.shards_count : 0,
         .replicas_count = node->is_founder ? sim->swarm.replicas_count : 0,

@@ -161,7 +161,7 @@ static void check_probe(struct sim *sim)
         sim->probes_count += 2;
     }
     struct client *client = &sim->clients[0];
-    if (sim->has_probed && client->ops_answered_count == sim->probes_answered_count) {
+    if (sim->has_probed && client->responses_count == sim->probe_responses_count) {
         sim_fail(sim, "[29] the probe before %u fails in a healthy cluster", sim->probes_count);
         return;
     }
@@ -171,7 +171,7 @@ static void check_probe(struct sim *sim)
         watchers_begin_rest(sim);
         return;
     }
-    sim->probes_answered_count = client->ops_answered_count;
+    sim->probe_responses_count = client->responses_count;
     workload_probe(sim, sim->probes_count / 2, sim->probes_count % 2 == 1);
     sim->probes_count++;
     sim->has_probed = true;

@@ -151,7 +151,7 @@ bool mem_table_has_damage(const struct mem_table *table)
     for (size_t i = 0; version != NULL && i < version->items_count; i++) {
         if (version->items[i].is_damaged) return true;
     }
-    return table->mark != TABLE_MARK_NONE;
+    return table->mark != TABLE_MARKER_NONE;
 }
 
 bool mem_disk_has_damage(const struct mem_disk *disk)

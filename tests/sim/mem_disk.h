@@ -61,7 +61,7 @@ struct mem_table_version {
 struct mem_table {
     char path[128];
     struct mem_table_version *current; /* NULL: the directory holds no complete table */
-    enum table_mark mark;
+    enum table_marker mark;
 };
 
 struct mem_disk {

@@ -133,7 +133,7 @@ struct table *table_open_stand_in(const struct table_options *options,
     return table;
 }
 
-enum tl_err table_mark_damaged(const char *dir, enum table_mark mark, struct tl_fault *out_fault)
+enum tl_err table_mark_damaged(const char *dir, enum table_marker mark, struct tl_fault *out_fault)
 {
     struct mem_disk *disk = mem_disk_at(dir);
     enum tl_err err = mem_disk_may_write(disk, out_fault);
@@ -141,10 +141,10 @@ enum tl_err table_mark_damaged(const char *dir, enum table_mark mark, struct tl_
     return err;
 }
 
-enum table_mark table_get_mark(const char *dir)
+enum table_marker table_get_marker(const char *dir)
 {
     const struct mem_table *durable = mem_disk_find_table(mem_disk_at(dir), dir);
-    return durable != NULL ? durable->mark : TABLE_MARK_NONE;
+    return durable != NULL ? durable->mark : TABLE_MARKER_NONE;
 }
 
 void table_close(struct table *table)
@@ -270,7 +270,7 @@ static bool merge_history_item(void *context, struct bytes env_key, struct bytes
 }
 
 /* The histories follow all other items. */
-static void merge_history(struct merge *merge, const struct history_tail *tail)
+static void merge_history(struct merge *merge, const struct history_delta *tail)
 {
     const struct mem_table_version *old = merge->old;
     struct history_trim trim = history_trim_begin(tail);
@@ -289,7 +289,7 @@ static void merge_history(struct merge *merge, const struct history_tail *tail)
             break;
         }
     }
-    (void)history_tail_write(&trim, merge_history_item, merge);
+    (void)history_delta_write(&trim, merge_history_item, merge);
 }
 
 /* One transaction: the rows of the memtable and, unless NULL, the state. The meta key 'm' sorts
@@ -309,7 +309,7 @@ static void commit(struct mem_table *durable, const struct memtable *memtable,
         raft_index at = memtable_final(memtable)->index;
         memtable_walk(memtable, bytes_make(NULL, 0), at, merge_item, &merge);
         for (uint8_t kind = ENV_KEY_HISTORY; kind <= ENV_KEY_DELETIONS; kind++) {
-            const struct history_tail *tail = memtable_history(memtable);
+            const struct history_delta *tail = memtable_history(memtable);
             while (tail != NULL && tail->kind != kind) tail = tail->next;
             if (tail != NULL) merge_history(&merge, tail);
         }
@@ -474,8 +474,8 @@ enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
 static enum tl_err cursor_set(struct table_cursor *cursor, size_t at, struct tl_fault *out_fault)
 {
     const struct mem_table_version *version = cursor->reader->version;
-    cursor->is_there = at < version->items_count;
-    if (!cursor->is_there) return TL_OK;
+    cursor->is_found = at < version->items_count;
+    if (!cursor->is_found) return TL_OK;
     cursor->env_key = buf_bytes(version->items[at].key);
     cursor->value = buf_bytes(version->items[at].value);
     return check_item(cursor->reader->table, &version->items[at], false, out_fault);
@@ -493,7 +493,7 @@ enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *
 
 enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_fault)
 {
-    TL_ASSERT(cursor->is_there);
+    TL_ASSERT(cursor->is_found);
     size_t at = version_search(cursor->reader->version, cursor->env_key);
     return cursor_set(cursor, cursor->is_reverse ? at - 1 : at + 1, out_fault);
 }
@@ -502,7 +502,7 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
 enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)
 {
     (void)out_fault;
-    TL_ASSERT(cursor->is_there);
+    TL_ASSERT(cursor->is_found);
     return TL_OK;
 }
 

@@ -421,40 +421,40 @@ static void on_bootstrap_ask(struct sim *sim, const struct sim_event *event)
 {
     struct buf *frame = event->data;
     struct sim_node *node = &sim->nodes[event->node];
-    struct buf *answer = NULL;
+    struct buf *reply = NULL;
     uint64_t delay = draw_delay(sim);
     if (sim->blocked[event->peer][event->node][PEER_CLASS_RAFT] > 0) {
         delay = SIM_S;
     } else if (node->node != NULL) {
         struct frame_header header;
-        answer = node_on_bootstrap(node->node, payload_of(frame, &header));
+        reply = node_on_bootstrap(node->node, payload_of(frame, &header));
         host_wake(sim, node);
         bool is_ending = node->has_failed; /* it exits soon, and no longer replies */
-        if (answer == NULL && !is_ending) {
+        if (reply == NULL && !is_ending) {
             sim_fail(sim, "node %u finds a birth note garbage", event->node);
         }
         if (sim->blocked[event->node][event->peer][PEER_CLASS_RAFT] > 0) {
-            buf_release(TL_TAKE(&answer));
+            buf_release(TL_TAKE(&reply));
             delay = SIM_S;
         }
     }
     buf_release(frame);
     push_frame(sim, EVENT_BOOTSTRAP_REPLY, event->node, event->peer, sim->now_ns + delay, event->a,
-               0, answer);
+               0, reply);
 }
 
 static void on_bootstrap_reply(struct sim *sim, const struct sim_event *event)
 {
     struct sim_node *node = &sim->nodes[event->node];
-    struct buf *answer = event->data;
+    struct buf *reply = event->data;
     if (node->node != NULL && node->incarnation == event->a) {
         struct frame_header header;
-        struct bytes payload = answer == NULL ? bytes_make(NULL, 0) : payload_of(answer, &header);
+        struct bytes payload = reply == NULL ? bytes_make(NULL, 0) : payload_of(reply, &header);
         node_on_bootstrap_reply(node->node, sim->nodes[event->peer].peer_address,
-                                answer == NULL ? NULL : &payload);
+                                reply == NULL ? NULL : &payload);
         host_wake(sim, node);
     }
-    buf_release(answer);
+    buf_release(reply);
 }
 
 void network_on_event(struct sim *sim, const struct sim_event *event)

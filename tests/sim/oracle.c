@@ -363,10 +363,11 @@ void oracle_note_executed(struct sim *sim, raft_group group, raft_index index)
     }
     struct attempt *attempt = &sim->attempts[number - 1];
     if (attempt->state == ATTEMPT_DEFINITE) {
-        sim_fail(sim, "[14] attempt %" PRIu64 ", answered not executed, is committed at %" PRIu64,
+        sim_fail(sim,
+                 "[14] attempt %" PRIu64 ", reported as not executed, is committed at %" PRIu64,
                  number, index);
     }
-    if (attempt->first_index != 0 && !attempt->is_keyed) {
+    if (attempt->first_index != 0 && !attempt->may_resend) {
         sim_fail(sim, "[14] attempt %" PRIu64 " is committed twice, at %" PRIu64 " and %" PRIu64,
                  number, attempt->first_index, index);
     }
@@ -380,7 +381,7 @@ void oracle_on_attempt_done(struct sim *sim, uint64_t number, enum attempt_state
     attempt->state = state;
     if (state == ATTEMPT_DEFINITE && attempt->first_index != 0) {
         sim_fail(sim,
-                 "[14] attempt %" PRIu64 " is answered not executed, but committed at %" PRIu64,
+                 "[14] attempt %" PRIu64 " is reported as not executed, but committed at %" PRIu64,
                  number, attempt->first_index);
     }
 }
@@ -797,7 +798,7 @@ void oracle_observe_message(struct sim *sim, struct sim_node *from, struct bytes
     if (err != TL_OK) sim_fail(sim, "node %u sends what does not decode", from->number);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 void oracle_judge(struct sim *sim, const struct judgement *judgement)
 {
@@ -842,7 +843,7 @@ static void judge_write(struct sim *sim, const struct judgement *judgement)
     sim->result->counters.txns_applied += result->status == KV_TXN;
     if (!result_equals(result, &step->result)) {
         sim_fail(sim,
-                 "[13] attempt %" PRIu64 " at %" PRIu64 " is answered status %d revision %" PRIu64
+                 "[13] attempt %" PRIu64 " at %" PRIu64 " has returned status %d revision %" PRIu64
                  " version %" PRIu64 " number %" PRIi64 " flags %d; the model says %d %" PRIu64
                  " %" PRIu64 " %" PRIi64 " %d",
                  judgement->attempt, index, (int)result->status, result->revision, result->version,

@@ -38,8 +38,8 @@ static void note(struct sim_promise *promise, const struct raft_message *message
 {
     bool is_ack = message->type == RAFT_APPEND_REPLY && message->reject == RAFT_REJECT_NONE;
     bool is_vote = message->type == RAFT_VOTE_REPLY && message->granted;
-    bool is_of_leader = message->type == RAFT_APPEND;
-    if (message->group >= SIM_GROUPS_MAX || !(is_ack || is_vote || is_of_leader)) return;
+    bool is_sent_by_leader = message->type == RAFT_APPEND;
+    if (message->group >= SIM_GROUPS_MAX || !(is_ack || is_vote || is_sent_by_leader)) return;
     raft_index index = is_ack ? message->index : 0;
     raft_term *term = &promise->term[message->group];
     raft_index *at = &promise->index[message->group];

@@ -365,7 +365,7 @@ enum attempt_state { ATTEMPT_OPEN, ATTEMPT_OK, ATTEMPT_DEFINITE, ATTEMPT_UNKNOWN
 struct attempt {
     uint32_t op;
     enum attempt_state state;
-    bool is_keyed;
+    bool may_resend;
     uint64_t begun_ns;
     uint64_t begun_real_ns; /* clocks_real_ns() at that time */
     raft_index first_index; /* its index in the committed log; 0: not committed */
@@ -374,7 +374,7 @@ struct attempt {
     /* The remaining fields concern requests of the older causal APIs. */
     bool is_causal;
     uint8_t key;
-    uint64_t kept_number; /* its number in the store's outbox; 0 if it was not tentative */
+    uint64_t outbox_number; /* its number in the store's outbox; 0 if it was not tentative */
     uint32_t store;
     uint64_t kept_ns;
     uint32_t effects_count;
@@ -412,7 +412,7 @@ struct client {
     bool is_causal;   /* true if the operation uses the older causal APIs */
     uint64_t seen_us; /* the newest time in their responses, sent with each request */
     uint64_t ops_count;
-    uint64_t ops_answered_count;
+    uint64_t responses_count;
 };
 
 /* An entry of the ghost log, which is the simulator's own record of the committed log. */
@@ -772,7 +772,7 @@ struct sim {
     raft_id settled_leader[SIM_GROUPS_MAX];
     uint32_t probes_count;
     bool has_probed;
-    uint64_t probes_answered_count; /* client 0's responses before the current probe */
+    uint64_t probe_responses_count; /* client 0's responses before the current probe */
 };
 
 /* ---- sim.c ---- */
@@ -1124,7 +1124,7 @@ void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err
 /* ---- tentative.c ---- */
 /* Records that the node has acknowledged attempt `number` as a tentative write. */
 void tentative_on_kept(struct sim *sim, const struct sim_node *node, uint64_t number,
-                       uint64_t kept_number);
+                       uint64_t outbox_number);
 void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *text);
 /* Checks each committed command in order, after the model has applied it. */
 void tentative_on_committed(struct sim *sim, raft_group group, const struct buf *entry);

@@ -11,17 +11,17 @@ static struct attempt *find_kept(struct sim *sim, uint32_t store, uint64_t numbe
 {
     for (size_t i = sim->attempts_count; i > 0; i--) {
         struct attempt *attempt = &sim->attempts[i - 1];
-        if (attempt->kept_number == number && attempt->store == store) return attempt;
+        if (attempt->outbox_number == number && attempt->store == store) return attempt;
     }
     return NULL;
 }
 
 void tentative_on_kept(struct sim *sim, const struct sim_node *node, uint64_t number,
-                       uint64_t kept_number)
+                       uint64_t outbox_number)
 {
     struct attempt *attempt = &sim->attempts[number - 1];
     attempt->store = node->store;
-    attempt->kept_number = kept_number;
+    attempt->outbox_number = outbox_number;
     attempt->kept_ns = sim->now_ns;
     sim->result->counters.writes_kept++;
 }
@@ -44,13 +44,13 @@ void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *
 static bool follows(const struct sim *sim, const struct attempt *attempt,
                     const struct attempt *other)
 {
-    if (other->kept_number == 0 || other->store != attempt->store) return false;
-    if (other->kept_number >= attempt->kept_number || other->key != attempt->key) return false;
+    if (other->outbox_number == 0 || other->store != attempt->store) return false;
+    if (other->outbox_number >= attempt->outbox_number || other->key != attempt->key) return false;
     for (size_t i = 0; i < sim->attempts_count; i++) {
         const struct attempt *between = &sim->attempts[i];
         if (between->store != attempt->store || between->key != attempt->key) continue;
-        if (between->kept_number > other->kept_number &&
-            between->kept_number < attempt->kept_number) {
+        if (between->outbox_number > other->outbox_number &&
+            between->outbox_number < attempt->outbox_number) {
             return false;
         }
     }
@@ -83,7 +83,7 @@ void tentative_on_committed(struct sim *sim, raft_group group, const struct buf 
         sim_fail(sim, "[89] attempt %" PRIu64 " takes effect twice, the second time at %" PRIu64,
                  command.origin, index);
     }
-    if (attempt->kept_number == 0 || old == NULL) return;
+    if (attempt->outbox_number == 0 || old == NULL) return;
     if (has_effect && old->begun_ns > attempt->kept_ns) {
         sim_fail(sim,
                  "[90] attempt %" PRIu64 ", kept on node %u alone, takes back at %" PRIu64
@@ -100,7 +100,7 @@ void tentative_judge_all(struct sim *sim)
 {
     for (size_t i = 0; i < sim->attempts_count; i++) {
         const struct attempt *attempt = &sim->attempts[i];
-        if (attempt->kept_number == 0) continue;
+        if (attempt->outbox_number == 0) continue;
         if ((attempt->effects_count == 1) != attempt->is_dropped) continue;
         sim_fail(sim, "[92] attempt %zu, kept on node %u, %s", i + 1,
                  sim->stores[attempt->store].node,

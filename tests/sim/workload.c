@@ -553,7 +553,7 @@ static void draw_read(struct sim *sim, struct client *client)
 
 /* ---- sending ---- */
 
-static uint64_t attempt_begin(struct sim *sim, bool is_keyed)
+static uint64_t attempt_begin(struct sim *sim, bool may_resend)
 {
     if (sim->attempts_count == sim->attempts_capacity) {
         sim->attempts_capacity = sim->attempts_capacity == 0 ? 256 : 2 * sim->attempts_capacity;
@@ -561,7 +561,7 @@ static uint64_t attempt_begin(struct sim *sim, bool is_keyed)
         TL_ASSERT(sim->attempts != NULL);
     }
     sim->attempts[sim->attempts_count++] = (struct attempt){
-        .is_keyed = is_keyed, .begun_ns = sim->now_ns, .begun_real_ns = clocks_real_ns(sim)};
+        .may_resend = may_resend, .begun_ns = sim->now_ns, .begun_real_ns = clocks_real_ns(sim)};
     return sim->attempts_count;
 }
 
@@ -586,7 +586,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
     attempt->is_causal = client->is_causal;
     attempt->key = client->read_keys[0];
     attempt->node = node;
-    if (client->is_causal) attempt->is_keyed = true; /* by the node, when it sends it later */
+    if (client->is_causal) attempt->may_resend = true; /* by the node, when it sends it later */
     struct judgement *judgement = &request->judgement;
     judgement->is_read = client->is_read;
     judgement->is_causal = client->is_causal;
@@ -656,7 +656,7 @@ void workload_probe(struct sim *sim, uint32_t node, bool is_read)
     client->attempts_count = ATTEMPTS_MAX; /* it has to succeed at once */
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void request_free(struct request *request)
 {
@@ -682,7 +682,7 @@ static enum attempt_state state_of(enum tl_err err)
 
 /* The node has finished the request: checks the outcome, sends it to the client, and frees the
  * request. */
-static void finish(struct request *request, enum tl_err err, bool is_answered)
+static void finish(struct request *request, enum tl_err err, bool has_response)
 {
     struct sim *sim = request->sim;
     struct sim_counters *counters = &sim->result->counters;
@@ -692,21 +692,21 @@ static void finish(struct request *request, enum tl_err err, bool is_answered)
                             .attempt = request->attempt,
                             .group = request->judgement.group,
                             .key = request->judgement.keys[0],
-                            .err = is_answered ? err : TL_ERR_UNKNOWN};
+                            .err = has_response ? err : TL_ERR_UNKNOWN};
     sim_trace(sim, "attempt %" PRIu64 " at n%u: %s", request->attempt, request->node,
-              is_answered ? tl_err_name(err) : "broken");
-    counters->outcomes_replaced += is_answered && err == TL_ERR_REPLACED;
-    counters->outcomes_no_space += is_answered && err == TL_ERR_NO_SPACE;
-    counters->outcomes_map_full += is_answered && err == TL_ERR_MAP_FULL;
-    counters->outcomes_full += is_answered && err == TL_ERR_FULL;
-    counters->outcomes_unknown += is_answered && err == TL_ERR_UNKNOWN;
-    counters->outcomes_refused += is_answered && state_of(err) == ATTEMPT_DEFINITE;
+              has_response ? tl_err_name(err) : "broken");
+    counters->outcomes_replaced += has_response && err == TL_ERR_REPLACED;
+    counters->outcomes_no_space += has_response && err == TL_ERR_NO_SPACE;
+    counters->outcomes_map_full += has_response && err == TL_ERR_MAP_FULL;
+    counters->outcomes_full += has_response && err == TL_ERR_FULL;
+    counters->outcomes_unknown += has_response && err == TL_ERR_UNKNOWN;
+    counters->outcomes_refused += has_response && state_of(err) == ATTEMPT_DEFINITE;
     serial_judge_error(sim, request->attempt, reply->err);
     oracle_on_attempt_done(sim, request->attempt, state_of(reply->err));
-    if (is_answered && err == TL_OK && request->write.is_tentative) {
+    if (has_response && err == TL_OK && request->write.is_tentative) {
         reply->is_tentative = true;
         reply->time_us = request->judgement.result.time_us;
-    } else if (is_answered && err == TL_OK) {
+    } else if (has_response && err == TL_OK) {
         const struct judgement *judgement = &request->judgement;
         reply->index = request->is_read ? judgement->applied : judgement->result.index;
         reply->time_us = judgement->result.time_us;
@@ -741,7 +741,7 @@ static void write_done(struct node_write *write, enum tl_err err, const struct k
         struct judgement *judgement = &request->judgement;
         if (write->is_tentative && result->status != KV_NOT_FOUND && !is_broken(request)) {
             tentative_on_kept(request->sim, &request->sim->nodes[request->node], request->attempt,
-                              write->kept_number);
+                              write->outbox_number);
         }
         if (request->may_grow && !write->is_tentative &&
             (result->flags & KV_RESULT_REPLAYED) == 0) {
@@ -813,7 +813,8 @@ static void start_write(struct sim_node *node, struct request *request)
         .entry = TL_TAKE(&request->entry),
         .deadline_ns = request->read.deadline_ns,
         .causal_token_us = request->causal_token_us,
-        .is_keyed = request->sim->attempts[request->attempt - 1].is_keyed && !request->is_causal,
+        .may_resend =
+            request->sim->attempts[request->attempt - 1].may_resend && !request->is_causal,
         .may_be_tentative = request->is_causal,
         .seen_us = request->seen_us,
         .on_done = write_done,
@@ -863,8 +864,8 @@ static void fetch_done(struct node_fetch *fetch, enum tl_err err, const struct f
         sim_fail(sim, "[17] attempt %" PRIu64 " cannot find a committed revision",
                  request->attempt);
     }
-    bool is_answer = err == TL_OK || err == TL_ERR_NOT_FOUND;
-    if (is_answer && !is_broken(request)) {
+    bool has_result = err == TL_OK || err == TL_ERR_NOT_FOUND;
+    if (has_result && !is_broken(request)) {
         tablets_take_result(sim, &fetch->fetch, err, result, &request->judgement);
         err = TL_OK;
     }
@@ -909,7 +910,7 @@ static void on_request(struct sim *sim, struct request *request)
     uint32_t formats = request->is_read ? 0 : entry_formats(request->entry);
     if (request->judgement.is_cross) formats = TL_MAX(formats, FORMATS_ATTEMPTS);
     if (formats > 0 && formats > node_formats(node->node)) {
-        finish(request, TL_ERR_STARTING, true); /* HTTP answers `not_enabled` */
+        finish(request, TL_ERR_STARTING, true); /* HTTP returns `not_enabled` */
         return;
     }
     request->read.deadline_ns = host_node_time(node, sim->now_ns) + sim->swarm.request_timeout_ns;
@@ -932,7 +933,7 @@ static void on_reply(struct sim *sim, const struct reply *reply)
     if (!client->is_busy || client->attempt != reply->attempt) return; /* given up */
     if (client->is_waiting) return;
     if (reply->err == TL_OK) {
-        client->ops_answered_count++;
+        client->responses_count++;
         client->seen_us = TL_MAX(client->seen_us, reply->time_us);
         if (reply->is_tentative) {
             push_next(sim, client);

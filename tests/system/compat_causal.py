@@ -168,7 +168,7 @@ def load(cluster, rounds, seconds):
             before = cpu_us(pids)
             result = json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout)
             if result["ok"] > 0:
-                return result["ops_per_s"], (cpu_us(pids) - before) / result["answers"]
+                return result["ops_per_s"], (cpu_us(pids) - before) / result["responses"]
         raise AssertionError(f"{command}: {result}")
 
     bench(families[0], "--fill")

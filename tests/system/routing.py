@@ -62,11 +62,11 @@ def check_bench(cluster, entry, *credentials):
     before = served(entry, "kv")
     for words in (["--fill"], ["--mode", "get", "--connections", "1"], ["--mode", "mixed", "--family", "kvs"]):
         result = bench(entry, *credentials, *words)
-        assert result["forwarded"] < result["answers"] / 4, (words, result)
+        assert result["forwarded"] < result["responses"] / 4, (words, result)
         assert result["not_found"] == 0 or "kvs" in words, (words, result)
     assert served(entry, "kv") - before < 250
     result = bench(entry, *credentials, "--fill", "--no-routing")
-    assert result["forwarded"] > result["answers"] * 3 / 4, result
+    assert result["forwarded"] > result["responses"] * 3 / 4, result
     cluster.wait_preferred_leaders()
 
 

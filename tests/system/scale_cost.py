@@ -51,7 +51,7 @@ def put_cost(shards, args):
         wait_leaders(cluster)
         before = [cpu_us([node.process.pid]) for node in cluster.nodes]
         result = bench_puts(cluster, args.clients * shards, args.seconds, "--keys", str(KEYS * shards))
-        spent = [(cpu_us([node.process.pid]) - start) / result["answers"] for node, start in zip(cluster.nodes, before)]
+        spent = [(cpu_us([node.process.pid]) - start) / result["responses"] for node, start in zip(cluster.nodes, before)]
     assert result["failed"] == 0, result
     print(f"scale_cost: {shards} shards: {max(spent):.1f} µs of the busiest node for a put, {sum(spent):.0f} µs of all nodes; "
           f"{result['ops_per_s']:.0f} puts a second, {result['forwarded']} forwarded; load average {os.getloadavg()[0]:.1f}", flush=True)

@@ -187,7 +187,7 @@ def bench(cluster, *arguments):
         cluster.wait_preferred_leaders()
     before = [cpu_us([node.process.pid]) for node in cluster.nodes]
     result = run_bench(cluster, *arguments)
-    spent = [(cpu_us([node.process.pid]) - start) / result["answers"] for node, start in zip(cluster.nodes, before)]
+    spent = [(cpu_us([node.process.pid]) - start) / result["responses"] for node, start in zip(cluster.nodes, before)]
     return {**result, "all_us": sum(spent), "busiest_us": max(spent)}
 
 
@@ -204,7 +204,7 @@ def measure(args):
             cells = [str(shards or "none"), str(len(cluster.nodes))]
             for mode in ("put", "get"):
                 r = bench(cluster, *options, "--mode", mode, "--connections", 512, "--seconds", args.throughput)
-                cells += [f"{r['ops_per_s']:.0f}", f"{100 * r['forwarded'] / r['answers']:.1f} %", f"{r['all_us']:.1f} µs",
+                cells += [f"{r['ops_per_s']:.0f}", f"{100 * r['forwarded'] / r['responses']:.1f} %", f"{r['all_us']:.1f} µs",
                           f"{r['busiest_us']:.1f} µs", f"{r['busiest_us'] / first.setdefault(mode, r['busiest_us']):.2f}"]
         print(f"| {' | '.join(cells)} |", flush=True)
 

@@ -172,8 +172,8 @@ struct node_options {
     /* The "host:port" for peers; a member uses the address in the placement instead. */
     const char *peer_address;
     /* initial members in order, including this node; store ids are zero */
-    const struct member *view;
-    uint32_t view_count;       /* number of members in `view`; at least 1 */
+    const struct member *seeds;
+    uint32_t seeds_count;      /* number of members in `seeds`; at least 1 */
     const struct member *join; /* a member of a running cluster to join through, or NULL */
     bool waits_to_be_added;    /* true if a node without a cluster neither forms nor seeks one */
     char zone[ZONE_BYTES_MAX]; /* --zone; "" for none */
@@ -181,7 +181,7 @@ struct node_options {
     /* The shards of a cluster that this node forms from its view; both 0 for no shards. */
     uint16_t shards_count;   /* --shards */
     uint16_t replicas_count; /* --replicas: members in each shard */
-    /* The reason why `view` and `join` are invalid for a node without a cluster, or NULL if they
+    /* The reason why `seeds` and `join` are invalid for a node without a cluster, or NULL if they
      * are not known to be invalid. */
     const char *bootstrap_refusal;
     const char *data_dir;

@@ -21,7 +21,7 @@
 #define NODE_RENEWALS_MAX 1024u
 /* The memory in which fetches at past revisions keep the rows that have changed since. */
 #define NODE_UNDO_BYTES_MAX (32u * 1024u * 1024u)
-/* The longest time that a request without is_patient waits for a leader. */
+/* The longest time that a request without awaits_leader waits for a leader. */
 #define NODE_LEADER_WAIT_NS 800000000ull
 /* With --tentative-writes, the time without contact to a quorum after which a replica serves
  * requests on its own. */
@@ -43,8 +43,8 @@ struct node_write {
     struct buf *entry;
     uint64_t deadline_ns;     /* the request's deadline (--request-timeout) */
     uint64_t causal_token_us; /* the command's causal token */
-    bool is_keyed; /* true with an Idempotency-Key, which allows a resend after a lost connection */
-    bool is_patient; /* true to wait for a leader until the deadline */
+    bool may_resend;          /* true if the write may be sent again after a lost connection */
+    bool awaits_leader;       /* true to wait for a leader until the deadline */
     /* True for a put or delete of /key-value-store or /kvs that has no condition and no
      * Idempotency-Key. Without a quorum this node may store such a write and send it later, if the
      * client has seen nothing newer than this node has (docs/older-apis.md). */
@@ -84,9 +84,9 @@ struct node_write {
     uint64_t causal_token_round;
     size_t entry_bytes;
     /* a tentative write's outbox number, which must be durable before on_done */
-    uint64_t kept_number;
-    uint64_t kept_time_us;
-    uint32_t kept_status; /* the enum kv_status of a tentative write */
+    uint64_t outbox_number;
+    uint64_t outbox_time_us;
+    uint32_t outbox_status; /* the enum kv_status of a tentative write */
     struct node_write *next;
     struct node_write *previous;
 };
@@ -134,7 +134,7 @@ struct node_read {
     enum node_consistency consistency;
     uint64_t causal_token_us; /* the log time that a causal read waits for, or 0 */
     uint64_t deadline_ns;
-    bool is_patient; /* true to wait for a leader until the deadline */
+    bool awaits_leader; /* true to wait for a leader until the deadline */
     /* True for reads of /key-value-store and /kvs. With --tentative-writes, the local replica
      * serves such a read when there is no quorum. */
     bool may_be_tentative;
@@ -180,10 +180,10 @@ void node_report_read_error(struct node *node, raft_group group, enum tl_err err
                             const struct tl_fault *fault);
 /* Returns the newest tentative write on this node that replaces `row`, which has just been read
  * from a view or fetched, and is NULL if the key has no row. Returns NULL if there is no such
- * write, or if the read is not for /key-value-store or /kvs (is_causal). The entry is borrowed
- * until the next turn. */
-const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
-                                          const struct row_header *row);
+ * write, or if the read is not for /key-value-store or /kvs (may_be_tentative). The entry is
+ * borrowed until the next turn. */
+const struct outbox_entry *node_tentative(const struct node *node, bool may_be_tentative,
+                                          struct bytes key, const struct row_header *row);
 
 /* Returns the format version that the cluster may use (formats.h), as far as this node knows. */
 uint32_t node_formats(const struct node *node);
@@ -272,7 +272,7 @@ struct node_fetch {
     /* Set by the caller; the byte strings are borrowed until on_done or node_fetch_cancel(). */
     struct fetch fetch; /* what to read; the node sets request_id and timeout_ms */
     uint64_t deadline_ns;
-    bool is_patient; /* true to wait for a leader until the deadline */
+    bool awaits_leader; /* true to wait for a leader until the deadline */
     /* The completion callback. err is TL_ERR_NOT_FOUND, with a result, if the row does not exist.
      * The other errors are those of node_read(), and have no result. The result is borrowed until
      * on_done returns. */

@@ -41,7 +41,7 @@ TL_MUST_CHECK enum tl_err data_dir_open(const char *path, const char *address, b
                                         struct data_dir **out_dir, struct tl_fault *out_fault);
 /* Returns false if the directory has no identity file, so that data_dir_open() would create one.
  * Returns true if the file exists, or if its existence cannot be checked. */
-bool data_dir_is_made(const char *path);
+bool data_dir_is_created(const char *path);
 /* Checks that the path is a directory, or can become one, on a file system that data_dir_open()
  * accepts. The check changes nothing, and does not read the directory. */
 TL_MUST_CHECK enum tl_err data_dir_check_path(const char *path, bool allow_any_fs,

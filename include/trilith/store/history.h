@@ -54,13 +54,13 @@ void history_rewind(struct history *history, uint64_t revision);
 
 /* The events that a flush writes to the table. The flusher thread reads them while the loop thread
  * appends to the history. */
-struct history_tail {
+struct history_delta {
     uint64_t after; /* the revision of the table before the flush */
     uint64_t first; /* the slices are complete from this revision on; above `last` if empty */
     uint64_t last;  /* the revision of the table after the flush; above `after` */
-    enum env_key_kind kind;    /* ENV_KEY_HISTORY or ENV_KEY_DELETIONS */
-    size_t kept_bytes_max;     /* size limit up to which the table keeps older events */
-    struct history_tail *next; /* the next tail of the same memtable */
+    enum env_key_kind kind;     /* ENV_KEY_HISTORY or ENV_KEY_DELETIONS */
+    size_t kept_bytes_max;      /* size limit up to which the table keeps older events */
+    struct history_delta *next; /* the next delta of the same memtable */
     uint32_t slices_count;
     struct history_slice {
         struct buf *block; /* an owned reference to the block that contains `events` */
@@ -70,9 +70,9 @@ struct history_tail {
 /* Returns the newest events of the revisions in (after, last]: about bytes_max of them, but always
  * a whole revision. The history must have no event above `last`. The caller sets `kind` and
  * kept_bytes_max. */
-struct history_tail *history_tail_create(struct history *history, uint64_t after, uint64_t last,
-                                         size_t bytes_max);
-void history_tail_destroy(struct history_tail *tail); /* accepts NULL */
+struct history_delta *history_delta_create(struct history *history, uint64_t after, uint64_t last,
+                                           size_t bytes_max);
+void history_delta_destroy(struct history_delta *delta); /* accepts NULL */
 
 /* Replaces the history by the items of this kind in a table that no thread is flushing. Returns
  * false if the events could not be read. The history is then empty; a scrub finds the damage. */

@@ -149,8 +149,8 @@ struct log_group_info {
     uint64_t table_number;
 };
 
-/* Opens or creates the store. Checks the meta pages, the format mark, and that every group's log is
- * contiguous at both ends.
+/* Opens or creates the store. Checks the meta pages, the format stamp, and that every group's log
+ * is contiguous at both ends.
  *
  * TL_ERR_IO, TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: details are in *out_fault, which may be NULL.
  * TL_ERR_NOT_FOUND: is_read_only, and there is no log.

@@ -67,10 +67,10 @@ void memtable_walk(const struct memtable *memtable, struct bytes start, raft_ind
 void memtable_freeze(struct memtable *memtable, const struct group_state *final, struct bytes conf);
 
 /* Attaches the events of a history that the memtable's flush will write. Must be called before the
- * memtable is frozen. Takes ownership of `tail`. */
-void memtable_add_history(struct memtable *memtable, struct history_tail *tail);
-/* Returns the first of the attached tails, or NULL. */
-const struct history_tail *memtable_history(const struct memtable *memtable);
+ * memtable is frozen. Takes ownership of `delta`. */
+void memtable_add_history(struct memtable *memtable, struct history_delta *delta);
+/* Returns the first of the attached deltas, or NULL. */
+const struct history_delta *memtable_history(const struct memtable *memtable);
 
 raft_index memtable_first(const struct memtable *memtable); /* index before its first entry */
 raft_index memtable_last(const struct memtable *memtable);  /* last published index */

@@ -15,14 +15,14 @@
  * To repeat the request is not always safe then, because the group deletes idempotency records: at
  * the earliest after 60 s of log time, and only when later keyed requests need the space. So:
  *
- *   - Before an entry is sent, a mark with its number is written to the disk. Only marked entries
- *     can have taken effect without the outbox knowing the result. Each group has at most one, so
- *     a group that has lost its quorum does not keep the entries of other groups waiting.
- *   - Records are numbered and are deleted in that order. The mark contains the group's next number
- *     before the entry was sent, so the entry's record cannot have a lower number. As long as no
- *     record from there on is deleted, a linearizable read shows the outcome: if the entry has no
- *     record, it has not taken effect, and is sent again. If the first request still arrives after
- *     that, the record of the second request prevents its execution, and vice versa.
+ *   - Before an entry is sent, a send note with its number is written to the disk. Only such
+ *     entries can have taken effect without the outbox knowing the result. Each group has at most
+ *     one, so a group that has lost its quorum does not keep the entries of other groups waiting.
+ *   - Records are numbered and are deleted in that order. The send note contains the group's next
+ *     number before the entry was sent, so the entry's record cannot have a lower number. As long
+ *     as no record from there on is deleted, a linearizable read shows the outcome: if the entry
+ *     has no record, it has not taken effect, and is sent again. If the first request still arrives
+ *     after that, the record of the second request prevents its execution, and vice versa.
  *   - If such records are deleted, a missing record proves nothing. Then the condition decides:
  *       a revision     The entry replaces or deletes one revision of its key. If it has taken
  *                      effect, the key never has this revision again, and the condition of a repeat
@@ -54,17 +54,17 @@ struct outbox_entry {
 };
 
 /* A durable record that an entry may have been sent. */
-struct outbox_mark {
+struct outbox_send {
     uint64_t number;       /* the entry's number */
     uint64_t records_next; /* the group's next idempotency record number before the sending */
 };
-#define OUTBOX_MARKS_MAX GENESIS_GROUPS_MAX
+#define OUTBOX_SENDS_MAX GENESIS_GROUPS_MAX
 
 /* The outbox's state other than its entries. */
 struct outbox_head {
     uint64_t number; /* the highest entry number assigned so far */
-    uint32_t marks_count;
-    struct outbox_mark marks[OUTBOX_MARKS_MAX]; /* the entries that may have been sent */
+    uint32_t sends_count;
+    struct outbox_send sends[OUTBOX_SENDS_MAX]; /* the entries that may have been sent */
 };
 
 struct outbox {
@@ -100,13 +100,14 @@ TL_MUST_CHECK enum tl_err outbox_restore(struct outbox *outbox, const struct out
 const struct outbox_entry *outbox_find(const struct outbox *outbox, uint64_t number);
 /* Returns whether an entry has this key. */
 bool outbox_holds(const struct outbox *outbox, struct bytes key);
-/* Returns the mark of an entry, or NULL. The pointer is valid until the marks change. */
-const struct outbox_mark *outbox_find_mark(const struct outbox *outbox, uint64_t number);
-/* Adds a mark, or replaces that of the same entry. No other entry of its group may be marked. */
-void outbox_set_mark(struct outbox *outbox, struct outbox_mark mark);
-/* Removes the mark of an entry, if it has one. */
-void outbox_clear_mark(struct outbox *outbox, uint64_t number);
-/* Removes an entry with its mark, and frees it. */
+/* Returns the send note of an entry, or NULL. The pointer is valid until the send notes change. */
+const struct outbox_send *outbox_find_send(const struct outbox *outbox, uint64_t number);
+/* Adds a send note, or replaces that of the same entry. No other entry of its group may have a
+ * note. */
+void outbox_set_send(struct outbox *outbox, struct outbox_send send);
+/* Removes the send note of an entry, if it has one. */
+void outbox_clear_send(struct outbox *outbox, uint64_t number);
+/* Removes an entry with its send note, and frees it. */
 void outbox_remove(struct outbox *outbox, uint64_t number);
 void outbox_clear(struct outbox *outbox);
 

@@ -51,17 +51,17 @@ void table_close(struct table *table); /* accepts NULL; readers must be destroye
 struct table *table_open_stand_in(const struct table_options *options,
                                   const struct group_state *state);
 
-enum table_mark {
-    TABLE_MARK_NONE = 0,
-    TABLE_MARK_CONFINED, /* single items are damaged; the others may be read */
-    TABLE_MARK_UNUSABLE, /* the table must not be opened */
+enum table_marker {
+    TABLE_MARKER_NONE = 0,
+    TABLE_MARKER_CONFINED, /* single items are damaged; the others may be read */
+    TABLE_MARKER_UNUSABLE, /* the table must not be opened */
 };
 
-/* Records durably that the table in `dir` is damaged. The mark is deleted with the table, or by
- * TABLE_MARK_NONE. */
-TL_MUST_CHECK enum tl_err table_mark_damaged(const char *dir, enum table_mark mark,
+/* Records durably that the table in `dir` is damaged. The marker is deleted with the table, or by
+ * TABLE_MARKER_NONE. */
+TL_MUST_CHECK enum tl_err table_mark_damaged(const char *dir, enum table_marker mark,
                                              struct tl_fault *out_fault);
-enum table_mark table_get_mark(const char *dir);
+enum table_marker table_get_marker(const char *dir);
 
 const char *table_dir(const struct table *table); /* may be called from any thread */
 

@@ -127,7 +127,7 @@ bool genesis_is_valid(const struct genesis *genesis);
 /* Returns a hash of the addresses in their order and, for a sharded cluster, of shards_count and
  * replicas_count. Nodes without a cluster compare it, so that nodes with different options do not
  * form a cluster together. The other fields of the genesis may still be unset. */
-struct hash128 genesis_view_hash(const struct genesis *genesis);
+struct hash128 genesis_seeds_hash(const struct genesis *genesis);
 
 /* Returns a new ENTRY_GENESIS entry, not sealed. The genesis must be valid. */
 struct buf *genesis_encode(const struct genesis *genesis);
@@ -139,13 +139,13 @@ TL_MUST_CHECK enum tl_err genesis_decode(struct bytes payload, struct genesis *o
 /* The reply to a node that asks to join a cluster. "The store" is that of the asking node. These
  * numbers are sent to peers. */
 enum join_status {
-    JOIN_STATUS_NONE = 0,          /* the node that replies has no cluster */
-    JOIN_STATUS_MEMBER = 1,        /* the store is a member; the reply contains the placement */
-    JOIN_STATUS_WAIT = 2,          /* the store is being added: ask again */
-    JOIN_STATUS_REMOVED = 3,       /* the store was removed permanently */
-    JOIN_STATUS_OTHER_ADDRESS = 4, /* the store is a member under another address */
-    JOIN_STATUS_SEAT_LIVE = 5,     /* another store uses the address and is running */
-    JOIN_STATUS_NO_LEADER = 6,     /* the cluster has no leader now that could add the store */
+    JOIN_STATUS_NONE = 0,           /* the node that replies has no cluster */
+    JOIN_STATUS_MEMBER = 1,         /* the store is a member; the reply contains the placement */
+    JOIN_STATUS_WAIT = 2,           /* the store is being added: ask again */
+    JOIN_STATUS_REMOVED = 3,        /* the store was removed permanently */
+    JOIN_STATUS_OTHER_ADDRESS = 4,  /* the store is a member under another address */
+    JOIN_STATUS_ADDRESS_IN_USE = 5, /* another store uses the address and is running */
+    JOIN_STATUS_NO_LEADER = 6,      /* the cluster has no leader now that could add the store */
     /* the store would replace one of two voters, and the other voter alone is not a majority that
      * could add it */
     JOIN_STATUS_TWO_VOTERS = 7,
@@ -173,7 +173,7 @@ struct bootstrap_message {
     uint8_t formats;
     struct store_id store_id;
     struct store_id cluster_id; /* all zeros if the sender has no cluster */
-    struct hash128 view_hash;   /* genesis_view_hash() */
+    struct hash128 seeds_hash;  /* genesis_seeds_hash() */
     char address[ADDRESS_BYTES_MAX];
     char peer_address[ADDRESS_BYTES_MAX];
     /* The sender's --zone and --non-voting; set only in the reply to a probe with FORMATS_ZONES. */

@@ -21,7 +21,7 @@ const struct failure *causal_take_request(struct exchange *exchange, struct byte
     TL_ASSERT(key.count > 0 && key.count <= KEY_BYTES_MAX);
     exchange->key = key;
     exchange->ignores_content_headers = true;
-    exchange->is_causal = true;
+    exchange->may_be_tentative = true;
     const struct failure *failure = exchange_take_options(exchange, NULL);
     exchange->options.consistency = NODE_LINEARIZABLE;
     exchange->options.causal_token_us = 0;

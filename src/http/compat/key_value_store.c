@@ -281,7 +281,7 @@ static void serve_key(struct exchange *exchange)
         key_value_store_fail(exchange, failure);
         return;
     }
-    exchange->is_patient = true;
+    exchange->awaits_leader = true;
     start(exchange, value);
 }
 

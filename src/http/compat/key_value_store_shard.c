@@ -61,8 +61,8 @@ static void add_list(struct text *text, const struct http_server *server, const 
 static uint32_t named_shard(const struct exchange *exchange)
 {
     uint64_t id;
-    bool is_there = parse_u64(exchange->key, &id) && shard_exists(exchange->server, id);
-    return is_there ? (uint32_t)id : SHARD_NONE;
+    bool is_found = parse_u64(exchange->key, &id) && shard_exists(exchange->server, id);
+    return is_found ? (uint32_t)id : SHARD_NONE;
 }
 
 static void refuse_shard(struct exchange *exchange)
@@ -310,6 +310,6 @@ void key_value_store_shard_serve(struct exchange *exchange)
         return;
     }
     exchange->key = bytes_skip(name, strlen(resource->name));
-    exchange->is_patient = true;
+    exchange->awaits_leader = true;
     resource->serve(exchange);
 }

@@ -54,8 +54,8 @@ static enum tl_err write_ticket(struct ticket *ticket, struct command *command)
         .group = NODE_DATA_GROUP,
         .entry = command_encode(command),
         .deadline_ns = http_now_ns() + ticket->timeout_ns,
-        .is_keyed = ticket->contender == NULL, /* a withdrawal may be repeated */
-        .is_patient = ticket->contender == NULL,
+        .may_resend = ticket->contender == NULL, /* a withdrawal may be repeated */
+        .awaits_leader = ticket->contender == NULL,
         .on_done = on_ticket_written,
     };
     enum tl_err err = node_write(ticket->node, &ticket->write);
@@ -262,7 +262,7 @@ static void on_lease_granted(struct etcd_call *call, const struct kv_result *res
 static void contend(struct etcd_call *call, ProtobufCBinaryData name, int64_t lease)
 {
     struct contender *contender = exchange_alloc(call->exchange, sizeof *contender);
-    *contender = (struct contender){.queue = {.is_patient = true,
+    *contender = (struct contender){.queue = {.awaits_leader = true,
                                               .on_found = on_own_key_found,
                                               .on_events = on_predecessor_changed,
                                               .on_failed = on_contender_failed}};
@@ -492,7 +492,7 @@ void serve_observe(struct etcd_call *call)
     const Etcd__LeaderRequest *request = call->request;
     struct observation *observation = exchange_alloc(call->exchange, sizeof *observation);
     *observation = (struct observation){
-        .queue = {.is_patient = true,
+        .queue = {.awaits_leader = true,
                   .on_found = on_observed_found,
                   .on_events = on_observed_changed,
                   .on_failed = on_observed_failed},

@@ -82,7 +82,7 @@ static void on_view_of_revoked(struct exchange *exchange, enum tl_err err,
  * request's deadline limits the wait. */
 static void await_last_key(struct exchange *exchange)
 {
-    exchange->is_patient = true;
+    exchange->awaits_leader = true;
     exchange_view(exchange, on_view_of_revoked);
 }
 
@@ -247,7 +247,7 @@ static void start_batch(struct etcd_call *call, struct batch *batch)
         .group = NODE_DATA_GROUP,
         .entry = command_encode(&command),
         .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
-        .is_keyed = true,
+        .may_resend = true,
         .on_done = on_renewed,
         .context = call,
     };

@@ -71,7 +71,7 @@ static void start_fetch(struct queue *queue, struct fetch fetch)
     queue->fetch = (struct node_fetch){
         .fetch = fetch,
         .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
-        .is_patient = queue->is_patient,
+        .awaits_leader = queue->awaits_leader,
         .on_done = on_fetched,
     };
     enum tl_err err = node_fetch(server->node, &queue->fetch);

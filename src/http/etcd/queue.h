@@ -26,7 +26,7 @@ static inline struct bytes queue_key_bytes(const struct queue_key *key)
 struct queue {
     /* The handler sets these fields. No callback is called before the function that has started the
      * operation returns, except on_failed. */
-    bool is_patient; /* true if a search waits for a leader until its timeout */
+    bool awaits_leader; /* true if a search waits for a leader until its timeout */
     /* The result of a search at `revision`: the row of the first key or of the own key, which is
      * borrowed, or NULL if that key does not exist. */
     void (*on_found)(struct queue *queue, uint64_t revision, Etcd__KeyValue *row);

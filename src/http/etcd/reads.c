@@ -559,7 +559,7 @@ void reads_run_after(struct etcd_call *call, const struct kv_result *result, uin
     call->reads->on_done = on_done;
     if (call->reads->count > 0) {
         /* Wait for a quorum, because an error would leave the outcome of the write unknown. */
-        call->exchange->is_patient = true;
+        call->exchange->awaits_leader = true;
         view_after(call->exchange, result->time_us, on_view);
     } else {
         on_done(call, revision);

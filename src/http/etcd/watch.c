@@ -379,7 +379,7 @@ static bool begin_read(struct watches *watches, enum node_consistency consistenc
         .consistency = consistency,
         .causal_token_us = causal_token_us,
         .deadline_ns = http_now_ns() + LEADER_WAIT_NS,
-        .is_patient = true,
+        .awaits_leader = true,
         .on_ready = on_read_ready,
     };
     bool is_ready;

@@ -406,7 +406,7 @@ struct exchange {
     raft_group group;          /* the key's group; GROUP_NONE for none or several */
     bool is_refused;           /* true if the response is an error, also one in gRPC's trailers */
     raft_group written_tablet; /* the tablet whose rate of writes counts the request, or 0 */
-    bool is_of_tablet;         /* true after exchange_set_tablet() in a sharded cluster */
+    bool has_tablet;           /* true after exchange_set_tablet() in a sharded cluster */
     struct request_options options;
 
     /* The caller, and the checks of access that the request has passed. */
@@ -419,10 +419,10 @@ struct exchange {
 
     /* A handler sets these fields before it parses the options or starts an operation. */
     bool ignores_content_headers; /* true if Content-Type and Content-Encoding are ignored */
-    bool is_patient;              /* true if the request waits for a quorum until its deadline */
+    bool awaits_leader;           /* true if the request waits for a quorum until its deadline */
     /* True for /key-value-store and /kvs. With --tentative-writes, the local replica serves such a
      * request when there is no quorum. */
-    bool is_causal;
+    bool may_be_tentative;
     /* A replacement for the JSON error response, or NULL. The router sets it for an API that has
      * its own error format. */
     void (*respond_failure)(struct exchange *exchange, const struct failure *failure);

@@ -7,7 +7,7 @@
 static const struct outbox_entry *find_tentative(const struct exchange *exchange,
                                                  const struct row_header *row)
 {
-    return node_tentative(exchange->server->node, exchange->is_causal, exchange->key, row);
+    return node_tentative(exchange->server->node, exchange->may_be_tentative, exchange->key, row);
 }
 
 /* Fills *out_row from a tentative write. Returns TL_ERR_NOT_FOUND if the write is a deletion. */
@@ -93,7 +93,7 @@ static void on_view_of_row(struct exchange *exchange, enum tl_err err, struct vi
 {
     /* Fetch the row from another node if the local replica has stopped serving. Such a replica may
      * also lack a tentative write that was sent to the group since then. */
-    if ((err != TL_OK || exchange->is_causal) && exchange_is_elsewhere(exchange)) {
+    if ((err != TL_OK || exchange->may_be_tentative) && exchange_is_elsewhere(exchange)) {
         fetch_row(exchange);
         return;
     }
@@ -194,8 +194,8 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view)
         .accepts_rollback = exchange->options.accepts_rollback,
         .reads_rows = exchange->key.count > 0, /* scans of tablets use fetches, or are local */
         .key = exchange->key,
-        .is_patient = exchange->is_patient,
-        .may_be_tentative = exchange->is_causal,
+        .awaits_leader = exchange->awaits_leader,
+        .may_be_tentative = exchange->may_be_tentative,
         .seen_us = exchange->seen_time_us,
         .deadline_ns = exchange_deadline(exchange),
         .on_ready = on_read_ready,
@@ -251,7 +251,7 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
         fetching->all[i] = (struct node_fetch){
             .fetch = fetches[i],
             .deadline_ns = exchange_deadline(exchange),
-            .is_patient = exchange->is_patient,
+            .awaits_leader = exchange->awaits_leader,
             .on_done = on_fetch_done,
             .context = exchange,
         };
@@ -365,7 +365,7 @@ static void on_row_fetched(struct exchange *exchange, enum tl_err err, uint32_t 
         exchange->has_position = true;
         exchange->revision = result->revision;
         exchange->causal_token_us = result->time_us;
-        if (exchange->is_causal && give_tentative_row(exchange, result->rows)) return;
+        if (exchange->may_be_tentative && give_tentative_row(exchange, result->rows)) return;
     }
     if (err != TL_OK) {
         exchange->on_row(exchange, err, NULL);
@@ -399,9 +399,9 @@ static void on_header_fetched(struct exchange *exchange, enum tl_err err, uint32
     struct reader reader = reader_make(result->rows);
     struct bytes key, content_type, value;
     struct row_header header;
-    bool is_there = fetch_row_next(&reader, &key, &header, &content_type, &value) &&
+    bool is_found = fetch_row_next(&reader, &key, &header, &content_type, &value) &&
                     bytes_equal(key, exchange->key);
-    if (is_there && !exchange_reserve(exchange, header.value_bytes)) {
+    if (is_found && !exchange_reserve(exchange, header.value_bytes)) {
         exchange->on_row(exchange, TL_ERR_FULL, NULL);
     } else {
         fetch_whole_row(exchange);

@@ -208,7 +208,7 @@ static const struct failure *take_field(struct exchange *exchange, const struct 
 static const struct failure *check_old_token(const struct exchange *exchange)
 {
     const struct request_options *options = &exchange->options;
-    if (exchange->is_causal) return NULL; /* These APIs have their tokens in the body. */
+    if (exchange->may_be_tentative) return NULL; /* These APIs have their tokens in the body. */
     for (size_t i = 0; i < exchange->request.fields_count; i++) {
         const struct http_field *field = &exchange->request.fields[i];
         if (!text_is(field->name, "trilith-token")) continue;
@@ -249,8 +249,8 @@ void exchange_drop_causal_token(struct exchange *exchange)
 
 void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_write)
 {
-    if (!http_is_sharded(exchange->server) || exchange->is_of_tablet) return;
-    exchange->is_of_tablet = true;
+    if (!http_is_sharded(exchange->server) || exchange->has_tablet) return;
+    exchange->has_tablet = true;
     if (is_write) {
         exchange->written_tablet = group; /* counted when the outcome is known */
     } else {

@@ -110,7 +110,7 @@ static void add_position(struct exchange *exchange)
     }
     bool is_local_read = exchange->applied > 0 && exchange->options.consistency == NODE_LOCAL;
     if (is_local_read) add_local(exchange);
-    if (exchange->is_of_tablet && !is_local_read) add_leader(exchange);
+    if (exchange->has_tablet && !is_local_read) add_leader(exchange);
     if (exchange->is_tentative)
         respond_header(exchange, "Trilith-Durability", bytes_of("tentative"));
     if (exchange->is_without_quorum) {
@@ -321,7 +321,7 @@ static void respond_failure_and(struct exchange *exchange, const struct failure 
 
 void respond_failure(struct exchange *exchange, const struct failure *failure)
 {
-    if (exchange->is_of_tablet && failure == failure_of_err(TL_ERR_LOCKED)) {
+    if (exchange->has_tablet && failure == failure_of_err(TL_ERR_LOCKED)) {
         respond_failure_with(exchange, failure, "tablet", exchange->group);
         return;
     }

@@ -172,7 +172,7 @@ static void start_read(struct http_server *server)
         .group = 0,
         .consistency = NODE_LINEARIZABLE,
         .deadline_ns = http_now_ns() + READ_TIMEOUT_NS,
-        .is_patient = true,
+        .awaits_leader = true,
         .on_ready = on_read_ready,
         .context = cache,
     };

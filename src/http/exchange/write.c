@@ -27,7 +27,7 @@ static void on_write_done(struct node_write *write, enum tl_err err, const struc
 static bool may_be_tentative(const struct exchange *exchange)
 {
     const struct request_options *options = &exchange->options;
-    return exchange->is_causal && options->condition == CONDITION_NONE &&
+    return exchange->may_be_tentative && options->condition == CONDITION_NONE &&
            !options->has_idempotency_key;
 }
 
@@ -42,8 +42,8 @@ static void start_write(struct exchange *exchange, const struct command *command
         .entry = command_encode(command),
         .deadline_ns = exchange_deadline(exchange),
         .causal_token_us = command->causal_token_us,
-        .is_keyed = may_be_repeated,
-        .is_patient = exchange->is_patient,
+        .may_resend = may_be_repeated,
+        .awaits_leader = exchange->awaits_leader,
         .may_be_tentative = may_be_tentative(exchange),
         .seen_us = exchange->seen_time_us,
         .on_done = on_write_done,

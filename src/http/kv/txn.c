@@ -42,7 +42,7 @@ static void end_value(struct txn_response *response)
     item_add_content_type(text, response->result.content_type);
 }
 
-static void add_result_tail(struct txn_response *response)
+static void add_result_end(struct txn_response *response)
 {
     struct text *text = &response->text;
     const struct txn_result *result = &response->result;
@@ -84,7 +84,7 @@ static bool add_step(struct txn_response *response)
         item_value_add_piece(&response->text, &response->value, HTTP_PIECE_BYTES);
         if (response->value.left.count == 0) end_value(response);
     }
-    if (!response->is_in_value) add_result_tail(response);
+    if (!response->is_in_value) add_result_end(response);
     return true;
 }
 

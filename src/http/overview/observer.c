@@ -275,12 +275,12 @@ static void batch_end(struct http_server *server, struct batch *batch)
     enum kind kind = batch->kind;
     bool is_own = batch->subject == node_self(server->node);
     const struct cluster_event event = event_of_batch(batch, is_own);
-    bool is_one = count_data_groups(batch) <= 1;
+    bool is_single = count_data_groups(batch) <= 1;
     const char *who = batch->address;
     char of[GROUPS_TEXT_BYTES];
     name_groups(observer, batch, of);
     batch->groups = 0;
-    if (kind == KIND_ELECTION && is_one) {
+    if (kind == KIND_ELECTION && is_single) {
         record(observer, kind, event, "%s was elected leader%s in term %llu.", who, of,
                (unsigned long long)batch->term);
     } else if (kind == KIND_ELECTION) {
@@ -293,13 +293,13 @@ static void batch_end(struct http_server *server, struct batch *batch)
                server->options.address, who, of);
     } else if (kind == KIND_SNAPSHOT) {
         record(observer, kind, event, "%s installed %s%s.", who,
-               is_one ? "a snapshot" : "snapshots", of);
+               is_single ? "a snapshot" : "snapshots", of);
     } else if (kind == KIND_DAMAGE) {
         record(observer, kind, event, "%s found damage in its %s%s.", who,
-               is_one ? "table" : "tables", of);
+               is_single ? "table" : "tables", of);
     } else {
         record(observer, kind, event, "%s repaired its %s%s from another replica.", who,
-               is_one ? "table" : "tables", of);
+               is_single ? "table" : "tables", of);
     }
 }
 

@@ -522,8 +522,8 @@ static void maybe_check_caller(struct connection *connection)
 
 bool http_connection_check_caller(struct connection *connection)
 {
-    bool is_head_alone = connection->socket->input->size == connection->head.bytes;
-    if (connection->failure != NULL || !is_head_alone) return true;
+    bool is_head_only = connection->socket->input->size == connection->head.bytes;
+    if (connection->failure != NULL || !is_head_only) return true;
     maybe_check_caller(connection);
     if (connection->failure == NULL) return true;
     http_connection_abort(connection, connection->failure);

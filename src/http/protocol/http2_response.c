@@ -191,8 +191,8 @@ static void send_piece(struct exchange *exchange, struct bytes piece, bool is_la
     if (piece.count > HTTP_SMALL_BYTES) interleave(call);
     if (!call->has_sent_head) {
         call->has_sent_head = true;
-        bool is_head_alone = is_last && piece.count == 0 && exchange->trailers_count == 0;
-        if (submit_head(call, is_head_alone ? NULL : &provider) != 0) {
+        bool is_head_only = is_last && piece.count == 0 && exchange->trailers_count == 0;
+        if (submit_head(call, is_head_only ? NULL : &provider) != 0) {
             http2_session_fail(session, NGHTTP2_INTERNAL_ERROR);
         }
     } else if (call->has_piece) {

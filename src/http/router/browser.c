@@ -67,7 +67,7 @@ bool browser_is_foreign(const struct exchange *exchange)
 
 /* A GET from a page that uses DNS rebinding has neither Sec-Fetch-Site nor Origin. Some browsers
  * let the page replace User-Agent, so any Accept-Language header also marks a browser. */
-bool browser_is_evident(const struct exchange *exchange)
+bool browser_is_detected(const struct exchange *exchange)
 {
     static const char agent[] = "Mozilla/";
     for (size_t i = 0; i < exchange->request.fields_count; i++) {

@@ -232,7 +232,7 @@ static enum refusal check_anonymous(const struct exchange *exchange)
         return exchange->server->options.credentials != NULL ? REFUSAL_NO_TOKEN : REFUSAL_NO_SECRET;
     }
     bool is_probe =
-        (family == FAMILY_HEALTH || family == FAMILY_METRICS) && !browser_is_evident(exchange);
+        (family == FAMILY_HEALTH || family == FAMILY_METRICS) && !browser_is_detected(exchange);
     return is_probe || etcd_is_grpc(exchange) || browser_knows_host(exchange)
                ? REFUSAL_NONE
                : REFUSAL_UNKNOWN_HOST;

@@ -23,7 +23,7 @@ struct knowledge {
 static bool is_live(const struct node_status *node, raft_id id)
 {
     for (uint32_t i = 0; i < node->members_count; i++) {
-        if (!shard_is_of_store(node, id, store_id_raft(&node->members[i].store_id))) continue;
+        if (!shard_is_on_store(node, id, store_id_raft(&node->members[i].store_id))) continue;
         return describe_is_live(node, i);
     }
     return false;
@@ -43,7 +43,7 @@ static bool has_diverged(const struct knowledge *knowledge, raft_id id)
 {
     const struct node_group_status *group = knowledge->group;
     if (group->digests == NODE_DIGESTS_DIVERGED) {
-        return shard_is_of_store(knowledge->node, id, knowledge->self);
+        return shard_is_on_store(knowledge->node, id, knowledge->self);
     }
     const struct raft_conf *conf = &knowledge->raft->conf;
     uint32_t voters_count = 0;
@@ -61,7 +61,7 @@ static bool has_diverged(const struct knowledge *knowledge, raft_id id)
 static bool lacks_space(const struct node_status *node, raft_id id)
 {
     for (uint32_t i = 0; i < node->members_count; i++) {
-        if (!shard_is_of_store(node, id, store_id_raft(&node->members[i].store_id))) continue;
+        if (!shard_is_on_store(node, id, store_id_raft(&node->members[i].store_id))) continue;
         return node->member_space_lack[i] != TL_OK;
     }
     return false;
@@ -70,7 +70,7 @@ static bool lacks_space(const struct node_status *node, raft_id id)
 static bool is_damaged(const struct knowledge *knowledge, raft_id id)
 {
     for (uint32_t i = 0; i < knowledge->group->damaged_count; i++) {
-        if (shard_is_of_store(knowledge->node, id, knowledge->group->damaged[i])) return true;
+        if (shard_is_on_store(knowledge->node, id, knowledge->group->damaged[i])) return true;
     }
     return false;
 }
@@ -81,7 +81,7 @@ static bool is_able(const struct knowledge *knowledge, raft_id id)
     if (has_diverged(knowledge, id) || is_damaged(knowledge, id) ||
         lacks_space(knowledge->node, id))
         return false;
-    if (shard_is_of_store(knowledge->node, id, knowledge->self)) {
+    if (shard_is_on_store(knowledge->node, id, knowledge->self)) {
         return !raft->is_installing && raft->last + CAUGHT_UP_ENTRIES_MAX >= raft->leader_commit;
     }
     if (raft->role != RAFT_LEADER) return is_live(knowledge->node, id);

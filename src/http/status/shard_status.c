@@ -8,7 +8,7 @@ static uint32_t member_at(const struct node_status *node, raft_id id)
 {
     uint32_t at = 0;
     for (; at < node->members_count; at++) {
-        if (shard_is_of_store(node, id, store_id_raft(&node->members[at].store_id))) break;
+        if (shard_is_on_store(node, id, store_id_raft(&node->members[at].store_id))) break;
     }
     return at;
 }
@@ -36,7 +36,7 @@ static int64_t tablet_can_lose(const struct http_server *server, const struct no
 {
     struct node_group_status group;
     bool is_known_here =
-        !node->is_sharded || shard_is_of_store(node, tablet->leader, node_self(server->node));
+        !node->is_sharded || shard_is_on_store(node, tablet->leader, node_self(server->node));
     if (is_known_here && describe_group(server, node, tablet->group, &group)) {
         return cluster_group_can_lose(server, node, &group);
     }

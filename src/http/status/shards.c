@@ -88,7 +88,7 @@ uint32_t shard_members(const struct node_status *status, uint32_t shard,
     return count;
 }
 
-bool shard_is_of_store(const struct node_status *status, raft_id id, raft_id store)
+bool shard_is_on_store(const struct node_status *status, raft_id id, raft_id store)
 {
     return status->is_sharded ? raft_id_is_same_store(id, store) : id == store;
 }

@@ -31,7 +31,7 @@ uint32_t shard_members(const struct node_status *status, uint32_t shard,
                        const struct member *out_members[CLUSTER_MEMBERS_MAX]);
 
 /* Returns whether `id`, the id of a voter or leader, names `store` or one of its replicas. */
-bool shard_is_of_store(const struct node_status *status, raft_id id, raft_id store);
+bool shard_is_on_store(const struct node_status *status, raft_id id, raft_id store);
 
 /* Counts the keys of a shard, with a linearizable read of each tablet. SHARD_NONE has no keys.
  * on_counted is called once, now or later. */

@@ -55,60 +55,60 @@ static struct genesis genesis_of_options(const struct node *node)
 {
     const struct node_options *options = &node->options;
     /* Longer address lists are refused at startup. */
-    TL_ASSERT(options->view_count <= SHARDED_MEMBERS_MAX);
+    TL_ASSERT(options->seeds_count <= SHARDED_MEMBERS_MAX);
     struct genesis genesis = {
         .groups_count = 1 + options->data_groups_count,
-        .members_count = options->view_count,
+        .members_count = options->seeds_count,
         .shards_count = options->shards_count,
         .replicas_count = options->replicas_count,
     };
     if (genesis_is_sharded(&genesis)) genesis.groups_count = 1 + TABLETS_COUNT;
-    for (uint32_t i = 0; i < options->view_count; i++)
-        genesis.members[i] = node->bootstrap.view[i].member;
+    for (uint32_t i = 0; i < options->seeds_count; i++)
+        genesis.members[i] = node->bootstrap.seeds[i].member;
     return genesis;
 }
 
-static const char *check_view(struct node *node)
+static const char *check_seeds(struct node *node)
 {
     const struct node_options *options = &node->options;
-    if (options->view_count > SHARDED_MEMBERS_MAX) return "the view has too many addresses";
-    if (node->bootstrap.view_count > options->view_count &&
-        strcmp(node->bootstrap.view[options->view_count].member.address, options->address) == 0) {
+    if (options->seeds_count > SHARDED_MEMBERS_MAX) return "the view has too many addresses";
+    if (node->bootstrap.seeds_count > options->seeds_count &&
+        strcmp(node->bootstrap.seeds[options->seeds_count].member.address, options->address) == 0) {
         return "a node cannot join through itself";
     }
     uint32_t selves_count = 0;
     size_t text_bytes = 0;
-    for (uint32_t i = 0; i < options->view_count; i++) {
-        const struct member *member = &node->bootstrap.view[i].member;
+    for (uint32_t i = 0; i < options->seeds_count; i++) {
+        const struct member *member = &node->bootstrap.seeds[i].member;
         text_bytes += strlen(member->address) + strlen(member->peer_address);
         for (uint32_t k = 0; k < i; k++) {
-            if (strcmp(node->bootstrap.view[k].member.address, member->address) == 0) {
+            if (strcmp(node->bootstrap.seeds[k].member.address, member->address) == 0) {
                 return "the view contains an address twice";
             }
         }
-        node->bootstrap.view[i].is_self = strcmp(member->address, options->address) == 0;
-        if (node->bootstrap.view[i].is_self) selves_count++;
+        node->bootstrap.seeds[i].is_self = strcmp(member->address, options->address) == 0;
+        if (node->bootstrap.seeds[i].is_self) selves_count++;
     }
     if (selves_count != 1) return "the view does not contain this node's address";
     bool is_sharded = options->shards_count > 0 || options->replicas_count > 0;
-    if (!is_sharded && options->view_count > RAFT_MEMBERS_MAX && !node->bootstrap.is_joining) {
+    if (!is_sharded && options->seeds_count > RAFT_MEMBERS_MAX && !node->bootstrap.is_joining) {
         return "the view has too many addresses for a cluster without shards";
     }
-    bool has_few = options->shards_count > 1 && options->view_count < 2u * options->shards_count;
+    bool has_few = options->shards_count > 1 && options->seeds_count < 2u * options->shards_count;
     if (has_few && !node->bootstrap.is_joining) {
         return "each of several shards needs two addresses of the view";
     }
     /* The initial member list must fit into the state record that every flush of a group writes. */
     size_t genesis_bytes_max =
-        text_bytes + 64 + (size_t)options->view_count * (32 + ZONE_BYTES_MAX);
+        text_bytes + 64 + (size_t)options->seeds_count * (32 + ZONE_BYTES_MAX);
     if (genesis_bytes_max > GENESIS_BYTES_MAX) return "the view's addresses are too long";
     return NULL;
 }
 
 static bool is_in_view(const struct node *node, const struct member *member)
 {
-    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
-        if (strcmp(node->bootstrap.view[i].member.address, member->address) == 0) return true;
+    for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++) {
+        if (strcmp(node->bootstrap.seeds[i].member.address, member->address) == 0) return true;
     }
     return false;
 }
@@ -122,8 +122,8 @@ static void begin_rejoining(struct node *node)
     data_dir_former_members(node->store.data_dir, &former);
     for (uint32_t i = 0; i < former.count; i++) {
         if (is_in_view(node, &former.members[i])) continue;
-        TL_ASSERT(node->bootstrap.view_count < TL_COUNT_OF(node->bootstrap.view));
-        node->bootstrap.view[node->bootstrap.view_count++].member = former.members[i];
+        TL_ASSERT(node->bootstrap.seeds_count < TL_COUNT_OF(node->bootstrap.seeds));
+        node->bootstrap.seeds[node->bootstrap.seeds_count++].member = former.members[i];
         node->options.waits_to_be_added = false;
     }
     node->bootstrap.is_joining = true;
@@ -132,7 +132,7 @@ static void begin_rejoining(struct node *node)
 enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct tl_fault *out_fault)
 {
     TL_ASSERT(node->groups_count == 0);
-    const char *reason = refusal != NULL ? refusal : check_view(node);
+    const char *reason = refusal != NULL ? refusal : check_seeds(node);
     if (reason != NULL) {
         tl_fault_set(out_fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s", reason);
         return TL_ERR_INVALID;
@@ -142,7 +142,7 @@ enum tl_err node_bootstrap_init(struct node *node, const char *refusal, struct t
         return TL_OK;
     }
     const struct genesis genesis = genesis_of_options(node);
-    node->bootstrap.view_hash = genesis_view_hash(&genesis);
+    node->bootstrap.seeds_hash = genesis_seeds_hash(&genesis);
     return TL_OK;
 }
 
@@ -232,7 +232,7 @@ static const char *complete_genesis(const struct node *node, struct genesis *gen
 {
     genesis->formats = node->options.bootstrap_formats;
     for (uint32_t i = 1; i < genesis->members_count; i++) {
-        genesis->formats = TL_MIN(genesis->formats, node->bootstrap.view[i].formats);
+        genesis->formats = TL_MIN(genesis->formats, node->bootstrap.seeds[i].formats);
     }
     memcpy(genesis->members[0].zone, node->options.zone, sizeof node->options.zone);
     genesis->members[0].is_non_voting = node->options.is_non_voting;
@@ -259,12 +259,12 @@ static const char *complete_genesis(const struct node *node, struct genesis *gen
 static void maybe_form(struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
-    if (node->bootstrap.is_joining || !node->bootstrap.view[0].is_self ||
+    if (node->bootstrap.is_joining || !node->bootstrap.seeds[0].is_self ||
         node->bootstrap.is_writing)
         return;
-    for (uint32_t i = 0; i < node->options.view_count; i++) {
-        if (!node->bootstrap.view[i].is_self &&
-            node->bootstrap.view[i].reply != BOOTSTRAP_NO_CLUSTER)
+    for (uint32_t i = 0; i < node->options.seeds_count; i++) {
+        if (!node->bootstrap.seeds[i].is_self &&
+            node->bootstrap.seeds[i].reply != BOOTSTRAP_NO_CLUSTER)
             return;
     }
     struct genesis genesis = genesis_of_options(node);
@@ -290,8 +290,8 @@ static void find_clusters(const struct node *node, const struct bootstrap_addres
 {
     *out_one = NULL;
     *out_other = NULL;
-    for (uint32_t i = 0; i < node->bootstrap.view_count && *out_other == NULL; i++) {
-        const struct bootstrap_address *address = &node->bootstrap.view[i];
+    for (uint32_t i = 0; i < node->bootstrap.seeds_count && *out_other == NULL; i++) {
+        const struct bootstrap_address *address = &node->bootstrap.seeds[i];
         if (address->is_self || store_id_is_zero(&address->cluster_id)) continue;
         if (*out_one == NULL) {
             *out_one = address;
@@ -342,8 +342,8 @@ static bool take_placement(struct node *node, const struct bootstrap_message *me
  * operator adds it, it now asks the sender of the message to add it instead. */
 static void maybe_join_through(struct node *node, const struct bootstrap_message *message)
 {
-    TL_ASSERT(node->options.view_count < TL_COUNT_OF(node->bootstrap.view));
-    struct bootstrap_address *through = &node->bootstrap.view[node->options.view_count];
+    TL_ASSERT(node->options.seeds_count < TL_COUNT_OF(node->bootstrap.seeds));
+    struct bootstrap_address *through = &node->bootstrap.seeds[node->options.seeds_count];
     if (!node->options.waits_to_be_added) return;
     if (strcmp(through->member.peer_address, message->peer_address) == 0) return;
     struct placement *placement = malloc(sizeof *placement);
@@ -353,7 +353,7 @@ static void maybe_join_through(struct node *node, const struct bootstrap_message
         *through = (struct bootstrap_address){.reply = BOOTSTRAP_SILENT};
         memcpy(through->member.address, message->address, sizeof message->address);
         memcpy(through->member.peer_address, message->peer_address, sizeof message->peer_address);
-        node->bootstrap.view_count = node->options.view_count + 1;
+        node->bootstrap.seeds_count = node->options.seeds_count + 1;
     }
     free(placement);
 }
@@ -365,8 +365,8 @@ static void maybe_join_through(struct node *node, const struct bootstrap_message
 static bool may_join(const struct node *node)
 {
     TL_ASSERT(node->groups_count == 0);
-    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
-        const struct bootstrap_address *address = &node->bootstrap.view[i];
+    for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++) {
+        const struct bootstrap_address *address = &node->bootstrap.seeds[i];
         bool is_missing = !address->is_self && !address->has_replied;
         if (is_missing && node->now_ns < node->bootstrap.wait_ns) return false;
         if (is_missing && !address->was_asked) return false;
@@ -374,16 +374,16 @@ static bool may_join(const struct node *node)
     return !has_two_clusters(node);
 }
 
-static bool has_large_view(const struct node *node)
+static bool has_many_seeds(const struct node *node)
 {
-    return node->bootstrap.view_count > NODE_SMALL_CLUSTER_MAX;
+    return node->bootstrap.seeds_count > NODE_SMALL_CLUSTER_MAX;
 }
 
 /* Sends a request to the address, unless one is outstanding. Returns true if it sent one. */
 static bool ask(struct node *node, struct bootstrap_address *address, bool is_joined)
 {
     if (address->is_self || address->is_asked) return false;
-    if (!address->was_asked && has_large_view(node)) {
+    if (!address->was_asked && has_many_seeds(node)) {
         node->bootstrap.wait_ns = node->now_ns + BOOTSTRAP_WAIT_NS;
     }
     address->is_asked = true;
@@ -401,9 +401,9 @@ static uint32_t ask_in_turn(struct node *node, uint32_t count_max, bool only_new
 {
     struct node_bootstrap *bootstrap = &node->bootstrap;
     uint32_t count = 0;
-    for (uint32_t i = 0; i < bootstrap->view_count && count < count_max; i++) {
+    for (uint32_t i = 0; i < bootstrap->seeds_count && count < count_max; i++) {
         struct bootstrap_address *address =
-            &bootstrap->view[bootstrap->next++ % bootstrap->view_count];
+            &bootstrap->seeds[bootstrap->next++ % bootstrap->seeds_count];
         if (!(only_new && address->was_asked) && ask(node, address, is_joined)) count++;
     }
     return count;
@@ -412,7 +412,7 @@ static uint32_t ask_in_turn(struct node *node, uint32_t count_max, bool only_new
 /* Returns whether this node is the one that forms the cluster if no address has one. */
 static bool is_founder(const struct node *node)
 {
-    return !node->bootstrap.is_joining && node->bootstrap.view[0].is_self;
+    return !node->bootstrap.is_joining && node->bootstrap.seeds[0].is_self;
 }
 
 /* Sends one round of requests, and returns the pause until the next round. */
@@ -421,15 +421,15 @@ static uint64_t ask_round(struct node *node)
     struct node_bootstrap *bootstrap = &node->bootstrap;
     TL_ASSERT(!bootstrap->is_writing);
     bool is_joined = may_join(node);
-    for (uint32_t i = 0; i < bootstrap->view_count; i++) {
-        if (!bootstrap->view[i].is_self) continue;
-        bootstrap->view[i].member.store_id = node->store.id;
+    for (uint32_t i = 0; i < bootstrap->seeds_count; i++) {
+        if (!bootstrap->seeds[i].is_self) continue;
+        bootstrap->seeds[i].member.store_id = node->store.id;
         /* Nodes begin at different addresses, so that they do not all ask the same one. */
         if (bootstrap->pause_ns == 0) bootstrap->next = i;
     }
-    if (!has_large_view(node)) {
-        for (uint32_t i = 0; i < bootstrap->view_count; i++) {
-            (void)ask(node, &bootstrap->view[i], is_joined);
+    if (!has_many_seeds(node)) {
+        for (uint32_t i = 0; i < bootstrap->seeds_count; i++) {
+            (void)ask(node, &bootstrap->seeds[i], is_joined);
         }
         return NODE_BOOTSTRAP_ASK_INTERVAL_NS;
     }
@@ -444,7 +444,7 @@ static uint64_t ask_round(struct node *node)
     if (needs_all && ask_in_turn(node, BOOTSTRAP_SWEEP_ASKS, true, is_joined) > 0) {
         return NODE_BOOTSTRAP_ASK_INTERVAL_NS;
     }
-    (void)ask(node, &bootstrap->view[found != NULL ? found - bootstrap->view : 0], is_joined);
+    (void)ask(node, &bootstrap->seeds[found != NULL ? found - bootstrap->seeds : 0], is_joined);
     (void)ask_in_turn(node, BOOTSTRAP_IDLE_ASKS, false, is_joined);
     uint64_t pause_ns = TL_MAX(2 * bootstrap->pause_ns, NODE_BOOTSTRAP_ASK_INTERVAL_NS);
     return TL_MIN(pause_ns, BOOTSTRAP_PAUSE_MAX_NS);
@@ -554,8 +554,8 @@ static void record_reply(struct node *node, struct bootstrap_address *address,
         address->status = message->status;
     } else if (node->bootstrap.is_joining) {
         address->reply = BOOTSTRAP_NO_CLUSTER;
-    } else if (!hash_equal(message->view_hash, node->bootstrap.view_hash)) {
-        address->reply = BOOTSTRAP_OTHER_VIEW;
+    } else if (!hash_equal(message->seeds_hash, node->bootstrap.seeds_hash)) {
+        address->reply = BOOTSTRAP_OTHER_SEEDS;
     } else if (strcmp(message->address, address->member.address) != 0) {
         address->reply = BOOTSTRAP_OTHER_ADDRESS;
     } else {
@@ -595,8 +595,8 @@ bool node_on_bootstrap_reply(struct node *node, const char *peer_address,
     node_joiner_replied(node, peer_address, has_message ? &message : NULL);
     node_change_on_bootstrap_reply(node, peer_address, has_message ? &message : NULL);
     if (node->groups_count > 0 && has_message) on_member_reply(node, &message);
-    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
-        struct bootstrap_address *address = &node->bootstrap.view[i];
+    for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++) {
+        struct bootstrap_address *address = &node->bootstrap.seeds[i];
         if (address->is_self || strcmp(address->member.peer_address, peer_address) != 0) continue;
         address->is_asked = false;
         if (node->groups_count > 0 || node->bootstrap.is_writing) continue;
@@ -615,7 +615,7 @@ static const char *reply_text(const struct bootstrap_address *address)
         return "no reply";
     case BOOTSTRAP_NO_CLUSTER:
         return "has no cluster";
-    case BOOTSTRAP_OTHER_VIEW:
+    case BOOTSTRAP_OTHER_SEEDS:
         return "another view";
     case BOOTSTRAP_OTHER_ADDRESS:
         return "reports a different address";
@@ -661,25 +661,25 @@ void node_bootstrap_waits_for(const struct node *node, char *out_text, size_t te
     }
     if (describe_two_clusters(node, out_text, text_bytes)) return;
     size_t at = 0;
-    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
-        const struct bootstrap_address *address = &node->bootstrap.view[i];
+    for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++) {
+        const struct bootstrap_address *address = &node->bootstrap.seeds[i];
         bool is_valid = address->reply == BOOTSTRAP_NO_CLUSTER && !node->bootstrap.is_joining;
         if (address->is_self || is_valid) continue;
         /* In a large view, only the first address knows which others are silent now. */
-        bool is_rarely_asked = has_large_view(node) && !node->bootstrap.view[0].is_self && i > 0;
+        bool is_rarely_asked = has_many_seeds(node) && !node->bootstrap.seeds[0].is_self && i > 0;
         if (is_rarely_asked && address->reply == BOOTSTRAP_SILENT) continue;
         at += text_format(out_text + at, text_bytes - at, "%s%s (%s)",
                           at == 0 ? "waiting for " : ", ", address->member.address,
                           reply_text(address));
     }
     if (at > 0) return;
-    const char *first = node->bootstrap.view[0].member.address;
+    const char *first = node->bootstrap.seeds[0].member.address;
     if (node->bootstrap.is_joining) {
         (void)text_format(out_text, text_bytes,
                           "waiting to be added: ask a node of a running cluster for it (trilith "
                           "members add %s, or PUT /kvs/view_update)",
                           first);
-    } else if (!node->bootstrap.view[0].is_self) {
+    } else if (!node->bootstrap.seeds[0].is_self) {
         (void)text_format(out_text, text_bytes, "waiting for %s to form the cluster", first);
     } else {
         struct genesis genesis = genesis_of_options(node);

@@ -11,7 +11,7 @@ static void begin_message(const struct node *node, struct bootstrap_message *out
 {
     TL_ASSERT(!store_id_is_zero(&node->store.id));
     *out_message = (struct bootstrap_message){.store_id = node->store.id,
-                                              .view_hash = node->bootstrap.view_hash};
+                                              .seeds_hash = node->bootstrap.seeds_hash};
     /* The address is never truncated, because it was checked at startup against the data
      * directory's identity file, which has the same length limit. */
     text_format(out_message->address, sizeof out_message->address, "%s", node->options.address);
@@ -96,7 +96,7 @@ const char *node_join_status_text(enum join_status status)
                "there, or another store does; see --address and --peer-listen";
     case JOIN_STATUS_OTHER_ADDRESS:
         return "its cluster knows this store by another address";
-    case JOIN_STATUS_SEAT_LIVE:
+    case JOIN_STATUS_ADDRESS_IN_USE:
         return "another store of its cluster has this address and is alive";
     case JOIN_STATUS_NO_LEADER:
         return "its cluster has no leader that could add this store";

@@ -169,8 +169,8 @@ static bool are_tablets_settled(const struct node_change *change)
 {
     TL_ASSERT(change->tablets >> TABLETS_COUNT == 0);
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        bool is_its = (change->tablets >> (tablet - 1) & 1) != 0;
-        if (is_its && !node_tablet_is_settled(change->node, tablet)) return false;
+        bool is_included = (change->tablets >> (tablet - 1) & 1) != 0;
+        if (is_included && !node_tablet_is_settled(change->node, tablet)) return false;
     }
     return true;
 }
@@ -385,11 +385,11 @@ static uint32_t find_tablets(const struct node_change *change, const struct plac
     uint32_t tablets = 0;
     for (raft_group id = 1; id <= TABLETS_COUNT && node_is_sharded(node); id++) {
         struct report_group report;
-        bool is_its =
+        bool is_included =
             change->report.is_changed
                 ? !is_same_tablet(&next->tablets[id - 1], &node->placement->tablets[id - 1])
                 : node_tablet_report(node, id, &report) && report.can_lose >= 0;
-        if (is_its) tablets |= 1u << (id - 1);
+        if (is_included) tablets |= 1u << (id - 1);
     }
     return tablets;
 }

@@ -296,8 +296,8 @@ static bool is_peer_address(const struct node *node, const char *peer_address)
  * this node knows may have been removed while it was down. */
 static void ask_named(struct node *node)
 {
-    for (uint32_t i = 0; i < node->bootstrap.view_count; i++) {
-        const struct member *member = &node->bootstrap.view[i].member;
+    for (uint32_t i = 0; i < node->bootstrap.seeds_count; i++) {
+        const struct member *member = &node->bootstrap.seeds[i].member;
         bool is_self = strcmp(member->address, node->options.address) == 0;
         bool has_port = member->peer_address[0] != '\0';
         if (is_self || !has_port || is_peer_address(node, member->peer_address)) continue;

@@ -41,7 +41,7 @@ static struct node_joiner *take_slot(struct node *node, const struct member *mem
             return slot;
         }
         bool is_older = oldest == NULL || slot->called_ns < oldest->called_ns;
-        bool is_awaited = slot->is_unused && node->now_ns - slot->called_ns <= CALL_KEPT_NS;
+        bool is_awaited = slot->is_reserved && node->now_ns - slot->called_ns <= CALL_KEPT_NS;
         if (!slot->is_called && !is_awaited && is_older) oldest = slot;
     }
     if (oldest == NULL) return NULL;
@@ -70,7 +70,7 @@ static enum join_status call_back(struct node *node, struct member *member)
     TL_ASSERT(!store_id_is_zero(&member->store_id));
     struct node_joiner *joiner = take_slot(node, member);
     if (joiner == NULL) return JOIN_STATUS_WAIT;
-    joiner->is_unused = false;
+    joiner->is_reserved = false;
     bool was_called = joiner->called_ns != 0;
     if (node->now_ns - joiner->called_ns > CALL_KEPT_NS) joiner->has_reply = false;
     bool is_due = !was_called || node->now_ns - joiner->called_ns >= CALL_INTERVAL_NS;
@@ -100,7 +100,7 @@ void node_joiner_replied(struct node *node, const char *peer_address,
         joiner->is_reached =
             message != NULL && store_id_equal(&message->store_id, &joiner->store_id);
         if (!joiner->is_reached) continue;
-        joiner->is_unused = true;
+        joiner->is_reserved = true;
         joiner->formats = message->formats;
         memcpy(joiner->zone, message->zone, sizeof joiner->zone);
         joiner->is_non_voting = message->is_non_voting;
@@ -132,8 +132,8 @@ static enum join_status status_of(enum placement_verdict verdict)
     return JOIN_STATUS_FULL;
 }
 
-static bool is_of_two(const struct node *node, const raft_id *voters, uint32_t voters_count,
-                      raft_id id)
+static bool is_one_of_two_voters(const struct node *node, const raft_id *voters,
+                                 uint32_t voters_count, raft_id id)
 {
     return voters_count == 2 &&
            (node_store_of(node, voters[0]) == id || node_store_of(node, voters[1]) == id);
@@ -147,8 +147,8 @@ static bool is_half_of_a_group(const struct node *node, raft_id id)
         struct raft_status status;
         raft_get_status(node->groups[i]->raft, &status);
         const struct raft_conf *conf = &status.conf;
-        if (is_of_two(node, conf->voters, conf->voters_count, id)) return true;
-        if (is_of_two(node, conf->outgoing, conf->outgoing_count, id)) return true;
+        if (is_one_of_two_voters(node, conf->voters, conf->voters_count, id)) return true;
+        if (is_one_of_two_voters(node, conf->outgoing, conf->outgoing_count, id)) return true;
     }
     return false;
 }
@@ -164,14 +164,14 @@ static enum join_status check_replacement(struct node *node, const char *address
             node_find_peer(node, store_id_raft(&successor->member.store_id));
         bool is_near = peer != NULL && (peer->id == node->self || peer->is_up[PEER_CLASS_RAFT] ||
                                         node->now_ns < peer->heard_ns + MEMBER_SEAT_SILENT_NS);
-        if (is_near) return JOIN_STATUS_SEAT_LIVE;
+        if (is_near) return JOIN_STATUS_ADDRESS_IN_USE;
     }
     const struct placement_member *holder = placement_holder(node->placement, address);
     if (holder == NULL) return JOIN_STATUS_NONE;
     raft_id id = store_id_raft(&holder->member.store_id);
     const struct node_peer *peer = node_find_peer(node, id);
     bool is_live = peer != NULL && (id == node->self || peer->is_up[PEER_CLASS_RAFT]);
-    if (is_live) return JOIN_STATUS_SEAT_LIVE;
+    if (is_live) return JOIN_STATUS_ADDRESS_IN_USE;
     return is_half_of_a_group(node, id) ? JOIN_STATUS_TWO_VOTERS : JOIN_STATUS_NONE;
 }
 

@@ -236,9 +236,9 @@ void node_describe_non_members(const struct node *node, char *out_text, size_t t
     out_text[0] = '\0';
     if (!node->readiness.has_started) return; /* a starting node's member list may be outdated */
     size_t at = 0;
-    uint32_t count = TL_MIN(node->options.view_count, node->bootstrap.view_count);
+    uint32_t count = TL_MIN(node->options.seeds_count, node->bootstrap.seeds_count);
     for (uint32_t i = 0; i < count; i++) {
-        const char *address = node->bootstrap.view[i].member.address;
+        const char *address = node->bootstrap.seeds[i].member.address;
         if (placement_holder(node_member_newest(node), address) != NULL) continue;
         at += text_format(
             out_text + at, text_bytes - at, "%s%s",

@@ -92,7 +92,7 @@ static void send_command(struct checkpoint_run *run, raft_group group, enum comm
         /* After an election timeout the tablets' leaders end the holds by themselves. */
         .deadline_ns =
             node->now_ns + (is_hold ? node->options.election_timeout_ns : RELEASE_TIMEOUT_NS),
-        .is_keyed = !is_hold, /* P1 */
+        .may_resend = !is_hold, /* P1 */
         .is_internal = true,
         .on_done = is_hold ? on_held : on_released,
     };
@@ -208,7 +208,7 @@ enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_
     if (err != TL_OK) return err;
     write->group = 0;
     write->entry = command_encode(&(struct command){.type = COMMAND_HOLD, .by = (int64_t)id});
-    write->is_keyed = id == CHECKPOINT_ANY; /* P1 */
+    write->may_resend = id == CHECKPOINT_ANY; /* P1 */
     err = node_write(node, write);
     if (err != TL_OK) buf_release(TL_TAKE(&write->entry));
     return err;

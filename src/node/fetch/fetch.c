@@ -452,7 +452,7 @@ static void read_here(struct node *node, struct node_fetch *fetch)
         .group = fetch->fetch.group,
         .consistency = NODE_LINEARIZABLE,
         .deadline_ns = TL_MIN(fetch->deadline_ns, node->now_ns + node->options.election_timeout_ns),
-        .is_patient = true,
+        .awaits_leader = true,
         .accepts_damage = true,
         .reads_rows =
             fetch->fetch.kind != FETCH_RECORD && !fetch->fetch.is_probe && !fetch->fetch.is_at,
@@ -474,12 +474,12 @@ static void read_here(struct node *node, struct node_fetch *fetch)
 static bool should_abort(struct node *node, const struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
-    if (fetch->is_patient || fetch->is_inbound) return false;
+    if (fetch->awaits_leader || fetch->is_inbound) return false;
     return node->now_ns >= fetch->submitted_ns + NODE_LEADER_WAIT_NS &&
            !hears_quorum(node, fetch->fetch.group);
 }
 
-/* Returns true if the local replica can answer a request for the key changes after a given
+/* Returns true if the local replica can serve a request for the key changes after a given
  * revision: it has applied a later revision, and is not yet known to have discarded the changes. */
 static bool has_events_here(const struct node *node, const struct node_fetch *fetch)
 {

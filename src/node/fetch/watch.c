@@ -343,7 +343,7 @@ static bool fetch_events(struct node *node, struct watch_part *part)
     watch->fetch->fetch = (struct node_fetch){
         .fetch = fetch_of_events(part->group, &watch->filter, part->position),
         .deadline_ns = node->now_ns + LEADERLESS_NS,
-        .is_patient = true,
+        .awaits_leader = true,
         .on_done = on_fetched,
     };
     if (node_fetch(node, &watch->fetch->fetch) == TL_OK) return true;

@@ -145,7 +145,7 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
     node_fail(node, fault);
 }
 
-static void mark_table(const struct node_group *group, enum table_mark mark)
+static void mark_table(const struct node_group *group, enum table_marker mark)
 {
     struct tl_fault fault;
     if (table_mark_damaged(group->storage.table_dir, mark, &fault) == TL_OK) return;
@@ -162,11 +162,11 @@ void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_
     bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
     if (!is_damage || group->id == 0) {
         /* This mark keeps the next start from repairing only the log. */
-        if (is_damage && !node->is_failed) mark_table(group, TABLE_MARK_UNUSABLE);
+        if (is_damage && !node->is_failed) mark_table(group, TABLE_MARKER_UNUSABLE);
         node_store_fail(node, err, fault);
         return;
     }
-    enum table_mark mark = fault->is_confined ? TABLE_MARK_CONFINED : TABLE_MARK_UNUSABLE;
+    enum table_marker mark = fault->is_confined ? TABLE_MARKER_CONFINED : TABLE_MARKER_UNUSABLE;
     if (mark <= group->repair.mark) return;
     if (!group->repair.is_damaged) node->metrics.tables_damaged_count++;
     group->repair.is_damaged = true;

@@ -72,9 +72,9 @@ enum outbox_stage {
     /* it is unknown whether an earlier attempt was executed, because the record of its result may
      * have been evicted */
     OUTBOX_DOUBTFUL,
-    OUTBOX_MARKING, /* recording on disk that the queued write is about to be sent */
-    OUTBOX_SENT,    /* the queued write has been submitted, and its result is awaited */
-    OUTBOX_DECIDED, /* the write's result is known, but not yet applied on this node */
+    OUTBOX_RECORDING, /* recording on disk that the queued write is about to be sent */
+    OUTBOX_SENT,      /* the queued write has been submitted, and its result is awaited */
+    OUTBOX_DECIDED,   /* the write's result is known, but not yet applied on this node */
 };
 
 struct read_list {
@@ -650,7 +650,7 @@ struct group_flush {
 struct group_repair {
     bool is_damaged;
     bool is_unchecked; /* true while the table waits for its verification (snapshot/scrub.c) */
-    enum table_mark mark;
+    enum table_marker mark;
     /* true if only single items are damaged, and applying an entry has not needed any of them */
     bool is_readable;
     bool is_last_resort; /* true if is_damaged and no healthy voter is connected */
@@ -800,7 +800,7 @@ enum bootstrap_reply {
     BOOTSTRAP_SILENT = 0,
     /* the replying node has no cluster, and was started with the same --view */
     BOOTSTRAP_NO_CLUSTER = 1,
-    BOOTSTRAP_OTHER_VIEW = 2,
+    BOOTSTRAP_OTHER_SEEDS = 2,
     BOOTSTRAP_OTHER_ADDRESS = 3, /* the replying node reports another address for itself */
     /* the replying node is in a cluster of which this node is not a member */
     BOOTSTRAP_NOT_LISTED = 4,
@@ -837,9 +837,9 @@ struct node_joiner {
     char peer_address[ADDRESS_BYTES_MAX];
     bool is_called; /* true while this node awaits a reply from the joining node's peer address */
     bool has_reply;
-    bool is_reached; /* true if the last request to the peer address reached the joining node */
-    bool is_unused;  /* true if the node was reached, and has not repeated its request since */
-    uint8_t formats; /* the newest data format version that the joining node supports */
+    bool is_reached;  /* true if the last request to the peer address reached the joining node */
+    bool is_reserved; /* true if the slot is kept for the next request of a reached node */
+    uint8_t formats;  /* the newest data format version that the joining node supports */
     char zone[ZONE_BYTES_MAX];
     bool is_non_voting;
     uint64_t called_ns;
@@ -865,17 +865,17 @@ struct node_commits {
  * addresses (--view) are also used later: a member without a leader asks them for the current
  * cluster layout. */
 struct node_bootstrap {
-    struct hash128 view_hash;
-    /* The number of addresses in `view`, which this node contacts to find its cluster. They are, in
-     * order: the addresses given with --view; the node to join through, if any; and, if this node
-     * has replaced a damaged data directory, the members that the old directory listed. */
-    uint32_t view_count;
-    struct bootstrap_address view[2 * CLUSTER_MEMBERS_MAX + 1];
+    struct hash128 seeds_hash;
+    /* The number of addresses in `seeds`, which this node contacts to find its cluster. They are,
+     * in order: the addresses given with --view; the node to join through, if any; and, if this
+     * node has replaced a damaged data directory, the members that the old directory listed. */
+    uint32_t seeds_count;
+    struct bootstrap_address seeds[2 * CLUSTER_MEMBERS_MAX + 1];
     bool is_joining;   /* true if the node joins a running cluster, and so never forms one */
     uint64_t ask_ns;   /* when to send the next round of bootstrap messages */
     uint64_t wait_ns;  /* the time until which the node waits for all replies before it joins */
     uint64_t pause_ns; /* the time between the last two rounds of bootstrap messages */
-    uint32_t next;     /* the index in a large `view` of the next address to ask */
+    uint32_t next;     /* the index in a large `seeds` of the next address to ask */
     /* true while a new cluster's initial configuration is being written to the log */
     bool is_writing;
     struct genesis genesis;

@@ -163,7 +163,7 @@ void node_group_hand_over(struct node_group *group)
     struct node *node = group->node;
     bool must_leave =
         node->leadership.is_leaving || node->digests.is_diverged || group->repair.is_damaged;
-    TL_ASSERT(must_leave || group->repair.is_unchecked || node_defrag_is_lengthy(group));
+    TL_ASSERT(must_leave || group->repair.is_unchecked || node_defrag_is_slow(group));
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.retry_ns) return;
     struct raft_status status;
     raft_get_status(group->raft, &status);

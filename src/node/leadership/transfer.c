@@ -102,8 +102,8 @@ static enum transfer_verdict verdict_of(const struct node_leader_transfer_report
     TL_ASSERT(!report->is_changed || report->refusal_code == NULL);
     if (report->is_changed) return TRANSFER_DONE;
     for (uint32_t i = 0; i < TRANSFER_VERDICTS_COUNT; i++) {
-        bool is_it = report->refusal_code != NULL && report->refusal_code == refusals[i].code;
-        if (is_it) return (enum transfer_verdict)i;
+        bool is_match = report->refusal_code != NULL && report->refusal_code == refusals[i].code;
+        if (is_match) return (enum transfer_verdict)i;
     }
     return TRANSFER_SAME;
 }
@@ -495,9 +495,9 @@ enum tl_err node_on_leader_transfer_reply(struct node *node, raft_id peer, struc
     if (err != TL_OK) return err;
     for (struct node_leader_transfer *transfer = node->leadership.transfers.first; transfer != NULL;
          transfer = transfer->next) {
-        bool is_it =
+        bool is_match =
             transfer->state == TRANSFER_STATE_ASKED && transfer->request_id == reply.request_id;
-        if (!is_it) continue;
+        if (!is_match) continue;
         if (transfer->asked != peer) return TL_ERR_INVALID;
         take_reply(transfer, &reply);
         return TL_OK;

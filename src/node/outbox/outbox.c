@@ -5,8 +5,8 @@
  * result (its idempotency record). An attempt to send a write has these stages:
  *
  *   ASKING    The write's idempotency record is read. If it exists, an earlier attempt was
- *             executed, and the next stage is DECIDED. Otherwise it is MARKING or DOUBTFUL.
- *   MARKING   A flag that says "may have been sent" is written to disk. The next stage is SENT.
+ *             executed, and the next stage is DECIDED. Otherwise it is RECORDING or DOUBTFUL.
+ *   RECORDING A flag that says "may have been sent" is written to disk. The next stage is SENT.
  *   SENT      The write waits for its result. The next stage is DECIDED.
  *   DECIDED   The result is known, and the write is about to be removed from the queue.
  *   DOUBTFUL  An earlier attempt may have created the key, but the group may have deleted the
@@ -177,7 +177,7 @@ static void pause_unsent(struct node *node, uint64_t pause_ns)
 {
     struct node_outbox *outbox = &node->outbox;
     if (outbox->is_first_attempt) {
-        outbox_clear_mark(&outbox->entries, outbox->number);
+        outbox_clear_send(&outbox->entries, outbox->number);
         outbox->has_change = true;
     }
     pause_group(node, pause_ns);
@@ -198,7 +198,7 @@ static void on_sent(struct node_write *write, enum tl_err err, const struct kv_r
     }
 }
 
-static void send_marked(struct node *node)
+static void send_recorded(struct node *node)
 {
     struct node_outbox *outbox = &node->outbox;
     const struct outbox_entry *entry = current_entry(outbox);
@@ -214,7 +214,7 @@ static void send_marked(struct node *node)
         .group = entry->group,
         .entry = command_encode(&command),
         .deadline_ns = node->now_ns + SEND_TIMEOUT_NS,
-        .is_keyed = true,
+        .may_resend = true,
         .on_done = on_sent,
         .context = node,
     };
@@ -237,18 +237,18 @@ static void on_asked(struct node_fetch *fetch, enum tl_err err, const struct fet
         return;
     }
     const struct fetch_record *record = &result->record;
-    const struct outbox_mark *mark = outbox_find_mark(&outbox->entries, outbox->number);
-    bool is_forgotten = mark != NULL && record->records_first > mark->records_next;
+    const struct outbox_send *send = outbox_find_send(&outbox->entries, outbox->number);
+    bool is_forgotten = send != NULL && record->records_first > send->records_next;
     if (record->exists) {
         decide(outbox, (enum kv_status)record->status, record->revision, result->applied);
     } else if (is_forgotten && current_entry(outbox)->revision == 0) {
         outbox->stage = OUTBOX_DOUBTFUL;
     } else {
-        outbox->is_first_attempt = mark == NULL;
-        outbox_set_mark(&outbox->entries,
-                        (struct outbox_mark){outbox->number, record->records_next});
+        outbox->is_first_attempt = send == NULL;
+        outbox_set_send(&outbox->entries,
+                        (struct outbox_send){outbox->number, record->records_next});
         outbox->has_change = true;
-        outbox->stage = OUTBOX_MARKING;
+        outbox->stage = OUTBOX_RECORDING;
     }
 }
 
@@ -315,7 +315,7 @@ void node_outbox_step(struct node *node)
     if (outbox->stage == OUTBOX_DOUBTFUL) {
         drop(node, current_entry(outbox), "the write was sent, but its outcome is no longer known");
     }
-    if (outbox->stage == OUTBOX_MARKING && !outbox->has_change) send_marked(node);
+    if (outbox->stage == OUTBOX_RECORDING && !outbox->has_change) send_recorded(node);
     if (outbox->stage == OUTBOX_DECIDED) conclude_when_applied(node);
     if (outbox->stage == OUTBOX_IDLE && outbox->entries.count > 0) begin(node);
     if (!node->is_failed) write_changes(node);

@@ -221,11 +221,11 @@ static enum tl_err open_table_file(struct node_group *group, const struct table_
     /* An LMDB table that was marked as damaged before the restart is replaced with a copy from a
      * peer, and is opened only if its damage is confined. Group 0 (the cluster's metadata) cannot
      * be repaired that way; its damage is marked in the data directory. */
-    enum table_mark mark = group->id > 0 ? table_get_mark(options->dir) : TABLE_MARK_NONE;
-    if (mark != TABLE_MARK_NONE) {
+    enum table_marker mark = group->id > 0 ? table_get_marker(options->dir) : TABLE_MARKER_NONE;
+    if (mark != TABLE_MARKER_NONE) {
         tl_fault_set(out_fault, options->dir, group->id, 0,
                      "the table was marked as damaged before the restart");
-        if (mark == TABLE_MARK_UNUSABLE) return TL_ERR_CORRUPT;
+        if (mark == TABLE_MARKER_UNUSABLE) return TL_ERR_CORRUPT;
         tl_fault_confine(out_fault);
         node_group_fail(group, TL_ERR_CORRUPT, out_fault);
     }
@@ -315,7 +315,7 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
 static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_fault)
 {
     TL_ASSERT(group->apply.conf == NULL);
-    if (group->repair.mark == TABLE_MARK_UNUSABLE) {
+    if (group->repair.mark == TABLE_MARKER_UNUSABLE) {
         if (group->log.base_index == 0) return TL_OK;
         return log_store_base_conf(group->node->store.log, group->id, group->log.base_index,
                                    &group->apply.conf, out_fault);

@@ -236,8 +236,8 @@ static void send_step(struct part *part, struct command command, struct attempt_
         .group = part->write.group,
         .entry = command_encode(&command),
         .deadline_ns = deadline_ns,
-        .is_keyed = may_resend,
-        .is_patient = may_resend,
+        .may_resend = may_resend,
+        .awaits_leader = may_resend,
         .ends_with_leader = command.type == COMMAND_PREPARE ||
                             (command.type == COMMAND_DECIDE && is_repeatable(coordinator)),
         .is_internal = true,

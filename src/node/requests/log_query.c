@@ -1,6 +1,6 @@
 /* log_query.c - reads Raft log entries for clients, and verifies a whole log.
  *
- * Queries wait in a queue. A query for entries is answered from memory if possible, and otherwise
+ * Queries wait in a queue. A query for entries is served from memory if possible, and otherwise
  * by a disk read on the background thread. A verification checks the hash of every entry, which
  * also covers the previous entry's hash. It reads a limited number of entries at a time, and
  * returns to the end of the queue after each read.

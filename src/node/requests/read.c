@@ -358,7 +358,7 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
         next = read->next;
         TL_ASSERT(read->state != READ_ENDING);
         uint64_t abort_ns =
-            read->is_patient ? read->deadline_ns : read->submitted_ns + NODE_LEADER_WAIT_NS;
+            read->awaits_leader ? read->deadline_ns : read->submitted_ns + NODE_LEADER_WAIT_NS;
         if (node->now_ns >= read->deadline_ns) {
             finish_later(node, read, is_locked(group, read) ? TL_ERR_LOCKED : TL_ERR_TIMEOUT);
         } else if (may_serve_alone(group, read, check_ns)) {

@@ -38,7 +38,7 @@ static void send_command(struct node *node, raft_group tablet, const struct comm
     *write = (struct node_write){.group = tablet,
                                  .entry = command_encode(command),
                                  .deadline_ns = node->now_ns + COMMAND_TIMEOUT_NS,
-                                 .is_keyed = true,
+                                 .may_resend = true,
                                  .is_internal = true,
                                  .on_done = on_sent};
     if (node_write_submit(node, write) == TL_OK) return;

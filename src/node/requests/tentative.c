@@ -118,8 +118,8 @@ static const struct outbox_entry *newest_over(const struct node *node, struct by
     const struct outbox *outbox = &node->outbox.entries;
     if (outbox->count == 0) return NULL;
     uint64_t made = 0;
-    for (uint32_t i = 0; i < outbox->head.marks_count; i++) {
-        const struct outbox_entry *sent = outbox_find(outbox, outbox->head.marks[i].number);
+    for (uint32_t i = 0; i < outbox->head.sends_count; i++) {
+        const struct outbox_entry *sent = outbox_find(outbox, outbox->head.sends[i].number);
         /* A row that matches a write sent to the leader shows that the write was executed, although
          * its result has not arrived yet. */
         if (bytes_equal(sent->command.key, key) && has_made(sent, row)) made = sent->number;
@@ -127,10 +127,10 @@ static const struct outbox_entry *newest_over(const struct node *node, struct by
     return outbox_newest(outbox, key, row != NULL ? row->revision : 0, made, number_max);
 }
 
-const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
-                                          const struct row_header *row)
+const struct outbox_entry *node_tentative(const struct node *node, bool may_be_tentative,
+                                          struct bytes key, const struct row_header *row)
 {
-    return is_causal ? newest_over(node, key, row, node->outbox.durable) : NULL;
+    return may_be_tentative ? newest_over(node, key, row, node->outbox.durable) : NULL;
 }
 
 /* Reads the header of the key's row from this replica. Returns false if the key does not exist or
@@ -168,31 +168,31 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
     struct row_header row;
-    bool is_there = find_row(group, command.key, &row);
+    bool is_found = find_row(group, command.key, &row);
     if (node->is_failed || group->repair.is_damaged) return false;
     const struct outbox_entry *newest =
-        newest_over(node, command.key, is_there ? &row : NULL, UINT64_MAX);
-    if (newest != NULL) is_there = newest->command.type == COMMAND_PUT;
+        newest_over(node, command.key, is_found ? &row : NULL, UINT64_MAX);
+    if (newest != NULL) is_found = newest->command.type == COMMAND_PUT;
     write->is_tentative = true;
-    write->kept_number = newest != NULL ? newest->number : 0;
-    if (command.type == COMMAND_DELETE && !is_there) {
-        write->kept_status = KV_NOT_FOUND; /* deleting an absent key needs no replication */
+    write->outbox_number = newest != NULL ? newest->number : 0;
+    if (command.type == COMMAND_DELETE && !is_found) {
+        write->outbox_status = KV_NOT_FOUND; /* deleting an absent key needs no replication */
         return true;
     }
     if (!has_space_for(node, write)) return false;
-    write->kept_status = is_there ? KV_REPLACED : KV_CREATED;
-    if (command.type == COMMAND_DELETE) write->kept_status = KV_DELETED;
-    uint64_t previous = write->kept_number;
+    write->outbox_status = is_found ? KV_REPLACED : KV_CREATED;
+    if (command.type == COMMAND_DELETE) write->outbox_status = KV_DELETED;
+    uint64_t previous = write->outbox_number;
     struct outbox_entry *entry = outbox_add(&outbox->entries, group->id, TL_TAKE(&write->entry));
     entry->previous = previous;
-    entry->revision = previous == 0 && is_there ? row.revision : 0;
+    entry->revision = previous == 0 && is_found ? row.revision : 0;
     /* Give the write the smallest timestamp above all that this node has given to clients. With a
      * larger one, this node could wrongly appear to have data that a client has seen on other nodes
      * (see node_is_newest_here()). */
     entry->time_us = outbox->time_us = newest_time_us(node) + 1;
     if (outbox->unwritten == NULL) outbox->unwritten = entry;
-    write->kept_number = entry->number;
-    write->kept_time_us = entry->time_us;
+    write->outbox_number = entry->number;
+    write->outbox_time_us = entry->time_us;
     node->metrics.tentative_writes_count++;
     return true;
 }

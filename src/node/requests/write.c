@@ -242,7 +242,7 @@ void node_write_requeue(struct node *node, struct node_write *write)
 static struct node_write *find_kept(const struct node_outbox *outbox)
 {
     struct node_write *write = outbox->writes.first;
-    while (write != NULL && write->kept_number > outbox->durable) write = write->next;
+    while (write != NULL && write->outbox_number > outbox->durable) write = write->next;
     return write;
 }
 
@@ -253,8 +253,8 @@ void node_deliver_kept(struct node *node)
     struct node_write *write = NULL;
     while (!node->is_failed && (write = find_kept(&node->outbox)) != NULL) {
         const struct kv_result result = {
-            .status = (enum kv_status)write->kept_status,
-            .time_us = write->kept_time_us,
+            .status = (enum kv_status)write->outbox_status,
+            .time_us = write->outbox_time_us,
         };
         node_write_finish(node, write, TL_OK, &result);
     }
@@ -830,7 +830,7 @@ void node_group_writes_leader_changed(struct node_group *group)
         TL_ASSERT(write->state == WRITE_FORWARDED);
         if (write->forwarded_to == group->leader.id) continue;
         if (write->ends_with_leader) node_write_finish_later(node, write, TL_ERR_UNKNOWN);
-        if (write->ends_with_leader || !write->is_keyed) continue;
+        if (write->ends_with_leader || !write->may_resend) continue;
         /* Resend the write to the new leader, because the old leader may not reply for a long time
          * (compare cockroachdb#80713). */
         write->may_be_executed = true;
@@ -847,7 +847,7 @@ void node_writes_link_lost(struct node *node, raft_id peer)
              write = next) {
             next = write->next;
             if (write->forwarded_to != peer) continue;
-            if (write->is_keyed) {
+            if (write->may_resend) {
                 write->may_be_executed = true;
                 node_write_requeue(node, write);
             } else {
@@ -901,7 +901,8 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
         /* A write that may be in a log must not fail with "no leader", which means "not
          * executed". */
         if (write->may_be_executed) abort_ns = NODE_NEVER;
-        if (write->waits_for_time || write->is_patient || write->was_locked) abort_ns = NODE_NEVER;
+        if (write->waits_for_time || write->awaits_leader || write->was_locked)
+            abort_ns = NODE_NEVER;
         /* While the queue has a backlog, the delay comes from earlier writes and not from a missing
          * leader, so the write must not fail with "no leader". */
         if (group->writes.has_more) abort_ns = NODE_NEVER;

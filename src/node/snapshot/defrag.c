@@ -215,7 +215,7 @@ uint64_t node_defrag_deadline(const struct node *node)
     return has_work && node->groups_count > 0 ? node->snapshots.defrag_check_ns : NODE_NEVER;
 }
 
-bool node_defrag_is_lengthy(const struct node_group *group)
+bool node_defrag_is_slow(const struct node_group *group)
 {
     const struct node_snapshots *snapshots = &group->node->snapshots;
     return snapshots->defrag.is_running && snapshots->defrag.group == group->id &&

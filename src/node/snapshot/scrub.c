@@ -310,8 +310,8 @@ static enum tl_err check_at_open(struct node_group *group, struct tl_fault *out_
     while (job->reader != NULL) err = node_snapshot_job_run(job, out_fault);
     group->repair.is_unchecked = is_shortage(err);
     /* The mark of group 0 does not keep its table from being opened, so it may be outdated. */
-    if (err == TL_OK && table_get_mark(job->dir) != TABLE_MARK_NONE)
-        return table_mark_damaged(job->dir, TABLE_MARK_NONE, out_fault);
+    if (err == TL_OK && table_get_marker(job->dir) != TABLE_MARKER_NONE)
+        return table_mark_damaged(job->dir, TABLE_MARKER_NONE, out_fault);
     if (err == TL_OK || is_shortage(err)) return TL_OK;
     if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
     node_group_fail(group, err, out_fault);

@@ -105,7 +105,7 @@ void node_defrag_plan(struct node *node);
 uint64_t node_defrag_deadline(const struct node *node);
 /* Returns whether the group's table has been copied for so long that the replica should not lead.
  * A leader's writes would wait while it applies the entries of that time again. */
-bool node_defrag_is_lengthy(const struct node_group *group);
+bool node_defrag_is_slow(const struct node_group *group);
 
 /* ---- delegate.c ---- */
 void node_delegations_step(struct node *node);

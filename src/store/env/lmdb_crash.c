@@ -14,7 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define MARK_NAME "/damaged"
+#define MARKER_NAME "/damaged"
 #define FILE_MODE 0600
 #define WATCHED_MAX 256u /* more than the number of tables that a node has open at once */
 #define MEMBERS_BYTES_MAX (CLUSTER_MEMBERS_MAX * 2u * ADDRESS_BYTES_MAX + 1u)
@@ -31,9 +31,9 @@ static atomic_uint members_version;
 static bool make_path(const char *dir, char out_path[PATH_MAX])
 {
     size_t count = strlen(dir);
-    if (count + sizeof MARK_NAME > PATH_MAX) return false;
+    if (count + sizeof MARKER_NAME > PATH_MAX) return false;
     memcpy(out_path, dir, count);
-    memcpy(out_path + count, MARK_NAME, sizeof MARK_NAME);
+    memcpy(out_path + count, MARKER_NAME, sizeof MARKER_NAME);
     return true;
 }
 
@@ -49,25 +49,25 @@ static int mark_store(const char *dir, const char *text)
     return 0;
 }
 
-int lmdb_set_table_mark(const char *dir, enum table_mark mark)
+int lmdb_set_table_marker(const char *dir, enum table_marker mark)
 {
     char path[PATH_MAX];
     if (!make_path(dir, path)) return ENAMETOOLONG;
-    if (mark == TABLE_MARK_NONE) return unlink(path) == 0 || errno == ENOENT ? 0 : errno;
+    if (mark == TABLE_MARKER_NONE) return unlink(path) == 0 || errno == ENOENT ? 0 : errno;
     int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
     if (fd < 0) return errno;
-    bool is_set = ftruncate(fd, mark == TABLE_MARK_CONFINED ? 1 : 0) == 0 && fsync(fd) == 0;
+    bool is_set = ftruncate(fd, mark == TABLE_MARKER_CONFINED ? 1 : 0) == 0 && fsync(fd) == 0;
     int error = is_set ? 0 : errno;
     (void)close(fd); /* nothing was written */
     return error;
 }
 
-enum table_mark lmdb_get_table_mark(const char *dir)
+enum table_marker lmdb_get_table_marker(const char *dir)
 {
     char path[PATH_MAX];
     struct stat status;
-    if (!make_path(dir, path) || stat(path, &status) != 0) return TABLE_MARK_NONE;
-    return status.st_size == 1 ? TABLE_MARK_CONFINED : TABLE_MARK_UNUSABLE;
+    if (!make_path(dir, path) || stat(path, &status) != 0) return TABLE_MARKER_NONE;
+    return status.st_size == 1 ? TABLE_MARKER_CONFINED : TABLE_MARKER_UNUSABLE;
 }
 
 void lmdb_map_watch(const struct lmdb_map *map)
@@ -94,7 +94,8 @@ const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map)
 
 static bool mark(const struct lmdb_map *map)
 {
-    bool is_marked = map->marks_table && lmdb_set_table_mark(map->dir, TABLE_MARK_UNUSABLE) == 0;
+    bool is_marked =
+        map->marks_table && lmdb_set_table_marker(map->dir, TABLE_MARKER_UNUSABLE) == 0;
     if (!map->marks_store) return is_marked;
     return store_dir != NULL &&
            mark_store(store_dir, members_texts[atomic_load(&members_version) % 2]) == 0;

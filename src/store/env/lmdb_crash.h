@@ -34,8 +34,8 @@ const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map);
 void lmdb_map_catch_assertions(struct lmdb_map *map, MDB_env *env);
 
 /* Sets the marker file `damaged` in a table's directory. Returns 0 or an errno. The file's length
- * is the kind of the mark, so the file needs no free block. */
-int lmdb_set_table_mark(const char *dir, enum table_mark mark);
-enum table_mark lmdb_get_table_mark(const char *dir);
+ * is the kind of the marker, so the file needs no free block. */
+int lmdb_set_table_marker(const char *dir, enum table_marker mark);
+enum table_marker lmdb_get_table_marker(const char *dir);
 
 #endif

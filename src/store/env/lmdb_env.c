@@ -85,8 +85,8 @@ size_t lmdb_env_map_bytes(const char *dir, size_t map_bytes, size_t headroom_byt
     char path[PATH_MAX];
     struct stat status;
     int length = snprintf(path, sizeof path, "%s/data.mdb", dir);
-    bool is_there = length > 0 && (size_t)length < sizeof path && stat(path, &status) == 0;
-    size_t file_bytes = is_there ? (size_t)status.st_size : 0;
+    bool is_found = length > 0 && (size_t)length < sizeof path && stat(path, &status) == 0;
+    size_t file_bytes = is_found ? (size_t)status.st_size : 0;
     size_t bytes = TL_MAX(map_bytes, file_bytes) + headroom_bytes;
     size_t rounded_bytes = (bytes + MAP_UNIT_BYTES - 1) & ~(size_t)(MAP_UNIT_BYTES - 1);
     TL_ASSERT(rounded_bytes >= map_bytes);      /* no overflow */
@@ -248,7 +248,7 @@ static int count_free_pages(MDB_txn *txn, uint64_t first, uint64_t *out_count)
     return rc == MDB_NOTFOUND ? MDB_SUCCESS : rc;
 }
 
-enum tl_err lmdb_env_check_tail(MDB_txn *txn, const char *dir, uint32_t group,
+enum tl_err lmdb_env_check_size(MDB_txn *txn, const char *dir, uint32_t group,
                                 struct tl_fault *out_fault)
 {
     MDB_env *env = mdb_txn_env(txn);

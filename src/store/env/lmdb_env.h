@@ -54,7 +54,7 @@ TL_MUST_CHECK enum tl_err lmdb_env_settle(const char *dir, uint32_t group,
  * in a transaction after opening. (A commit does not write pages that it allocated and dropped
  * again, so an intact file may be a few pages shorter than its last page number; but no page in use
  * may be missing.) */
-TL_MUST_CHECK enum tl_err lmdb_env_check_tail(MDB_txn *txn, const char *dir, uint32_t group,
+TL_MUST_CHECK enum tl_err lmdb_env_check_size(MDB_txn *txn, const char *dir, uint32_t group,
                                               struct tl_fault *out_fault);
 
 /* Checks after a commit that the data file has not been deleted, and returns TL_ERR_IO if it has.

@@ -92,7 +92,7 @@ static void read_named(struct reading *reading, const struct lmdb_item *item)
     if (item->value.data == NULL) {
         reading->defect = item->defect;
     } else if (bytes_equal(item->key, bytes_of(LOG_STORE_NAME_FORMAT))) {
-        reading->needs_tail = log_format_mark_decode(item->value, &format) == TL_OK &&
+        reading->needs_tail = log_format_stamp_decode(item->value, &format) == TL_OK &&
                               format == LOG_STORE_FORMAT_TAIL;
     } else if (bytes_equal(item->key, bytes_of(log_name))) {
         reading->has_log = true;

@@ -1,7 +1,7 @@
 /* log_store.c - opens and checks the log env, and returns the state of each group to recovery.
  *
  * open:  create the data file if there is none -> check its metas -> map it -> one read
- *        transaction: format mark, databases, and each group (FORMAT.md 2, "What must hold").
+ *        transaction: format stamp, databases, and each group (FORMAT.md 2, "What must hold").
  * The state of each group is then kept in memory, where only commits change it. Its invariants are
  * in log_store_internal.h.
  */
@@ -461,14 +461,14 @@ static enum tl_err check_format(const struct log_store *store, MDB_txn *txn, MDB
     MDB_val value;
     int rc = mdb_get(txn, dbi_main, &key, &value);
     if (rc != MDB_SUCCESS) {
-        return log_store_fail(store, rc, "reading the format mark", UINT32_MAX, 0, fault);
+        return log_store_fail(store, rc, "reading the format stamp", UINT32_MAX, 0, fault);
     }
-    enum tl_err err = log_format_mark_decode(log_val_bytes(&value), out_format);
+    enum tl_err err = log_format_stamp_decode(log_val_bytes(&value), out_format);
     if (err == TL_ERR_NEWER_FORMAT) {
         tl_fault_set(fault, store->path, UINT32_MAX, 0,
                      "the log was written by a newer version of trilithd");
     } else if (err != TL_OK) {
-        tl_fault_set(fault, store->path, UINT32_MAX, 0, "the format mark fails its checksum");
+        tl_fault_set(fault, store->path, UINT32_MAX, 0, "the format stamp fails its checksum");
     }
     return err;
 }
@@ -561,7 +561,7 @@ static enum tl_err load(struct log_store *store, const char *dir, struct tl_faul
     if (rc != MDB_SUCCESS) {
         return log_store_fail(store, rc, "mdb_txn_begin", UINT32_MAX, 0, fault);
     }
-    err = lmdb_env_check_tail(txn, dir, UINT32_MAX, fault);
+    err = lmdb_env_check_size(txn, dir, UINT32_MAX, fault);
     if (err == TL_OK) err = load_env(store, txn, fault);
     if (err != TL_OK) {
         mdb_txn_abort(txn);

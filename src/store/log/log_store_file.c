@@ -67,22 +67,22 @@ int log_store_env_open(const char *path, unsigned flags, size_t map_bytes, MDB_e
     return MDB_SUCCESS;
 }
 
-static int put_format_mark(MDB_txn *txn)
+static int put_format_stamp(MDB_txn *txn)
 {
     MDB_dbi dbi;
     int rc = mdb_dbi_open(txn, NULL, 0, &dbi);
     if (rc != MDB_SUCCESS) {
         return rc;
     }
-    uint8_t mark[LOG_FORMAT_MARK_BYTES];
-    log_format_mark_encode(LOG_STORE_FORMAT_FIRST, mark);
+    uint8_t stamp[LOG_FORMAT_STAMP_BYTES];
+    log_format_stamp_encode(LOG_STORE_FORMAT_FIRST, stamp);
     char name[] = LOG_STORE_NAME_FORMAT;
     MDB_val key = {.mv_size = strlen(name), .mv_data = name};
-    MDB_val value = {.mv_size = sizeof mark, .mv_data = mark};
+    MDB_val value = {.mv_size = sizeof stamp, .mv_data = stamp};
     return mdb_put(txn, dbi, &key, &value, MDB_NOOVERWRITE);
 }
 
-/* Creates the databases that every log env has, and the format mark, in one transaction. */
+/* Creates the databases that every log env has, and the format stamp, in one transaction. */
 static int fill_env(MDB_env *env)
 {
     MDB_txn *txn = NULL;
@@ -96,7 +96,7 @@ static int fill_env(MDB_env *env)
         rc = mdb_dbi_open(txn, LOG_STORE_NAME_BASE, MDB_CREATE | MDB_INTEGERKEY, &dbi);
     }
     if (rc == MDB_SUCCESS) rc = mdb_dbi_open(txn, LOG_STORE_NAME_CONF, MDB_CREATE, &dbi);
-    if (rc == MDB_SUCCESS) rc = put_format_mark(txn);
+    if (rc == MDB_SUCCESS) rc = put_format_stamp(txn);
     if (rc != MDB_SUCCESS) {
         mdb_txn_abort(txn);
         return rc;

@@ -191,7 +191,7 @@ TL_MUST_CHECK int log_store_env_open(const char *path, unsigned flags, size_t ma
 
 /* ---- log_store_record.c: layouts of src/store/FORMAT.md 2 ---- */
 
-#define LOG_FORMAT_MARK_BYTES 16u
+#define LOG_FORMAT_STAMP_BYTES 16u
 #define LOG_HARD_STATE_BYTES 32u
 #define LOG_BASE_BYTES 48u
 #define LOG_ACTIVE_BYTES 16u
@@ -199,8 +199,8 @@ TL_MUST_CHECK int log_store_env_open(const char *path, unsigned flags, size_t ma
 #define LOG_CONF_KEY_BYTES 12u
 #define LOG_CONF_HEADER_BYTES 8u
 
-void log_format_mark_encode(uint32_t format, uint8_t out_bytes[LOG_FORMAT_MARK_BYTES]);
-TL_MUST_CHECK enum tl_err log_format_mark_decode(struct bytes source, uint32_t *out_format);
+void log_format_stamp_encode(uint32_t format, uint8_t out_bytes[LOG_FORMAT_STAMP_BYTES]);
+TL_MUST_CHECK enum tl_err log_format_stamp_decode(struct bytes source, uint32_t *out_format);
 
 void log_hard_state_encode(raft_group group, const struct raft_hard_state *hard_state,
                            uint8_t out_bytes[LOG_HARD_STATE_BYTES]);

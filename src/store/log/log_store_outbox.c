@@ -10,8 +10,8 @@
 #include "trilith/base/codec.h"
 
 #define HEAD_KEY 0u
-#define HEAD_BYTES 16u /* size of the head, excluding its marks (at least one) */
-#define MARK_BYTES 16u
+#define HEAD_BYTES 16u /* size of the head, excluding its send notes (at least one) */
+#define SEND_BYTES 16u
 #define ENTRY_BYTES 40u /* size of an entry, excluding its command */
 #define MOVE_BYTES 16u
 
@@ -66,15 +66,15 @@ static enum tl_err put(const struct log_commit *commit, uint64_t key, const uint
 
 static enum tl_err put_head(const struct log_commit *commit, const struct outbox_head *head)
 {
-    uint8_t bytes[HEAD_BYTES + OUTBOX_MARKS_MAX * MARK_BYTES] = {0};
+    uint8_t bytes[HEAD_BYTES + OUTBOX_SENDS_MAX * SEND_BYTES] = {0};
     put_u64(bytes, head->number);
-    for (uint32_t i = 0; i < head->marks_count; i++) {
-        /* a mark refers to an assigned entry number */
-        TL_ASSERT(head->marks[i].number <= head->number);
-        put_u64(bytes + 8 + i * MARK_BYTES, head->marks[i].number);
-        put_u64(bytes + 16 + i * MARK_BYTES, head->marks[i].records_next);
+    for (uint32_t i = 0; i < head->sends_count; i++) {
+        /* a send note refers to an assigned entry number */
+        TL_ASSERT(head->sends[i].number <= head->number);
+        put_u64(bytes + 8 + i * SEND_BYTES, head->sends[i].number);
+        put_u64(bytes + 16 + i * SEND_BYTES, head->sends[i].records_next);
     }
-    size_t fields_bytes = 8 + TL_MAX(head->marks_count, 1u) * MARK_BYTES;
+    size_t fields_bytes = 8 + TL_MAX(head->sends_count, 1u) * SEND_BYTES;
     put_u64(bytes + fields_bytes, checksum(HEAD_KEY, bytes, fields_bytes, bytes_make(NULL, 0)));
     return put(commit, HEAD_KEY, bytes, fields_bytes + 8, bytes_make(NULL, 0));
 }
@@ -148,13 +148,13 @@ enum tl_err log_commit_outbox(const struct log_commit *commit, const struct outb
 
 static enum tl_err load_head(struct bytes record, struct outbox *outbox)
 {
-    bool has_size = record.count > HEAD_BYTES && (record.count - HEAD_BYTES) % MARK_BYTES == 0 &&
-                    record.count <= HEAD_BYTES + OUTBOX_MARKS_MAX * MARK_BYTES;
+    bool has_size = record.count > HEAD_BYTES && (record.count - HEAD_BYTES) % SEND_BYTES == 0 &&
+                    record.count <= HEAD_BYTES + OUTBOX_SENDS_MAX * SEND_BYTES;
     if (!has_size || !is_intact(HEAD_KEY, record, record.count)) return TL_ERR_CORRUPT;
     outbox->head = (struct outbox_head){.number = get_u64(record.data)};
-    for (size_t at = 8; at + 8 < record.count; at += MARK_BYTES) {
-        const struct outbox_mark mark = {get_u64(record.data + at), get_u64(record.data + at + 8)};
-        if (mark.number != 0) outbox_set_mark(outbox, mark);
+    for (size_t at = 8; at + 8 < record.count; at += SEND_BYTES) {
+        const struct outbox_send send = {get_u64(record.data + at), get_u64(record.data + at + 8)};
+        if (send.number != 0) outbox_set_send(outbox, send);
     }
     return TL_OK;
 }
@@ -218,8 +218,8 @@ static enum tl_err load_all(struct log_store *store, MDB_txn *txn, struct outbox
     if (err == TL_OK && rc != MDB_NOTFOUND) {
         err = log_store_fail(store, rc, "reading the outbox", UINT32_MAX, 0, fault);
     }
-    for (uint32_t i = 0; i < outbox->head.marks_count && err == TL_OK; i++) {
-        if (outbox_find(outbox, outbox->head.marks[i].number) != NULL) continue;
+    for (uint32_t i = 0; i < outbox->head.sends_count && err == TL_OK; i++) {
+        if (outbox_find(outbox, outbox->head.sends[i].number) != NULL) continue;
         err = log_store_corrupt(store, UINT32_MAX, 0,
                                 "an entry that the outbox has sent is missing", fault);
     }

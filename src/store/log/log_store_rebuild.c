@@ -117,7 +117,7 @@ static bool copy_item(struct plan *plan, const struct lmdb_item *item, void *con
 static bool visit_main(struct plan *plan, const struct lmdb_item *item, void *context)
 {
     if (bytes_equal(item->key, bytes_of(LOG_STORE_NAME_FORMAT))) {
-        return log_format_mark_decode(item->value, context) == TL_OK;
+        return log_format_stamp_decode(item->value, context) == TL_OK;
     }
     for (unsigned db = 0; db < DBS_COUNT; db++) {
         char name[NAME_BYTES];

@@ -19,14 +19,14 @@ static uint64_t group_checksum(raft_group group, const uint8_t *fields, size_t f
     return hash_parts(parts, TL_COUNT_OF(parts)).low;
 }
 
-void log_format_mark_encode(uint32_t format, uint8_t out_bytes[LOG_FORMAT_MARK_BYTES])
+void log_format_stamp_encode(uint32_t format, uint8_t out_bytes[LOG_FORMAT_STAMP_BYTES])
 {
     put_u32(out_bytes, FORMAT_MAGIC);
     put_u32(out_bytes + 4, format);
     put_u64(out_bytes + 8, hash_checksum(bytes_make(out_bytes, 8)));
 }
 
-enum tl_err log_format_mark_decode(struct bytes source, uint32_t *out_format)
+enum tl_err log_format_stamp_decode(struct bytes source, uint32_t *out_format)
 {
     /* Magic and version are first in every future format; the rest may change. */
     if (source.count < 8 || get_u32(source.data) != FORMAT_MAGIC) {
@@ -36,8 +36,8 @@ enum tl_err log_format_mark_decode(struct bytes source, uint32_t *out_format)
     if (*out_format > LOG_STORE_FORMAT_TAIL) {
         return TL_ERR_NEWER_FORMAT;
     }
-    uint8_t expected[LOG_FORMAT_MARK_BYTES];
-    log_format_mark_encode(*out_format, expected);
+    uint8_t expected[LOG_FORMAT_STAMP_BYTES];
+    log_format_stamp_encode(*out_format, expected);
     return bytes_equal(source, bytes_make(expected, sizeof expected)) ? TL_OK : TL_ERR_CORRUPT;
 }
 

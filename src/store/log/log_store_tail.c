@@ -130,15 +130,15 @@ void log_tail_draw_limit(struct log_tail *tail)
     tail->limit_bytes = tail->mean_bytes / 2 + prng_below(&tail->prng, tail->mean_bytes + 1);
 }
 
-/* Creates the tail's database and raises the format mark, which makes a missing tail detectable.
+/* Creates the tail's database and raises the format stamp, which makes a missing tail detectable.
  * Returns LMDB's code. */
 static int create(struct log_store *store, MDB_txn *txn)
 {
-    uint8_t mark[LOG_FORMAT_MARK_BYTES];
-    log_format_mark_encode(LOG_STORE_FORMAT_TAIL, mark);
+    uint8_t stamp[LOG_FORMAT_STAMP_BYTES];
+    log_format_stamp_encode(LOG_STORE_FORMAT_TAIL, stamp);
     char name[] = LOG_STORE_NAME_FORMAT;
     MDB_val key = {.mv_size = strlen(name), .mv_data = name};
-    MDB_val value = {.mv_size = sizeof mark, .mv_data = mark};
+    MDB_val value = {.mv_size = sizeof stamp, .mv_data = stamp};
     MDB_dbi dbi_main;
     int rc = mdb_dbi_open(txn, NULL, 0, &dbi_main);
     if (rc == MDB_SUCCESS) rc = mdb_put(txn, dbi_main, &key, &value, 0);

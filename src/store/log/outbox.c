@@ -85,34 +85,34 @@ bool outbox_holds(const struct outbox *outbox, struct bytes key)
     return entry != NULL;
 }
 
-const struct outbox_mark *outbox_find_mark(const struct outbox *outbox, uint64_t number)
+const struct outbox_send *outbox_find_send(const struct outbox *outbox, uint64_t number)
 {
-    for (uint32_t i = 0; i < outbox->head.marks_count; i++) {
-        if (outbox->head.marks[i].number == number) return &outbox->head.marks[i];
+    for (uint32_t i = 0; i < outbox->head.sends_count; i++) {
+        if (outbox->head.sends[i].number == number) return &outbox->head.sends[i];
     }
     return NULL;
 }
 
-void outbox_set_mark(struct outbox *outbox, struct outbox_mark mark)
+void outbox_set_send(struct outbox *outbox, struct outbox_send send)
 {
-    TL_ASSERT(mark.number > 0);
-    outbox_clear_mark(outbox, mark.number);
-    TL_ASSERT(outbox->head.marks_count < OUTBOX_MARKS_MAX);
-    outbox->head.marks[outbox->head.marks_count++] = mark;
+    TL_ASSERT(send.number > 0);
+    outbox_clear_send(outbox, send.number);
+    TL_ASSERT(outbox->head.sends_count < OUTBOX_SENDS_MAX);
+    outbox->head.sends[outbox->head.sends_count++] = send;
 }
 
-void outbox_clear_mark(struct outbox *outbox, uint64_t number)
+void outbox_clear_send(struct outbox *outbox, uint64_t number)
 {
     struct outbox_head *head = &outbox->head;
-    const struct outbox_mark *mark = outbox_find_mark(outbox, number);
-    if (mark == NULL) return;
-    head->marks_count--;
-    head->marks[mark - head->marks] = head->marks[head->marks_count];
+    const struct outbox_send *send = outbox_find_send(outbox, number);
+    if (send == NULL) return;
+    head->sends_count--;
+    head->sends[send - head->sends] = head->sends[head->sends_count];
 }
 
 void outbox_remove(struct outbox *outbox, uint64_t number)
 {
-    outbox_clear_mark(outbox, number);
+    outbox_clear_send(outbox, number);
     struct outbox_entry *before = NULL;
     struct outbox_entry *entry = outbox->first;
     while (entry != NULL && entry->number != number) {

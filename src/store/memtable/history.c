@@ -210,7 +210,7 @@ bool history_next(struct history_cursor *cursor, struct event *out_event)
 
 /* Returns the revision after which the newest blocks begin that together hold about bytes_max of
  * events. The result is at least `after`. */
-static uint64_t find_tail(const struct history *history, uint64_t after, size_t bytes_max)
+static uint64_t find_delta(const struct history *history, uint64_t after, size_t bytes_max)
 {
     size_t bytes = 0;
     for (uint32_t i = history->count; i-- > 0 && block_at(history, i)->last > after;) {
@@ -222,31 +222,31 @@ static uint64_t find_tail(const struct history *history, uint64_t after, size_t 
     return after;
 }
 
-struct history_tail *history_tail_create(struct history *history, uint64_t after, uint64_t last,
-                                         size_t bytes_max)
+struct history_delta *history_delta_create(struct history *history, uint64_t after, uint64_t last,
+                                           size_t bytes_max)
 {
     TL_ASSERT(after < last);
-    uint64_t skipped = find_tail(history, TL_MAX(after, history->first - 1), bytes_max);
+    uint64_t skipped = find_delta(history, TL_MAX(after, history->first - 1), bytes_max);
     struct history_cursor cursor = history_seek(history, skipped);
     uint32_t count = history->count - cursor.block;
-    struct history_tail *tail = malloc(sizeof *tail + count * sizeof tail->slices[0]);
-    TL_ASSERT(tail != NULL);
-    *tail = (struct history_tail){
+    struct history_delta *delta = malloc(sizeof *delta + count * sizeof delta->slices[0]);
+    TL_ASSERT(delta != NULL);
+    *delta = (struct history_delta){
         .after = after, .first = skipped + 1, .last = last, .slices_count = count};
     for (uint32_t i = 0; i < count; i++) {
         struct buf *block = block_at(history, cursor.block + i)->events;
         size_t skipped_bytes = i == 0 ? block->count - reader_left(&cursor.rest) : 0;
-        tail->slices[i].block = buf_acquire(block);
-        tail->slices[i].events = bytes_skip(buf_bytes(block), skipped_bytes);
+        delta->slices[i].block = buf_acquire(block);
+        delta->slices[i].events = bytes_skip(buf_bytes(block), skipped_bytes);
     }
-    return tail;
+    return delta;
 }
 
-void history_tail_destroy(struct history_tail *tail)
+void history_delta_destroy(struct history_delta *delta)
 {
-    if (tail == NULL) return;
-    for (uint32_t i = 0; i < tail->slices_count; i++) buf_release(tail->slices[i].block);
-    free(tail);
+    if (delta == NULL) return;
+    for (uint32_t i = 0; i < delta->slices_count; i++) buf_release(delta->slices[i].block);
+    free(delta);
 }
 
 /* Strips the value from a row if the filter asks for no values. Returns false if the row is

@@ -99,7 +99,7 @@ struct memtable {
     /* Constant once frozen. */
     struct group_state final;
     struct buf *conf;
-    struct history_tail *history;
+    struct history_delta *history;
 };
 
 static void memtable_check(const struct memtable *memtable)
@@ -175,9 +175,9 @@ void memtable_destroy(struct memtable *memtable)
     arena_clear(&memtable->nodes);
     arena_clear(&memtable->versions);
     buf_release(memtable->conf);
-    for (struct history_tail *tail; (tail = memtable->history) != NULL;) {
-        memtable->history = tail->next;
-        history_tail_destroy(tail);
+    for (struct history_delta *delta; (delta = memtable->history) != NULL;) {
+        memtable->history = delta->next;
+        history_delta_destroy(delta);
     }
     free(memtable->head);
     free(memtable);
@@ -458,11 +458,11 @@ void memtable_publish(struct memtable *memtable, raft_index index)
     memtable_check(memtable);
 }
 
-void memtable_add_history(struct memtable *memtable, struct history_tail *tail)
+void memtable_add_history(struct memtable *memtable, struct history_delta *delta)
 {
     TL_ASSERT(!memtable->is_frozen);
-    tail->next = memtable->history;
-    memtable->history = tail;
+    delta->next = memtable->history;
+    memtable->history = delta;
 }
 
 void memtable_freeze(struct memtable *memtable, const struct group_state *final, struct bytes conf)
@@ -544,9 +544,9 @@ void memtable_walk(const struct memtable *memtable, struct bytes start, raft_ind
                    void *context)
 {
     struct memtable_cursor cursor;
-    bool is_there = memtable_cursor_seek(&cursor, memtable, start, false, at);
-    while (is_there && on_item(context, cursor.env_key, &cursor.version)) {
-        is_there = memtable_cursor_next(&cursor);
+    bool is_found = memtable_cursor_seek(&cursor, memtable, start, false, at);
+    while (is_found && on_item(context, cursor.env_key, &cursor.version)) {
+        is_found = memtable_cursor_next(&cursor);
     }
 }
 
@@ -574,7 +574,7 @@ struct bytes memtable_conf(const struct memtable *memtable)
     return buf_bytes(memtable->conf);
 }
 
-const struct history_tail *memtable_history(const struct memtable *memtable)
+const struct history_delta *memtable_history(const struct memtable *memtable)
 {
     return memtable->history;
 }

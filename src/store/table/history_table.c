@@ -20,9 +20,9 @@
 
 /* ---- writing ---- */
 
-/* A read position in the events that a flush writes (struct history_tail). */
+/* A read position in the events that a flush writes (struct history_delta). */
 struct place {
-    const struct history_tail *tail;
+    const struct history_delta *delta;
     uint32_t slice;
     struct reader rest;
 };
@@ -32,8 +32,8 @@ struct place {
 static bool place_settle(struct place *place)
 {
     while (reader_left(&place->rest) == 0) {
-        if (place->slice == place->tail->slices_count) return false;
-        place->rest = reader_make(place->tail->slices[place->slice++].events);
+        if (place->slice == place->delta->slices_count) return false;
+        place->rest = reader_make(place->delta->slices[place->slice++].events);
     }
     return true;
 }
@@ -43,7 +43,7 @@ static size_t measure_segment(struct place place, uint64_t *out_last)
 {
     size_t bytes = 0;
     uint64_t revision = 0;
-    *out_last = place.tail->last;
+    *out_last = place.delta->last;
     for (struct event event; place_settle(&place) && event_next(&place.rest, &event);) {
         if (event.revision > revision && bytes >= SEGMENT_BYTES) {
             *out_last = event.revision - 1;
@@ -65,13 +65,13 @@ static void take_bytes(struct place *place, uint8_t *out_bytes, size_t count)
     }
 }
 
-bool history_tail_write(const struct history_trim *trim, history_on_item on_item, void *context)
+bool history_delta_write(const struct history_trim *trim, history_on_item on_item, void *context)
 {
-    const struct history_tail *tail = trim->tail;
-    struct place place = {.tail = tail,
+    const struct history_delta *delta = trim->delta;
+    struct place place = {.delta = delta,
                           .rest = reader_make(bytes_make(trim->carried, trim->carried_bytes))};
-    struct history_item item = {.kind = tail->kind, .first = trim->written_first};
-    for (; item.first <= tail->last; item.first = item.last + 1) {
+    struct history_item item = {.kind = delta->kind, .first = trim->written_first};
+    for (; item.first <= delta->last; item.first = item.last + 1) {
         size_t left_bytes = measure_segment(place, &item.last);
         item.parts_count = (uint32_t)((TL_MAX(left_bytes, 1u) - 1) / HISTORY_PART_BYTES_MAX + 1);
         for (item.part = 0; item.part < item.parts_count; item.part++) {
@@ -91,23 +91,23 @@ bool history_tail_write(const struct history_trim *trim, history_on_item on_item
     return true;
 }
 
-struct history_trim history_trim_begin(const struct history_tail *tail)
+struct history_trim history_trim_begin(const struct history_delta *delta)
 {
     size_t bytes = 0;
-    for (uint32_t i = 0; i < tail->slices_count; i++) bytes += tail->slices[i].events.count;
-    bool has_gap = tail->first > tail->after + 1;
+    for (uint32_t i = 0; i < delta->slices_count; i++) bytes += delta->slices[i].events.count;
+    bool has_gap = delta->first > delta->after + 1;
     return (struct history_trim){
-        .tail = tail,
-        .bytes_left = has_gap ? 0 : tail->kept_bytes_max - TL_MIN(bytes, tail->kept_bytes_max),
-        .first = tail->first,
-        .written_first = tail->first,
+        .delta = delta,
+        .bytes_left = has_gap ? 0 : delta->kept_bytes_max - TL_MIN(bytes, delta->kept_bytes_max),
+        .first = delta->first,
+        .written_first = delta->first,
     };
 }
 
 static bool parse_own_key(const struct history_trim *trim, struct bytes env_key,
                           uint64_t *out_first, uint32_t *out_part)
 {
-    return history_key_parse(env_key, out_first, out_part) && env_key.data[0] == trim->tail->kind;
+    return history_key_parse(env_key, out_first, out_part) && env_key.data[0] == trim->delta->kind;
 }
 
 /* Lets the flush extend the table's last segment, if this item is the whole of that segment. */
@@ -115,7 +115,7 @@ static void maybe_carry(struct history_trim *trim, struct bytes env_key, struct 
 {
     struct history_item item;
     if (history_item_decode(env_key, value, &item) != TL_OK) return;
-    if (item.parts_count > 1 || item.last != trim->tail->after) return;
+    if (item.parts_count > 1 || item.last != trim->delta->after) return;
     if (!events_are_valid(item.bytes, item.first - 1, item.last)) return;
     trim->written_first = item.first;
     trim->carried_bytes = item.bytes.count;
@@ -130,7 +130,7 @@ bool history_trim_add(struct history_trim *trim, struct bytes env_key, struct by
         return false;
     trim->bytes_left -= value.count;
     if (part > 0) return true;
-    if (trim->first == trim->tail->first) maybe_carry(trim, env_key, value);
+    if (trim->first == trim->delta->first) maybe_carry(trim, env_key, value);
     trim->first = first;
     return true;
 }
@@ -186,7 +186,7 @@ static bool load_items(struct load *load, struct table_reader *reader, uint8_t k
         return false;
     }
     bool is_valid = true;
-    while (is_valid && cursor.is_there && cursor.env_key.data[0] == kind) {
+    while (is_valid && cursor.is_found && cursor.env_key.data[0] == kind) {
         is_valid = load_item(load, cursor.env_key, cursor.value) &&
                    table_cursor_next(&cursor, &fault) == TL_OK;
     }

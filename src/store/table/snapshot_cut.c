@@ -173,7 +173,7 @@ static enum tl_err add_items(struct cut *cut)
         return err;
     }
     cursor.is_unchecked = true; /* add_item() makes stricter checks */
-    while (err == TL_OK && cursor.is_there) {
+    while (err == TL_OK && cursor.is_found) {
         /* History items come last. If this key is in fact damaged, the sums reveal the skipped
          * items. */
         if (env_key_is_history(cursor.env_key) && cut->options->omits_history) break;
@@ -294,7 +294,7 @@ bool snapshot_is_spooled(const struct snapshot *snapshot)
  * asserted, because a damaged page may have been read from the disk since the cut. */
 static bool item_fits(const struct table_cursor *cursor, size_t left_bytes)
 {
-    if (!cursor->is_there || cursor->env_key.count == 0) return false;
+    if (!cursor->is_found || cursor->env_key.count == 0) return false;
     size_t bytes = snapshot_item_bytes(cursor->env_key, cursor->value);
     return cursor->env_key.count <= ENV_KEY_BYTES_MAX &&
            bytes <= TL_MIN(left_bytes, SNAPSHOT_ITEM_BYTES_MAX);

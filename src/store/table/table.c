@@ -419,7 +419,7 @@ static enum tl_err table_load(struct table *table, struct tl_fault *out_fault)
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_txn_begin", out_fault);
     }
-    enum tl_err err = lmdb_env_check_tail(txn, table->dir, table->group, out_fault);
+    enum tl_err err = lmdb_env_check_size(txn, table->dir, table->group, out_fault);
     MDB_stat stat = {0};
     if (err == TL_OK) {
         rc = mdb_dbi_open(txn, NULL, 0, &table->dbi);
@@ -532,16 +532,16 @@ void table_close(struct table *table)
     free(table);
 }
 
-enum tl_err table_mark_damaged(const char *dir, enum table_mark mark, struct tl_fault *out_fault)
+enum tl_err table_mark_damaged(const char *dir, enum table_marker mark, struct tl_fault *out_fault)
 {
-    int error = lmdb_set_table_mark(dir, mark);
+    int error = lmdb_set_table_marker(dir, mark);
     if (error != 0) return lmdb_env_fail(error, "marking the table", dir, UINT32_MAX, out_fault);
     return lmdb_env_sync_dir(dir, UINT32_MAX, out_fault);
 }
 
-enum table_mark table_get_mark(const char *dir)
+enum table_marker table_get_marker(const char *dir)
 {
-    return lmdb_get_table_mark(dir);
+    return lmdb_get_table_marker(dir);
 }
 
 const char *table_dir(const struct table *table)
@@ -699,11 +699,11 @@ static enum tl_err trim_history(const struct flush *flush, struct history_trim *
 
 static void flush_histories(struct flush *flush)
 {
-    const struct history_tail *tail = memtable_history(flush->memtable);
+    const struct history_delta *tail = memtable_history(flush->memtable);
     for (; tail != NULL && flush->err == TL_OK; tail = tail->next) {
         struct history_trim trim = history_trim_begin(tail);
         flush->err = trim_history(flush, &trim);
-        if (flush->err == TL_OK) (void)history_tail_write(&trim, flush_item, flush);
+        if (flush->err == TL_OK) (void)history_delta_write(&trim, flush_item, flush);
     }
 }
 
@@ -985,7 +985,7 @@ static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cur
     TL_ASSERT(cursor->reader->is_begun); /* invariant 3 */
     MDB_val value;
     int rc = cursor_get(cursor->reader->table, cursor->cursor, &key, &value, op);
-    cursor->is_there = rc == MDB_SUCCESS;
+    cursor->is_found = rc == MDB_SUCCESS;
     if (rc == MDB_NOTFOUND) {
         return TL_OK;
     }
@@ -1044,14 +1044,14 @@ enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *
 
 enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_fault)
 {
-    TL_ASSERT(cursor->is_there);
+    TL_ASSERT(cursor->is_found);
     MDB_cursor_op op = cursor->is_reverse ? MDB_PREV : MDB_NEXT;
     return cursor_move(cursor, val_of(cursor->env_key), op, out_fault);
 }
 
 enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)
 {
-    TL_ASSERT(cursor->is_there);
+    TL_ASSERT(cursor->is_found);
     MDB_val key = val_of(cursor->env_key);
     MDB_val value;
     int rc = get(cursor->reader->table, cursor->reader->txn, &key, &value);

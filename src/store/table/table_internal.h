@@ -60,7 +60,7 @@ struct table_cursor {
     MDB_cursor *cursor;
     bool is_reverse;
     bool is_unchecked; /* true to skip the checks of keys and row headers; set by the caller */
-    bool is_there;     /* false after the last key, or before the first */
+    bool is_found;     /* false after the last key, or before the first */
     struct bytes env_key;
     struct bytes value;
     struct lmdb_read_ahead read_ahead; /* private; `tree` is NULL without read-ahead */

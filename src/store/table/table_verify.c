@@ -71,7 +71,7 @@ enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max, bool
     uint64_t items_before = check->items_done;
     uint64_t bytes_before = check->sums.bytes;
     *out_is_done = false;
-    while (check->cursor.is_there) {
+    while (check->cursor.is_found) {
         if (check->items_done - items_before == TABLE_VERIFY_STEP) return TL_OK;
         if (check->sums.bytes - bytes_before >= bytes_max) return TL_OK;
         enum tl_err err = TL_OK;

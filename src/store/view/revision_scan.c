@@ -97,13 +97,13 @@ static void narrow_window(struct revision_scan *scan)
 {
     struct memtable *kept = memtable_create(0);
     struct memtable_cursor cursor;
-    bool is_there = seek_undone(scan, &cursor);
-    for (size_t bytes = 0; is_there && bytes <= scan->undo_bytes_max / 2;) {
+    bool is_found = seek_undone(scan, &cursor);
+    for (size_t bytes = 0; is_found && bytes <= scan->undo_bytes_max / 2;) {
         add_undone(kept, cursor.env_key, cursor.version.value);
         bytes += UNDO_ROW_OVERHEAD_BYTES + cursor.env_key.count + cursor.version.value.count;
-        is_there = memtable_cursor_next(&cursor);
+        is_found = memtable_cursor_next(&cursor);
     }
-    if (is_there) {
+    if (is_found) {
         scan->limit_bytes = cursor.env_key.count - 1;
         memcpy(scan->limit, cursor.env_key.data + 1, scan->limit_bytes);
     }

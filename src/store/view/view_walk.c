@@ -14,7 +14,7 @@ struct walk {
     bool is_reverse;
     uint32_t memtables_count;
     struct memtable_cursor memtables[VIEW_MEMTABLES_MAX]; /* newest first */
-    bool is_there[VIEW_MEMTABLES_MAX];
+    bool is_found[VIEW_MEMTABLES_MAX];
     struct table_cursor table;
 };
 
@@ -28,11 +28,11 @@ static bool comes_before(const struct walk *walk, struct bytes key, struct bytes
 /* Finds the next key among all cursors. Returns false if all cursors are at their end. */
 static bool next_key(const struct walk *walk, struct bytes *out_key)
 {
-    bool is_any = walk->table.is_there;
+    bool is_any = walk->table.is_found;
     if (is_any) *out_key = walk->table.env_key;
     for (uint32_t i = 0; i < walk->memtables_count; i++) {
         const struct memtable_cursor *cursor = &walk->memtables[i];
-        if (walk->is_there[i] && (!is_any || comes_before(walk, cursor->env_key, *out_key))) {
+        if (walk->is_found[i] && (!is_any || comes_before(walk, cursor->env_key, *out_key))) {
             *out_key = cursor->env_key;
             is_any = true;
         }
@@ -49,14 +49,14 @@ static enum tl_err take_key(struct walk *walk, struct bytes key, struct bytes *o
     bool is_taken = false;
     for (uint32_t i = 0; i < walk->memtables_count; i++) {
         struct memtable_cursor *cursor = &walk->memtables[i];
-        if (!walk->is_there[i] || !bytes_equal(cursor->env_key, key)) {
+        if (!walk->is_found[i] || !bytes_equal(cursor->env_key, key)) {
             continue;
         }
         if (!is_taken) *out_value = cursor->version.value;
         is_taken = true;
-        walk->is_there[i] = memtable_cursor_next(cursor);
+        walk->is_found[i] = memtable_cursor_next(cursor);
     }
-    if (!walk->table.is_there || !bytes_equal(walk->table.env_key, key)) {
+    if (!walk->table.is_found || !bytes_equal(walk->table.env_key, key)) {
         TL_ASSERT(is_taken); /* next_key() has found the key at some cursor */
         return TL_OK;
     }
@@ -76,7 +76,7 @@ enum tl_err view_walk_at(const struct view *view, struct table_reader *table, ra
         return err;
     }
     for (uint32_t i = 0; i < view->memtables_count; i++) {
-        walk.is_there[i] =
+        walk.is_found[i] =
             memtable_cursor_seek(&walk.memtables[i], view->memtables[i], start, is_reverse, at);
     }
     struct bytes key;

@@ -7,7 +7,7 @@
 #include <sys/random.h>
 
 #include "../cluster/cluster.h"
-#include "load.h"
+#include "../load/load.h"
 #include "trilith/base/assert.h"
 
 static volatile sig_atomic_t is_stopped;

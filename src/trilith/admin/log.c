@@ -168,13 +168,13 @@ static bool hash_at(const struct cli *cli, const struct checked *node, uint64_t 
     enum trilith_status status;
     json_t *page = cli_get_json(node->client, path, &response, &status);
     const json_t *block = json_array_get(json_object_get(page, "blocks"), 0);
-    bool is_there = block != NULL && cli_json_number(block, "index") == index;
-    if (is_there) {
+    bool is_found = block != NULL && cli_json_number(block, "index") == index;
+    if (is_found) {
         (void)snprintf(out_hash, HASH_TEXT_BYTES, "%s", cli_json_text(block, "hash"));
     }
     json_decref(page);
     trilith_response_clear(&response);
-    return is_there;
+    return is_found;
 }
 
 /* Returns the first index in (low, high] at which the two logs differ, or 0 if a node does not

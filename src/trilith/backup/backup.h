@@ -89,7 +89,7 @@ struct backup_token {
     char name[TOKEN_NAME_BYTES_MAX + 1];
     struct text value;          /* the value of the token's row */
     struct json_t *description; /* owned; the token as GET /v1/tokens lists it, without hashes */
-    bool is_kept_out;           /* true if a restore has met another token of this name */
+    bool has_conflict;          /* true if a restore has met another token of this name */
 };
 
 /* The tokens of a backup; at most about TOKENS_MAX. All zeros is the empty list. */

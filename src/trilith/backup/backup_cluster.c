@@ -50,7 +50,7 @@ struct source {
 struct held {
     struct source *source; /* the node that holds the snapshot; NULL if there is no snapshot */
     char id[SNAPSHOT_ID_BYTES + 1];
-    bool is_of_checkpoint;
+    bool uses_checkpoint;
 };
 
 /* A request for one chunk of a snapshot, and its result. */
@@ -223,7 +223,7 @@ static struct held hold(struct fetch *fetch, struct source *source, raft_group g
     const char *id = cli_json_text(root, "id");
     if (strspn(id, "0123456789abcdef") == SNAPSHOT_ID_BYTES && id[SNAPSHOT_ID_BYTES] == '\0') {
         held.source = source;
-        held.is_of_checkpoint = checkpoint != 0;
+        held.uses_checkpoint = checkpoint != 0;
         memcpy(held.id, id, sizeof held.id);
     } else {
         set_error(fetch, source, "the response has no snapshot id");
@@ -269,7 +269,7 @@ static bool is_ending(const struct fetch *fetch)
 static void maybe_renew(struct fetch *fetch, const struct held *reading)
 {
     if (backup_clock_ms() < fetch->renewed_ms + RENEW_MS) return;
-    if (!reading->is_of_checkpoint) notify(reading, "GET");
+    if (!reading->uses_checkpoint) notify(reading, "GET");
     if (fetch->ahead.source != NULL) notify(&fetch->ahead, "GET");
     for (uint32_t i = 0; i < TABLETS_COUNT && !is_ending(fetch); i++) {
         uint32_t first = 0;
@@ -332,7 +332,7 @@ static enum outcome write_chunk(struct fetch *fetch, const struct held *held, st
         return OUTCOME_RETRY;
     }
     fetch->written_count++;
-    fetch->has_tablet_chunks |= held->is_of_checkpoint;
+    fetch->has_tablet_chunks |= held->uses_checkpoint;
     fetch->progress_ms = backup_clock_ms();
     return OUTCOME_DONE;
 }

@@ -44,8 +44,8 @@ struct stream {
 struct backup_writer {
     struct stream stream;
     /* The state of the hash and the size of the file before each group that has begun. */
-    EVP_MD_CTX *mark_hashes[BACKUP_GROUPS_MAX];
-    uint64_t mark_bytes[BACKUP_GROUPS_MAX];
+    EVP_MD_CTX *rewind_hashes[BACKUP_GROUPS_MAX];
+    uint64_t rewind_bytes[BACKUP_GROUPS_MAX];
 };
 
 /* A cursor over one group for the merge. The first pass records where the group begins. */
@@ -270,7 +270,7 @@ struct backup_writer *backup_writer_create(FILE *out, const struct backup_head *
     writer->stream.file = out;
     writer->stream.hash = sha_create();
     writer->stream.summary.head = *head;
-    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) writer->mark_hashes[i] = sha_create();
+    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) writer->rewind_hashes[i] = sha_create();
     begin_group(&writer->stream, 0);
     return writer;
 }
@@ -294,7 +294,7 @@ void backup_writer_destroy(struct backup_writer *writer)
     if (writer == NULL) return;
     backup_losses_clear(&writer->stream.summary.losses);
     EVP_MD_CTX_free(writer->stream.hash);
-    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) EVP_MD_CTX_free(writer->mark_hashes[i]);
+    for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) EVP_MD_CTX_free(writer->rewind_hashes[i]);
     free(writer);
 }
 
@@ -352,8 +352,8 @@ enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk)
         if (stream->summary.head.is_partial && !write_losses(stream)) return TL_ERR_IO;
     }
     if (decoded.number == 0) {
-        sha_copy(writer->mark_hashes[decoded.group], stream->hash);
-        writer->mark_bytes[decoded.group] = stream->summary.bytes;
+        sha_copy(writer->rewind_hashes[decoded.group], stream->hash);
+        writer->rewind_bytes[decoded.group] = stream->summary.bytes;
     }
     return write_sized(stream, chunk) ? TL_OK : TL_ERR_IO;
 }
@@ -361,12 +361,12 @@ enum tl_err backup_writer_add(struct backup_writer *writer, struct bytes chunk)
 enum tl_err backup_writer_rewind(struct backup_writer *writer, raft_group group)
 {
     struct stream *stream = &writer->stream;
-    TL_ASSERT(group <= stream->position.group && writer->mark_bytes[group] > 0);
-    off_t offset = (off_t)writer->mark_bytes[group];
+    TL_ASSERT(group <= stream->position.group && writer->rewind_bytes[group] > 0);
+    off_t offset = (off_t)writer->rewind_bytes[group];
     if (fseeko(stream->file, offset, SEEK_SET) != 0) return TL_ERR_IO;
     if (ftruncate(fileno(stream->file), offset) != 0) return TL_ERR_IO;
-    sha_copy(stream->hash, writer->mark_hashes[group]);
-    stream->summary.bytes = writer->mark_bytes[group];
+    sha_copy(stream->hash, writer->rewind_hashes[group]);
+    stream->summary.bytes = writer->rewind_bytes[group];
     begin_group(stream, group);
     return TL_OK;
 }

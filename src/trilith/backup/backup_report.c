@@ -39,13 +39,13 @@ static const char *name_of_kind(uint8_t kind)
 static void describe(raft_group group, const struct key_range *range, struct text *text)
 {
     struct bytes start = buf_bytes(range->start), end = buf_bytes(range->end);
-    bool is_one =
+    bool is_single =
         end.count == start.count + 1 && bytes_have_prefix(end, start) && end.data[start.count] == 0;
     text_add_format(text, "group %" PRIu32 ": ", group);
     if (start.data[0] != ENV_KEY_ROW) {
-        text_add_format(text, "%s %s%s", is_one ? "one" : "a range of", name_of_kind(start.data[0]),
-                        is_one ? "" : "s");
-    } else if (is_one) {
+        text_add_format(text, "%s %s%s", is_single ? "one" : "a range of",
+                        name_of_kind(start.data[0]), is_single ? "" : "s");
+    } else if (is_single) {
         text_add_format(text, "key ");
         literal_of_key(bytes_skip(start, 1), text);
     } else {

@@ -69,7 +69,7 @@ static json_t *list(const struct backup_tokens *tokens, bool has_kept_out)
 {
     json_t *array = json_array();
     for (size_t i = 0; i < tokens->count; i++) {
-        if (tokens->all[i].is_kept_out && !has_kept_out) continue;
+        if (tokens->all[i].has_conflict && !has_kept_out) continue;
         int rc = json_array_append(array, tokens->all[i].description);
         TL_ASSERT(rc == 0);
     }

@@ -607,9 +607,9 @@ int cli_inspect(struct cli *cli)
     }
     if (err != TL_OK) {
         (void)fprintf(stderr, "trilith: inspect: %s: %s\n", fault.file, fault.reason);
-        bool is_not_ours = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
-                           err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT;
-        return is_not_ours ? EXIT_NOT_OURS : TRILITH_ERROR;
+        bool is_foreign = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
+                          err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT;
+        return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
     inspect->format = cli->format;
     check_directory(inspect);

@@ -283,7 +283,7 @@ static bool send_tokens(struct restore *restore, struct trilith_client *client)
             (void)fprintf(stderr, "trilith: restore: token %s: %s\n", token->name, restore->error);
             return false;
         }
-        token->is_kept_out = !json_is_true(json_object_get(root, "stored"));
+        token->has_conflict = !json_is_true(json_object_get(root, "stored"));
         json_decref(root);
     }
     return true;
@@ -575,11 +575,11 @@ static void await_members(struct cli *cli)
 }
 
 /* Returns a new JSON array with the names of the tokens that were kept out, or of the others. */
-static json_t *list_names(const struct backup_tokens *tokens, bool is_kept_out)
+static json_t *list_names(const struct backup_tokens *tokens, bool has_conflict)
 {
     json_t *names = json_array();
     for (size_t i = 0; i < tokens->count; i++) {
-        if (tokens->all[i].is_kept_out != is_kept_out) continue;
+        if (tokens->all[i].has_conflict != has_conflict) continue;
         (void)json_array_append_new(names, json_string(tokens->all[i].name));
     }
     return names;
@@ -591,7 +591,7 @@ static void print_tokens(const struct backup_tokens *tokens)
                         "Restored these tokens, which may have been removed since the backup:");
     bool has_any = false;
     for (size_t i = 0; i < tokens->count; i++) {
-        if (!tokens->all[i].is_kept_out) continue;
+        if (!tokens->all[i].has_conflict) continue;
         (void)printf("%s %s", has_any ? "" : "Kept the new cluster's own tokens of these names:",
                      tokens->all[i].name);
         has_any = true;

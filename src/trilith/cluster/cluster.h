@@ -18,7 +18,7 @@ struct cli_member {
     struct json_t *cluster;            /* the member's /v1/cluster; NULL if it does not respond */
     struct json_t *other;              /* the /v1/status of another store at its address, or NULL */
     struct json_t *denial; /* a string that says why the credentials fail there, or NULL */
-    bool is_open_alone; /* true if it serves without TLS and tokens while other members use TLS */
+    bool lacks_security; /* true if it serves without TLS and tokens while other members use TLS */
 };
 
 struct cli_survey {

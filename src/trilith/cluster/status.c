@@ -436,7 +436,7 @@ static void add_member(struct cli_table *table, struct notes *notes, const struc
     }
     for (uint32_t row = first_row; row < table->rows_count && cli_has_zones(survey->cluster); row++)
         cli_table_set_zone(table, row, table->columns_count - 1, member->entry);
-    if (member->is_open_alone) cli_table_set(table, table->rows_count - 1, 2, "open");
+    if (member->lacks_security) cli_table_set(table, table->rows_count - 1, 2, "open");
     note_readiness(notes, member->address, member->status);
     note_other_store(notes, survey, member);
     if (member->denial != NULL) {

@@ -145,7 +145,7 @@ void cli_print_security(const struct cli_survey *survey)
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *member = &survey->members[i];
         print_reload_failures(member);
-        if (member->is_open_alone || (is_open(security_of(member)) && open_count < known_count)) {
+        if (member->lacks_security || (is_open(security_of(member)) && open_count < known_count)) {
             (void)printf("%s is open: " OPEN_MEANS ".\n", member->address);
         }
     }

@@ -393,7 +393,7 @@ static void correct_advice(const struct cli *cli, struct cli_survey *survey)
                              "node's --secret-file and --tls-cert with theirs");
         if (replace_advice(member, CLIENT_ADVICE_PLAIN,
                            "other members have TLS, so start it with their --secret-file")) {
-            member->is_open_alone = serves_openly(member->endpoint);
+            member->lacks_security = serves_openly(member->endpoint);
         }
     }
 }

@@ -263,7 +263,7 @@ struct summary {
     struct position position; /* the present revision for a tablet without a deletion */
     uint64_t keys_count;
     uint64_t newer_count;
-    bool is_at_edge; /* true if the history lacks the revision before one of the deletions */
+    bool lacks_older; /* true if the history lacks the revision before one of the deletions */
 };
 
 static struct summary summarize(const struct deletions *deletions, enum choice choice)
@@ -276,7 +276,7 @@ static struct summary summarize(const struct deletions *deletions, enum choice c
         summary.position.revisions[i] = deletion->before;
         summary.keys_count += deletion->keys_count;
         summary.newer_count += deletion->newer_count;
-        summary.is_at_edge |=
+        summary.lacks_older |=
             (reader->trimmed >> i & 1) != 0 && deletion->before <= reader->oldest[i];
     }
     return summary;
@@ -312,7 +312,7 @@ static void print_warnings(const struct deletions *deletions)
 {
     const struct summary largest = summarize(deletions, CHOICE_LARGEST);
     (void)fflush(stdout); /* main() checks standard output at the end. */
-    if (largest.is_at_edge) {
+    if (largest.lacks_older) {
         (void)fprintf(stderr,
                       "trilith: history: warning: the history may be too short, because it "
                       "begins with the largest deletion; if more than %" PRIu64

@@ -382,7 +382,7 @@ enum tl_err node_write(struct node *node, struct node_write *write)
     fake.entry = TL_TAKE(&write->entry);
     enum tl_err err = command_decode(entry_payload(fake.entry), &fake.command);
     TL_ASSERT(err == TL_OK);
-    fake.write_was_keyed = write->is_keyed;
+    fake.write_was_keyed = write->may_resend;
     fake.write_seen_us = write->seen_us;
     fake.write_group = write->group;
     fake.write_deadline_ns = write->deadline_ns;
@@ -430,13 +430,13 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
     return TL_OK;
 }
 
-const struct outbox_entry *node_tentative(const struct node *node, bool is_causal, struct bytes key,
-                                          const struct row_header *row)
+const struct outbox_entry *node_tentative(const struct node *node, bool may_be_tentative,
+                                          struct bytes key, const struct row_header *row)
 {
     (void)node;
     (void)key;
     (void)row;
-    return is_causal ? fake.kept : NULL;
+    return may_be_tentative ? fake.kept : NULL;
 }
 
 bool node_read_is_valid(const struct node *node, const struct node_read *read)
@@ -467,7 +467,7 @@ enum tl_err node_fetch(struct node *node, struct node_fetch *fetch)
         return fake.fetch_refusals[fetch->fetch.group];
     }
     fake.seen_fetch = fetch->fetch;
-    fake.fetch_was_patient = fetch->is_patient;
+    fake.fetch_was_patient = fetch->awaits_leader;
     fake.fetches_count++;
     fetch->next = NULL;
     struct node_fetch **tail = &fake.fetches;

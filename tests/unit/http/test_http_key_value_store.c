@@ -58,7 +58,7 @@ Test(http_key_value_store, get_gives_the_value_as_it_is)
                     "\"value\":{\"b\": 1,  \"a\":\"\\u00e9\"}" ROW_POSITION);
     cr_assert_str_eq(header(response, "ETag"), "\"5\"");
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
-    cr_assert(fake.seen_read.is_patient);
+    cr_assert(fake.seen_read.awaits_leader);
     expect_json("GET", "/key-value-store/other", NULL, 404, ABSENT("GET"));
 }
 

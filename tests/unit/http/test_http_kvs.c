@@ -51,7 +51,7 @@ Test(http_kvs, get_gives_the_value_as_one_string)
                                             "\"timestamp\":\"0\"}");
     cr_assert_str_eq(header(response, "ETag"), "\"5\"");
     cr_assert_eq(fake.seen_read.consistency, NODE_LINEARIZABLE);
-    cr_assert_not(fake.seen_read.is_patient);
+    cr_assert_not(fake.seen_read.awaits_leader);
     fake_set_row("k", "application/json", bytes_of("\"b\""), 5);
     expect_json("GET", "/kvs", "key=k&causal_payload=1256953732.000417", 200,
                 "{\"msg\":\"success\",\"value\":\"\\\"b\\\"\"" POSITION "}");

@@ -313,7 +313,7 @@ static struct buf *payload_frame_check(struct buf *frame, struct bytes *out_payl
     return frame;
 }
 
-struct cluster *cluster_create(uint32_t view_count)
+struct cluster *cluster_create(uint32_t seeds_count)
 {
     struct cluster *cluster = calloc(1, sizeof *cluster);
     cr_assert_not_null(cluster);
@@ -336,8 +336,8 @@ struct cluster *cluster_create(uint32_t view_count)
         site->options.address = site->address;
         site->options.peer_address = site->peer_address;
         site->options.data_dir = site->dir;
-        site->options.view = cluster->addresses;
-        site->options.view_count = view_count;
+        site->options.seeds = cluster->addresses;
+        site->options.seeds_count = seeds_count;
         site->options.allow_any_fs = true;
         site->options.log_prefill_bytes = 0;
         site->options.log_map_bytes = MAP_BYTES;
@@ -373,15 +373,15 @@ void cluster_compact_early(struct cluster *cluster)
 
 void site_join(struct site *site, const struct site *through)
 {
-    site->options.view = &site->cluster->addresses[site->place];
-    site->options.view_count = 1;
+    site->options.seeds = &site->cluster->addresses[site->place];
+    site->options.seeds_count = 1;
     site->options.join = &site->cluster->addresses[through->place];
 }
 
 void site_wait_to_be_added(struct site *site)
 {
-    site->options.view = &site->cluster->addresses[site->place];
-    site->options.view_count = 1;
+    site->options.seeds = &site->cluster->addresses[site->place];
+    site->options.seeds_count = 1;
     site->options.join = NULL;
     site->options.waits_to_be_added = true;
 }
@@ -431,7 +431,7 @@ void site_start(struct site *site)
 
 void site_start_all(struct cluster *cluster)
 {
-    for (uint32_t i = 0; i < cluster->sites[0].options.view_count; i++) {
+    for (uint32_t i = 0; i < cluster->sites[0].options.seeds_count; i++) {
         site_start(&cluster->sites[i]);
     }
 }
@@ -842,7 +842,7 @@ enum tl_err effort_start(struct effort *effort, struct site *site, struct buf *e
         .entry = entry,
         .deadline_ns = site->cluster->now_ns + timeout_ns,
         .causal_token_us = command.causal_token_us,
-        .is_keyed = command.has_idempotency_key,
+        .may_resend = command.has_idempotency_key,
         .on_done = on_effort_done,
         .context = effort,
     };

@@ -119,8 +119,8 @@ struct cluster {
     uint32_t parcels_count;
 };
 
-/* Sites with a view of `view_count` addresses; none is started. */
-struct cluster *cluster_create(uint32_t view_count);
+/* Sites with a view of `seeds_count` addresses; none is started. */
+struct cluster *cluster_create(uint32_t seeds_count);
 void cluster_destroy(struct cluster *cluster);
 
 /* Options with which a log is compacted so early that a node that was away needs a snapshot. */

@@ -76,11 +76,11 @@ Test(node_bootstrap, another_view_is_not_formed_with)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     struct member swapped[CLUSTER_NODES];
-    memcpy(swapped, cluster->sites[0].options.view, sizeof swapped);
+    memcpy(swapped, cluster->sites[0].options.seeds, sizeof swapped);
     struct member first = swapped[0];
     swapped[0] = swapped[1];
     swapped[1] = first;
-    cluster->sites[2].options.view = swapped;
+    cluster->sites[2].options.seeds = swapped;
     site_start_all(cluster);
     cluster_pass(cluster, 3 * CLUSTER_S);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cr_assert(!is_in_cluster(&cluster->sites[i]));
@@ -131,9 +131,9 @@ Test(node_bootstrap, node_with_data_ignores_the_view)
     cluster_form(cluster);
     cr_assert_eq(site_put(&cluster->sites[0], "a", "1", NULL), TL_OK);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) site_kill(&cluster->sites[i]);
-    struct member alone = cluster->sites[1].options.view[1];
-    cluster->sites[1].options.view = &alone;
-    cluster->sites[1].options.view_count = 1;
+    struct member alone = cluster->sites[1].options.seeds[1];
+    cluster->sites[1].options.seeds = &alone;
+    cluster->sites[1].options.seeds_count = 1;
     site_start(&cluster->sites[1]);
     cluster_pass(cluster, 2 * CLUSTER_S);
     struct node_status status;
@@ -251,13 +251,13 @@ Test(node_bootstrap, bad_views_are_refused_at_open)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     struct member view[CLUSTER_NODES];
-    memcpy(view, cluster->sites[0].options.view, sizeof view);
+    memcpy(view, cluster->sites[0].options.seeds, sizeof view);
     struct site *site = &cluster->sites[0];
-    site->options.view = view;
+    site->options.seeds = view;
     view[2] = view[1];
     cr_assert_eq(site_try_start(site), TL_ERR_INVALID, "an address twice");
-    site->options.view = view + 1;
-    site->options.view_count = 1;
+    site->options.seeds = view + 1;
+    site->options.seeds_count = 1;
     cr_assert_eq(site_try_start(site), TL_ERR_INVALID, "not its own");
     cr_assert_neq(site->fault.reason[0], '\0');
     cluster_destroy(cluster);
@@ -274,7 +274,7 @@ Test(node_bootstrap, an_invalid_view_in_the_options_stops_the_unborn_alone)
     cluster_form(cluster);
     site_kill(site);
     site->options.bootstrap_refusal = "the view is nonsense";
-    site->options.view = cluster->sites[1].options.view + 1; /* and not its own */
+    site->options.seeds = cluster->sites[1].options.seeds + 1; /* and not its own */
     cr_assert_eq(site_try_start(site), TL_OK);
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, cluster_is_ready, cluster));
     cluster_destroy(cluster);
@@ -302,13 +302,13 @@ Test(node_bootstrap, a_member_is_where_its_peers_look_for_it_whatever_its_option
 static struct cluster *two_clusters(struct member view[3])
 {
     struct cluster *cluster = cluster_create(3);
-    memcpy(view, cluster->sites[0].options.view, 3 * sizeof view[0]);
+    memcpy(view, cluster->sites[0].options.seeds, 3 * sizeof view[0]);
     for (uint32_t i = 0; i < 2; i++) {
-        cluster->sites[i].options.view = &view[i];
-        cluster->sites[i].options.view_count = 1;
+        cluster->sites[i].options.seeds = &view[i];
+        cluster->sites[i].options.seeds_count = 1;
     }
-    cluster->sites[2].options.view = view;
-    cluster->sites[2].options.view_count = 3;
+    cluster->sites[2].options.seeds = view;
+    cluster->sites[2].options.seeds_count = 3;
     return cluster;
 }
 
@@ -344,8 +344,8 @@ Test(node_bootstrap, view_of_two_clusters_joins_none)
     cluster_pass(cluster, 10 * CLUSTER_S);
     expect_none_is_joined(cluster);
     site_kill(&cluster->sites[2]);
-    cluster->sites[2].options.view = &view[1]; /* the view is corrected */
-    cluster->sites[2].options.view_count = 2;
+    cluster->sites[2].options.seeds = &view[1]; /* the view is corrected */
+    cluster->sites[2].options.seeds_count = 2;
     site_start(&cluster->sites[2]);
     cluster_pass(cluster, 5 * CLUSTER_S);
     cr_assert(is_in_cluster(&cluster->sites[2]));

@@ -11,10 +11,10 @@ TestSuite(node_digest, .timeout = 600);
 
 #define INTERVAL 16u
 
-static struct cluster *make_cluster(uint32_t view_count)
+static struct cluster *make_cluster(uint32_t seeds_count)
 {
-    struct cluster *cluster = cluster_create(view_count);
-    for (uint32_t i = 0; i < view_count; i++) {
+    struct cluster *cluster = cluster_create(seeds_count);
+    for (uint32_t i = 0; i < seeds_count; i++) {
         cluster->sites[i].options.digest_interval = INTERVAL;
     }
     return cluster;

@@ -91,8 +91,8 @@ static struct fetch of_row(const char *key)
 /* Makes a follower a node without a replica of the data group. */
 static struct site *make_stranger(struct cluster *cluster)
 {
-    uint32_t view_count = cluster->sites[0].options.view_count;
-    struct site *site = &cluster->sites[(cluster_leader(cluster) + 1) % view_count];
+    uint32_t seeds_count = cluster->sites[0].options.seeds_count;
+    struct site *site = &cluster->sites[(cluster_leader(cluster) + 1) % seeds_count];
     site->lacks_data_group = true;
     return site;
 }
@@ -428,9 +428,9 @@ Test(node_fetch, without_a_quorum_it_ends_early_unless_it_is_patient)
     uint64_t began_ns = cluster->now_ns;
     cr_assert_eq(start(&hasty, site, of_row("a"), 5 * CLUSTER_S), TL_OK);
     cr_assert_eq(start(&late, site, of_row("a"), 3 * CLUSTER_S), TL_OK);
-    late.fetch.is_patient = true;
+    late.fetch.awaits_leader = true;
     cr_assert_eq(start(&patient, site, of_row("a"), 9 * CLUSTER_S), TL_OK);
-    patient.fetch.is_patient = true;
+    patient.fetch.awaits_leader = true;
     expect_end(cluster, &hasty, TL_ERR_NO_QUORUM);
     cr_assert_geq(cluster->now_ns - began_ns, NODE_LEADER_WAIT_NS);
     cr_assert_leq(cluster->now_ns - began_ns, NODE_LEADER_WAIT_NS + 100 * CLUSTER_MS);

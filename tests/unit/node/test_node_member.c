@@ -707,7 +707,7 @@ Test(node_member, a_second_store_under_a_live_address_is_refused)
     struct member view = {.address = ""};
     memcpy(view.address, second->address, sizeof second->address);
     memcpy(view.peer_address, cluster->sites[2].peer_address, sizeof second->peer_address);
-    second->options.view = &view;
+    second->options.seeds = &view;
     second->options.peer_address = cluster->sites[2].peer_address;
     site_start(second);
     cluster_pass(cluster, 15 * CLUSTER_S);

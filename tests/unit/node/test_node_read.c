@@ -96,7 +96,7 @@ Test(node_read, patient_one_waits_for_a_quorum)
     struct glance glance;
     cr_assert_eq(
         glance_start(&glance, &cluster->sites[leader], NODE_LINEARIZABLE, 0, 5 * CLUSTER_S), TL_OK);
-    glance.read.is_patient = true;
+    glance.read.awaits_leader = true;
     cluster_pass(cluster, 2 * NODE_LEADER_WAIT_NS);
     cr_assert_eq(glance.calls_count, 0);
     cluster_heal(cluster);

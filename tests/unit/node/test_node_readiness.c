@@ -199,7 +199,7 @@ Test(node_readiness, a_view_that_names_strangers_causes_a_warning)
     await_ready(site);
     cr_assert_str_eq(site->warning, "");
     site_kill(site);
-    site->options.view_count = CLUSTER_NODES;
+    site->options.seeds_count = CLUSTER_NODES;
     site_start(site);
     await_ready(site);
     struct node_status status;

@@ -692,7 +692,7 @@ static void interrupt_sending(enum outbox_stage stage, bool is_killed)
 
 Test(node_shards, a_tentative_write_that_never_left_the_node_is_not_dropped)
 {
-    interrupt_sending(OUTBOX_MARKING, false);
+    interrupt_sending(OUTBOX_RECORDING, false);
 }
 
 Test(node_shards, the_outcome_of_a_tentative_write_is_found_without_a_replica)

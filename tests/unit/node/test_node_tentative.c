@@ -11,10 +11,10 @@ TestSuite(node_tentative, .timeout = 600);
 #define WAIT_NS (5 * CLUSTER_S)
 
 /* Two or three nodes with the option; the last one is cut off in each test. */
-static struct cluster *form(uint32_t view_count)
+static struct cluster *form(uint32_t seeds_count)
 {
-    struct cluster *cluster = cluster_create(view_count);
-    for (uint32_t i = 0; i < view_count; i++) {
+    struct cluster *cluster = cluster_create(seeds_count);
+    for (uint32_t i = 0; i < seeds_count; i++) {
         cluster->sites[i].options.has_tentative_writes = true;
     }
     cluster_form(cluster);
@@ -54,7 +54,7 @@ static void begin(struct effort *effort, struct site *site, const char *key, con
         .group = NODE_DATA_GROUP,
         .entry = command_encode(&command),
         .deadline_ns = site->cluster->now_ns + WAIT_NS,
-        .is_patient = true,
+        .awaits_leader = true,
         .may_be_tentative = true,
         .seen_us = seen_us,
         .on_done = on_written,

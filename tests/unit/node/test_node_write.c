@@ -268,7 +268,7 @@ Test(node_write, patient_one_waits_for_a_quorum)
     cluster_pass(cluster, CLUSTER_S); /* it has no leader any more */
     struct effort effort;
     start_put(&effort, follower, "a", "1");
-    effort.write.is_patient = true;
+    effort.write.awaits_leader = true;
     cluster_pass(cluster, 2 * NODE_LEADER_WAIT_NS);
     cr_assert_eq(effort.calls_count, 0);
     cluster_heal(cluster);

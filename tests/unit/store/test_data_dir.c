@@ -189,14 +189,14 @@ Test(data_dir, a_limit_of_the_process_is_no_failing_disk)
 
 Test(data_dir, asking_whether_it_is_made_makes_nothing)
 {
-    cr_assert_not(data_dir_is_made(path));
-    cr_assert_not(data_dir_is_made("/dev/null"), "a file is none");
+    cr_assert_not(data_dir_is_created(path));
+    cr_assert_not(data_dir_is_created("/dev/null"), "a file is none");
     struct stat status;
     cr_assert_neq(stat(path, &status), 0);
     open_dir();
-    cr_assert(data_dir_is_made(path));
+    cr_assert(data_dir_is_created(path));
     (void)close_dir();
-    cr_assert(data_dir_is_made(path));
+    cr_assert(data_dir_is_created(path));
 }
 
 Test(data_dir, identities_differ)

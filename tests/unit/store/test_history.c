@@ -162,7 +162,7 @@ static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t las
 {
     struct group_state state = *table_state(table);
     struct memtable *memtable = memtable_create(state.index);
-    struct history_tail *tail = history_tail_create(history, state.revision, revision, bytes_max);
+    struct history_delta *tail = history_delta_create(history, state.revision, revision, bytes_max);
     tail->kept_bytes_max = KEPT_BYTES;
     tail->kind = ENV_KEY_HISTORY;
     memtable_add_history(memtable, tail);

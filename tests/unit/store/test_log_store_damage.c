@@ -446,10 +446,13 @@ Test(log_store_damage, a_configuration_after_the_end_is_noticed_at_open)
 
 /* ---- the file as a whole ---- */
 
-static void put_format(const uint8_t *mark, size_t mark_bytes)
+static void put_format(const uint8_t *mark, size_t rewind_bytes)
 {
-    edit((struct edit){
-        .database = NULL, .key = "format", .key_bytes = 6, .with = mark, .with_bytes = mark_bytes});
+    edit((struct edit){.database = NULL,
+                       .key = "format",
+                       .key_bytes = 6,
+                       .with = mark,
+                       .with_bytes = rewind_bytes});
 }
 
 Test(log_store_damage, a_newer_format_is_refused_as_such)

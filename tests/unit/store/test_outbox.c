@@ -101,14 +101,14 @@ Test(outbox, the_marks_of_several_groups_survive_a_restart)
 {
     for (uint32_t i = 0; i < 3; i++) {
         uint64_t number = add("a", 0, 0);
-        outbox_set_mark(&outbox, (struct outbox_mark){number, 10 * number});
+        outbox_set_send(&outbox, (struct outbox_send){number, 10 * number});
     }
-    outbox_clear_mark(&outbox, 1);
+    outbox_clear_send(&outbox, 1);
     commit(&(struct outbox_op){.added = outbox.first, .added_count = 3});
     restart();
-    cr_assert_null(outbox_find_mark(&outbox, 1));
-    cr_assert_eq(outbox_find_mark(&outbox, 2)->records_next, 20);
-    cr_assert_eq(outbox_find_mark(&outbox, 3)->records_next, 30);
+    cr_assert_null(outbox_find_send(&outbox, 1));
+    cr_assert_eq(outbox_find_send(&outbox, 2)->records_next, 20);
+    cr_assert_eq(outbox_find_send(&outbox, 3)->records_next, 30);
     outbox_clear(&outbox);
 }
 
@@ -118,11 +118,11 @@ Test(outbox, a_decided_entry_leaves_its_row_to_the_next)
     add("a", 1, 0);
     struct outbox_op op = {.added = outbox.first, .added_count = 2};
     commit(&op);
-    outbox_set_mark(&outbox, (struct outbox_mark){.number = 1, .records_next = 44});
+    outbox_set_send(&outbox, (struct outbox_send){.number = 1, .records_next = 44});
     commit(&(struct outbox_op){.removed = 0});
     restart();
-    cr_assert_eq(outbox_find_mark(&outbox, 1)->records_next, 44);
-    outbox_clear_mark(&outbox, 1);
+    cr_assert_eq(outbox_find_send(&outbox, 1)->records_next, 44);
+    outbox_clear_send(&outbox, 1);
     commit(&(struct outbox_op){.removed = 1, .moved = 2, .revision = 6});
     restart();
     expect((uint64_t[]){2}, 1);

@@ -66,15 +66,15 @@ static size_t model_find(struct bytes key)
 static void model_change(struct bytes key, raft_index index, bool is_deletion)
 {
     size_t at = model_find(key);
-    bool is_there = at < model_count && bytes_equal(item_key(&model[at]), key);
+    bool is_found = at < model_count && bytes_equal(item_key(&model[at]), key);
     size_t tail = (model_count - at) * sizeof model[0];
     if (is_deletion) {
-        if (!is_there) return;
+        if (!is_found) return;
         model_count--;
         memmove(&model[at], &model[at + 1], tail - sizeof model[0]);
         return;
     }
-    if (!is_there) {
+    if (!is_found) {
         cr_assert_lt(model_count, KEYS_MAX);
         memmove(&model[at + 1], &model[at], tail);
         model_count++;

@@ -127,7 +127,7 @@ static void write_chunks(uint32_t from, uint32_t to)
     }
 }
 
-static bool is_there(const char *dir)
+static bool is_found(const char *dir)
 {
     return access(dir, F_OK) == 0;
 }
@@ -158,7 +158,7 @@ static struct listing list(struct table *of)
     cr_assert_eq(table_reader_begin(reader, &index, &fault), TL_OK);
     struct table_cursor cursor;
     enum tl_err err = table_cursor_open(&cursor, reader, bytes_make(NULL, 0), false, &fault);
-    while (err == TL_OK && cursor.is_there) {
+    while (err == TL_OK && cursor.is_found) {
         add_to_listing(&listing, cursor.env_key, cursor.value);
         err = table_cursor_next(&cursor, &fault);
     }
@@ -644,7 +644,7 @@ Test(snapshot, a_stage_with_chunks_missing_is_not_finished)
     begin_stage();
     write_chunks(1, chunks_count - 1);
     cr_assert_eq(snapshot_stage_finish(TL_TAKE(&stage), &fault), TL_ERR_OUT_OF_ORDER);
-    cr_assert_not(is_there(stage_path), "deleted");
+    cr_assert_not(is_found(stage_path), "deleted");
 }
 
 /* Another value with the same key, which is valid: only the digest detects it. */
@@ -672,7 +672,7 @@ Test(snapshot, items_that_do_not_add_up_are_not_finished)
     write_chunks(6, chunks_count);
     cr_assert_eq(snapshot_stage_finish(TL_TAKE(&stage), &fault), TL_ERR_INVALID);
     cr_assert_not_null(strstr(fault.reason, "digest"), "%s", fault.reason);
-    cr_assert_not(is_there(stage_path), "deleted");
+    cr_assert_not(is_found(stage_path), "deleted");
 }
 
 Test(snapshot, an_aborted_stage_leaves_nothing)
@@ -680,7 +680,7 @@ Test(snapshot, an_aborted_stage_leaves_nothing)
     begin_stage();
     write_chunks(1, 7);
     snapshot_stage_abort(TL_TAKE(&stage));
-    cr_assert_not(is_there(stage_path));
+    cr_assert_not(is_found(stage_path));
 }
 
 Test(snapshot, a_stage_takes_the_place_of_an_earlier_one)
@@ -735,7 +735,7 @@ static uint32_t sweep_stage(void (*arm)(uint32_t n), bool (*disarm)(void),
     uint32_t step = 1; /* the puts are all alike: some of them will do */
     for (uint32_t n = 1;; n += step) {
         if (n == 60) step = 37;
-        if (!is_there(stage_path)) cr_assert_eq(mkdir(stage_path, 0700), 0);
+        if (!is_found(stage_path)) cr_assert_eq(mkdir(stage_path, 0700), 0);
         arm(n);
         enum tl_err err = stage_all();
         bool has_fired = disarm();
@@ -776,7 +776,7 @@ Test(snapshot, a_stage_is_flushed_before_it_has_its_name)
 /* Whether there is an n-th call into LMDB, which fails; the stage is deleted. */
 static bool meets_call(uint32_t n)
 {
-    if (!is_there(stage_path)) cr_assert_eq(mkdir(stage_path, 0700), 0);
+    if (!is_found(stage_path)) cr_assert_eq(mkdir(stage_path, 0700), 0);
     arm_lmdb(n);
     enum tl_err err = stage_all();
     bool has_fired = lmdb_fault_disarm();
@@ -896,7 +896,7 @@ static bool is_whole_after_kill_at(const char *point)
     cr_assert_eq(err, TL_ERR_NOT_FOUND, "%s: %s", point, fault.reason);
     /* The next start does the same. */
     cr_assert_eq(table_delete(stage_path, &fault), TL_OK, "%s", fault.reason);
-    cr_assert_not(is_there(stage_path));
+    cr_assert_not(is_found(stage_path));
     return false;
 }
 
@@ -922,7 +922,7 @@ Test(snapshot, killed_while_it_is_deleted_a_table_is_deleted_again)
 {
     const char *const points[] = {"delete-before", "delete-half", "delete-half:2"};
     for (size_t i = 0; i < TL_COUNT_OF(points); i++) {
-        if (!is_there(stage_path)) cr_assert_eq(mkdir(stage_path, 0700), 0);
+        if (!is_found(stage_path)) cr_assert_eq(mkdir(stage_path, 0700), 0);
         table_close(full_table_open(stage_path, &small));
         (void)fflush(NULL);
         pid_t child = fork();
@@ -934,8 +934,8 @@ Test(snapshot, killed_while_it_is_deleted_a_table_is_deleted_again)
         int status = 0;
         cr_assert_eq(waitpid(child, &status, 0), child);
         cr_assert(WIFSIGNALED(status), "%s was not reached", points[i]);
-        cr_assert(is_there(stage_path));
+        cr_assert(is_found(stage_path));
         cr_assert_eq(table_delete(stage_path, &fault), TL_OK, "%s", fault.reason);
-        cr_assert_not(is_there(stage_path));
+        cr_assert_not(is_found(stage_path));
     }
 }

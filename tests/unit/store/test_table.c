@@ -232,12 +232,12 @@ Test(table, cursor_goes_in_order_from_the_start_to_the_end)
     struct table_cursor cursor;
     cr_assert_eq(table_cursor_open(&cursor, reader, bytes_of("raa"), false, &fault), TL_OK);
     for (unsigned i = 0; i < TL_COUNT_OF(expected); i++) {
-        cr_assert(cursor.is_there);
+        cr_assert(cursor.is_found);
         cr_assert(bytes_equal(cursor.env_key, bytes_of(expected[i])));
         cr_assert(bytes_equal(rows_value(cursor.value), bytes_of(expected[i] + 1)));
         cr_assert_eq(table_cursor_next(&cursor, &fault), TL_OK);
     }
-    cr_assert_not(cursor.is_there);
+    cr_assert_not(cursor.is_found);
     table_cursor_close(&cursor);
     table_reader_destroy(reader);
 }

@@ -166,8 +166,8 @@ static bool is_valid_at(struct view_reader *from, raft_index applied)
     char key[KEY_TEXT_BYTES];
     bool is_valid = sees(from, "ra", applied) && sees(from, "rb", applied);
     for (raft_index index = applied < 8 ? 1 : applied - 7; index < applied + 8; index++) {
-        bool is_there = index == applied;
-        is_valid = is_valid && sees(from, moving_key(index, key), is_there ? index : 0);
+        bool is_found = index == applied;
+        is_valid = is_valid && sees(from, moving_key(index, key), is_found ? index : 0);
     }
     for (raft_index i = 0; i < RING_COUNT && i < applied; i++) {
         is_valid = is_valid && sees(from, ring_key(applied - i, key), applied - i);

@@ -58,9 +58,9 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
     cr_assert_eq(options.listen.port, 8085);
     cr_assert_eq(options.peer_listen.port, 0, "where the peers connect to");
     cr_assert_str_eq(options.bootstrap_refusal, "");
-    cr_assert_eq(options.view_count, 1);
-    cr_assert_str_eq(options.view[0].address, "127.0.0.1:8085");
-    cr_assert_str_eq(options.view[0].peer_address, "127.0.0.1:18085");
+    cr_assert_eq(options.seeds_count, 1);
+    cr_assert_str_eq(options.seeds[0].address, "127.0.0.1:8085");
+    cr_assert_str_eq(options.seeds[0].peer_address, "127.0.0.1:18085");
     cr_assert_str_eq(options.data_dir, "./data/127.0.0.1_8085");
     cr_assert_not(options.allow_any_fs);
     cr_assert_not(options.is_log_json);
@@ -85,12 +85,12 @@ Test(options, address_alone_is_a_one_node_cluster_with_all_defaults)
 Test(options, view_is_taken_in_order_with_peer_ports)
 {
     cr_assert_eq(parse("--address b:81 --view a:80,b:81/7000,[::1]:82"), TL_OK, "%s", message);
-    cr_assert_eq(options.view_count, 3);
-    cr_assert_str_eq(options.view[0].address, "a:80");
-    cr_assert_str_eq(options.view[0].peer_address, "a:10080");
-    cr_assert_str_eq(options.view[1].address, "b:81");
-    cr_assert_str_eq(options.view[1].peer_address, "b:7000");
-    cr_assert_str_eq(options.view[2].peer_address, "[::1]:10082");
+    cr_assert_eq(options.seeds_count, 3);
+    cr_assert_str_eq(options.seeds[0].address, "a:80");
+    cr_assert_str_eq(options.seeds[0].peer_address, "a:10080");
+    cr_assert_str_eq(options.seeds[1].address, "b:81");
+    cr_assert_str_eq(options.seeds[1].peer_address, "b:7000");
+    cr_assert_str_eq(options.seeds[2].peer_address, "[::1]:10082");
     cr_assert_str_eq(options.peer_address, "b:7000");
 }
 
@@ -277,7 +277,7 @@ Test(options, the_node_to_join_through_has_a_peer_address)
     cr_assert(options.has_join);
     cr_assert_str_eq(options.join.address, "a:1");
     cr_assert_str_eq(options.join.peer_address, "a:10001");
-    cr_assert_eq(options.view_count, 1);
+    cr_assert_eq(options.seeds_count, 1);
     cr_assert_eq(parse(A "--join [::1]:60000/7"), TL_OK, "%s", message);
     cr_assert_str_eq(options.join.address, "[::1]:60000");
     cr_assert_str_eq(options.join.peer_address, "[::1]:7");
@@ -289,7 +289,7 @@ Test(options, replicas_without_a_view_wait_to_be_added)
 {
     cr_assert_eq(parse(A "--replicas 3"), TL_OK, "%s", message);
     cr_assert(options.waits_to_be_added);
-    cr_assert_eq(options.view_count, 1);
+    cr_assert_eq(options.seeds_count, 1);
     cr_assert_str_eq(options.bootstrap_refusal, "");
     static const char *const others[] = {A, A "--replicas 3 --join a:1",
                                          A "--replicas 2 --view 127.0.0.1:8085,a:1"};
@@ -353,7 +353,7 @@ static enum tl_err parse_view_of(uint32_t count, const char *others)
 Test(options, only_a_view_with_shards_has_up_to_128_addresses)
 {
     cr_assert_eq(parse_view_of(SHARDED_MEMBERS_MAX, "--shards 24"), TL_OK, "%s", message);
-    cr_assert_eq(options.view_count, SHARDED_MEMBERS_MAX);
+    cr_assert_eq(options.seeds_count, SHARDED_MEMBERS_MAX);
     cr_assert_str_eq(options.bootstrap_refusal, "");
     cr_assert_eq(parse_view_of(SHARDED_MEMBERS_MAX + 1, "--replicas 3"), TL_OK, "%s", message);
     cr_assert_not_null(strstr(options.bootstrap_refusal, "more than 128"));
@@ -405,7 +405,7 @@ Test(options, wrong_values_are_refused_and_named)
     for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) {
         cr_expect_eq(parse(wrong[i].arguments), TL_ERR_INVALID, "accepted: %s", wrong[i].arguments);
         cr_expect_neq(strstr(message, wrong[i].named), NULL, "%s: %s", wrong[i].arguments, message);
-        cr_expect_eq(options.view_count, 0, "%s: options were touched", wrong[i].arguments);
+        cr_expect_eq(options.seeds_count, 0, "%s: options were touched", wrong[i].arguments);
     }
 }
 
@@ -449,7 +449,7 @@ Test(options, every_option_is_also_a_variable)
                           "TRILITH_ALLOW_ANY_FS=yes TRILITH_PEER_LISTEN=x:3 TRILITH_LISTEN=y:4"),
                  TL_OK, "%s", message);
     cr_assert_str_eq(options.address, "a:1");
-    cr_assert_eq(options.view_count, 2);
+    cr_assert_eq(options.seeds_count, 2);
     cr_assert_str_eq(options.data_dir, "/d");
     cr_assert_eq(options.log_retain_bytes, 1u << 20);
     cr_assert_eq(options.value_bytes_max, 1024);
@@ -467,7 +467,7 @@ Test(options, other_variables_are_known)
     cr_assert_eq(parse_in("", "SOCKET_ADDRESS=a:1 VIEW=b:2,a:1 SHARD_COUNT=1"), TL_OK, "%s",
                  message);
     cr_assert_str_eq(options.address, "a:1");
-    cr_assert_str_eq(options.view[0].address, "b:2");
+    cr_assert_str_eq(options.seeds[0].address, "b:2");
     cr_assert_eq(parse_in("", "ip_port=c:1"), TL_OK);
     cr_assert_str_eq(options.address, "c:1");
     cr_assert_eq(parse_in("", "ip_port=c:1 SHARD_COUNT=x"), TL_ERR_INVALID);
@@ -485,7 +485,7 @@ Test(options, empty_variable_counts_as_not_set)
 {
     cr_assert_eq(parse_in("--address a:1", "VIEW= K= TRILITH_LOG_RETAIN= TRILITH_CONFIG="), TL_OK,
                  "%s", message);
-    cr_assert_eq(options.view_count, 1);
+    cr_assert_eq(options.seeds_count, 1);
 }
 
 Test(options, wrong_value_of_a_variable_is_refused_by_its_name)
@@ -537,8 +537,8 @@ Test(options, file_may_have_comments_a_section_and_continued_lines)
                             "; a comment\n# another\n[trilithd]\n\naddress = a:1\n"
                             "view = a:1,\n       b:2,\n       c:3\nlog-retain = 1MiB ; inline\n"),
                  TL_OK, "%s", message);
-    cr_assert_eq(options.view_count, 3);
-    cr_assert_str_eq(options.view[2].address, "c:3");
+    cr_assert_eq(options.seeds_count, 3);
+    cr_assert_str_eq(options.seeds[2].address, "c:3");
     cr_assert_eq(options.log_retain_bytes, 1u << 20);
 }
 

@@ -334,13 +334,13 @@ Test(genesis_traits, invalid_ones_are_refused)
 
 /* ---- the hash that nodes compare before they form a cluster ---- */
 
-Test(view_hash, is_that_of_the_addresses_without_shards)
+Test(seeds_hash, is_that_of_the_addresses_without_shards)
 {
     struct hash128 expected = hash_bytes(bytes_make("a:8080\0b:8080", 14));
-    cr_assert(hash_equal(genesis_view_hash(&sample_genesis_value), expected));
+    cr_assert(hash_equal(genesis_seeds_hash(&sample_genesis_value), expected));
 }
 
-Test(view_hash, covers_order_and_numbers)
+Test(seeds_hash, covers_order_and_numbers)
 {
     struct genesis views[6];
     for (size_t i = 0; i < TL_COUNT_OF(views); i++) views[i] = sample_genesis_value;
@@ -352,7 +352,7 @@ Test(view_hash, covers_order_and_numbers)
     views[5].members_count = 1;
     for (size_t i = 0; i < TL_COUNT_OF(views); i++) {
         for (size_t k = 0; k < i; k++) {
-            cr_assert_not(hash_equal(genesis_view_hash(&views[i]), genesis_view_hash(&views[k])),
+            cr_assert_not(hash_equal(genesis_seeds_hash(&views[i]), genesis_seeds_hash(&views[k])),
                           "views %zu and %zu", i, k);
         }
     }
@@ -423,7 +423,7 @@ Test(bootstrap_message, all_fields_are_read_back)
     cr_assert_eq(note.store_id.bytes[15], 1);
     cr_assert(store_id_equal(&note.cluster_id, &sample_genesis_value.cluster_id));
     cr_assert(
-        hash_equal(note.view_hash, (struct hash128){0x5555555555555555u, 0x6666666666666666u}));
+        hash_equal(note.seeds_hash, (struct hash128){0x5555555555555555u, 0x6666666666666666u}));
     cr_assert_str_eq(note.address, "a:8080");
     cr_assert_str_eq(note.peer_address, "a:9080");
     cr_assert(bytes_equal(note.placement, buf_bytes(placement)));

@@ -369,7 +369,7 @@ struct buf *sample_bootstrap_message(void)
         .status = JOIN_STATUS_MEMBER,
         .store_id = STORE_ID(1),
         .cluster_id = CLUSTER_ID,
-        .view_hash = {0x5555555555555555u, 0x6666666666666666u},
+        .seeds_hash = {0x5555555555555555u, 0x6666666666666666u},
         .address = "a:8080",
         .peer_address = "a:9080",
         .placement = buf_bytes(placement),

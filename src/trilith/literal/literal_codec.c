@@ -1,4 +1,4 @@
-/* literal_store.c - converts between literals and the bytes in the store.
+/* literal_codec.c - converts between literals and the bytes in the store.
  *
  * A string is stored as its UTF-8 bytes, both as a key and as a value, so that every client can
  * read it. Every other key begins with a byte that does not occur in UTF-8. The content type shows
@@ -10,7 +10,7 @@
 
 #include "literal_internal.h"
 
-#define KEY_MARK 0xffu
+#define KEY_PREFIX 0xffu
 #define TYPE_TEXT "text/plain; charset=utf-8"
 #define TYPE_JSON "application/json"
 #define TYPE_LITERAL "text/x-python-literal"
@@ -28,7 +28,7 @@ void literal_to_key(struct bytes literal, struct text *out_key)
     /* Keys cannot be empty, so '' is stored as a marked literal, like strings with lone
      * surrogates. */
     if (convert(literal, LITERAL_CHARS, out_key) && out_key->count > count) return;
-    text_add_byte(out_key, KEY_MARK);
+    text_add_byte(out_key, KEY_PREFIX);
     bool is_ok = convert(literal, LITERAL_STORED, out_key);
     TL_ASSERT(is_ok);
 }
@@ -60,7 +60,7 @@ static bool names_key(struct bytes literal, struct bytes key)
 void literal_of_key(struct bytes key, struct text *out)
 {
     size_t count = out->count;
-    if (key.count > 0 && key.data[0] == KEY_MARK &&
+    if (key.count > 0 && key.data[0] == KEY_PREFIX &&
         convert(bytes_make(key.data + 1, key.count - 1), LITERAL_REPR, out)) {
         if (names_key(bytes_make(out->data + count, out->count - count), key)) return;
         text_cut(out, count);

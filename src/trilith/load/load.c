@@ -339,25 +339,25 @@ static void write_http(struct connection *c)
 {
     static const char *const methods[] = {
         [LOAD_PUT] = "PUT", [LOAD_GET] = "GET", [LOAD_DELETE] = "DELETE"};
-    size_t room = bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX;
+    size_t space = bench.settings->value_bytes + REQUEST_HEAD_BYTES_MAX;
     char transfer[TRANSFER_BYTES_MAX];
     bool is_transfer = c->mode >= LOAD_TRANSFER;
     struct bytes body =
         is_transfer ? write_transfer(c, transfer) : bytes_make(bench.body, bench.body_bytes);
     int head =
         is_transfer
-            ? snprintf(c->request, room, "POST /v1/txn HTTP/1.1\r\nHost: bench\r\n%s",
+            ? snprintf(c->request, space, "POST /v1/txn HTTP/1.1\r\nHost: bench\r\n%s",
                        bench.authorization)
-            : snprintf(c->request, room, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n%s",
+            : snprintf(c->request, space, "%s %s%010" PRIu64 "%s HTTP/1.1\r\nHost: bench\r\n%s",
                        methods[c->mode], bench.settings->family->path, c->key,
                        bench.settings->query, bench.authorization);
     if (has_idempotency_key(c)) {
-        head += snprintf(c->request + head, room - (size_t)head,
+        head += snprintf(c->request + head, space - (size_t)head,
                          "Idempotency-Key: %016" PRIx64 "-%" PRIx64 "\r\n", bench.id,
                          c->idempotency_key);
     }
     if (has_idempotency_key(c) && c->sequence > 0) {
-        head += snprintf(c->request + head, room - (size_t)head,
+        head += snprintf(c->request + head, space - (size_t)head,
                          "Trilith-Sequence: %" PRIu64 "\r\n", c->sequence);
     }
     c->response.head_bytes = 0;
@@ -367,8 +367,8 @@ static void write_http(struct connection *c)
         c->request_bytes = (size_t)head + 2;
         return;
     }
-    head +=
-        snprintf(c->request + head, room - (size_t)head, "Content-Length: %zu\r\n\r\n", body.count);
+    head += snprintf(c->request + head, space - (size_t)head, "Content-Length: %zu\r\n\r\n",
+                     body.count);
     memcpy(c->request + head, body.data, body.count);
     c->request_bytes = (size_t)head + body.count;
 }
@@ -639,8 +639,8 @@ static void parse_head(struct response *response, const char *head_end)
 static bool take_http(struct response *response, const char *data, size_t count)
 {
     if (!response->is_head_done) {
-        size_t room = sizeof response->head - 1 - response->head_bytes;
-        size_t taken = count < room ? count : room;
+        size_t space = sizeof response->head - 1 - response->head_bytes;
+        size_t taken = count < space ? count : space;
         memcpy(response->head + response->head_bytes, data, taken);
         response->head_bytes += taken;
         response->head[response->head_bytes] = '\0';
@@ -804,7 +804,7 @@ static void sum_up(struct load_result *out_result)
 
 void load_print_json(const struct load_result *result)
 {
-    (void)printf("{\"ops_per_s\":%.0f,\"answers\":%" PRIu64 ",\"ok\":%" PRIu64
+    (void)printf("{\"ops_per_s\":%.0f,\"responses\":%" PRIu64 ",\"ok\":%" PRIu64
                  ",\"not_found\":%" PRIu64 ",\"failed\":%" PRIu64 ",\"forwarded\":%" PRIu64
                  ",\"seconds\":%.2f,\"p50_us\":%u,\"p99_us\":%u,\"max_us\":%u}\n",
                  result->ok_per_s, result->responses_count, result->ok_count,
