@@ -9,8 +9,7 @@ Each part begins with a restart of all nodes, and with none of their files in th
   scan, backup  the time for all rows
   mixed         gets, puts and scans together; fails if there is an election. Runs only if --only names it.
 
-Run it from the build directory, or with builddir set. Without --data, the data is below TRILITH_TEST_DIR (the build
-directory).
+Run it from the build directory, or with builddir set. Without --data, the data is below TRILITH_TEST_DIR (the build directory).
 """
 
 import argparse

@@ -2,11 +2,9 @@
 """Checks that requests with an Idempotency-Key take effect once, and that every 429 ends, with clocks that are hours or
 days off.
 
-Each seed has its own cluster. clock_shim.so shifts the clocks by up to an hour or a day, sets them back and forth,
-stops
+Each seed has its own cluster. clock_shim.so shifts the clocks by up to an hour or a day, sets them back and forth, stops
 them, and makes time pass ten times as fast. Meanwhile leadership moves and nodes are killed. Clients append unique
-strings with an Idempotency-Key and repeat earlier requests at other nodes, within the 150 s for which outcomes are
-kept.
+strings with an Idempotency-Key and repeat earlier requests at other nodes, within the 150 s for which outcomes are kept.
 Every repetition must get the original response, every string must occur once, and no causal token from a response may
 be refused.
 """

@@ -3,8 +3,7 @@
 
 cold_cache.py [--only PART,...] [--kinds plain,shards]
 
-Each part begins with a restart of all nodes, during which their tables are evicted. The data must be on a disk, not on
-a tmpfs.
+Each part begins with a restart of all nodes, during which their tables are evicted. The data must be on a disk, not on a tmpfs.
 """
 
 import argparse

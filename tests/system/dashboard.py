@@ -3,12 +3,10 @@
 loses its leader, is partitioned during a write, heals, is resharded, has full disks and loses its quorum. Each of these
 states has no console error and no accessibility violation, in light and dark, and fits a phone.
 
-Keys are listed, followed, edited and copied as commands, also behind a proxy, and hostile ones remain text. A secured
-node asks
+Keys are listed, followed, edited and copied as commands, also behind a proxy, and hostile ones remain text. A secured node asks
 for a token, and shows what the token may see. A page of another origin can neither change nor read anything.
 
-Arguments choose among the clusters new, open, sharded and secured. With TRILITH_TEST_PICTURES, the name of a directory,
-the test
+Arguments choose among the clusters new, open, sharded and secured. With TRILITH_TEST_PICTURES, the name of a directory, the test
 saves screenshots of each state there.
 """
 import gzip

@@ -3,12 +3,10 @@
 
 distant_zones.py [--round-trip MS] [--seconds N] [--election-timeout DURATION]
 
-Each zone is a network namespace. Packets between the zones pass through TUN devices and a process that delays them,
-because not every
+Each zone is a network namespace. Packets between the zones pass through TUN devices and a process that delays them, because not every
 kernel has netem. Clients reach every node without a delay, like a client in that node's zone.
 
-The test counts the elections under load, and measures the latency of puts, gets and transactions in round trips
-(limits.py).
+The test counts the elections under load, and measures the latency of puts, gets and transactions in round trips (limits.py).
 """
 
 import argparse

@@ -9,8 +9,7 @@ after two seconds; the default is five, which would only slow the test down.
 - The command line finds a node by its name, and reports no node as down.
 - `localhost` has an IPv4 and an IPv6 address: HTTP and peers are served on both.
 - Debian's /etc/hosts maps the host's own name to loopback: a node that knows others by its view, or joins one, listens
-  at every
-  address.
+  at every address.
 - A start waits for its own name, and for its own address, and says so once.
 - A port that the process may not use: exit code 2, and the message names the options that set a port.
 """

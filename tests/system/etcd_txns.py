@@ -1,8 +1,7 @@
 #!/usr/bin/python3
 """Tests transactions of etcd's API: those that only read, the options that limit them, and the limits of comparisons.
 
-The functions check_*() run against etcd first, which confirms what they expect. etcd_differential.py compares the
-results of
+The functions check_*() run against etcd first, which confirms what they expect. etcd_differential.py compares the results of
 comparisons and nested transactions with etcd's.
 """
 # This script runs with Debian's python3, for which scripts/install-packages installs the required modules.

@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
 """Checks without a Docker engine that the container image can be built.
 
-The test copies the files that .dockerignore admits to an empty directory, checks the sources of each COPY instruction,
-and
+The test copies the files that .dockerignore admits to an empty directory, checks the sources of each COPY instruction, and
 runs the Dockerfile's build command there. It also runs the health check against a secured node, with proxy
 variables set, and checks the ports and mounts of the compose files. containers.py tests the image itself.
 """

@@ -9,8 +9,7 @@ put    16 connections with puts of 1 MiB
 get    64 connections with gets of 1 MB, at all three nodes
 mixed  64 connections with small puts and gets
 
-Under each load every response must be correct. On a quiet machine there is no election, and the 99.9th percentile of
-the
+Under each load every response must be correct. On a quiet machine there is no election, and the 99.9th percentile of the
 CPU time of a turn, as trilith_loop_turn_cpu_seconds counts it, is at most CPU_MS_MAX on every node, or TXN_CPU_MS_MAX
 for transactions.
 """

@@ -3,11 +3,9 @@
 
 moves.py [--only PART]
 
-refused   six nodes with 137 MiB free: a reshard that does not fit is refused, and writes go on; a removal avoids a full
-          node
+refused   six nodes with 137 MiB free: a reshard that does not fit is refused, and writes go on; a removal avoids a full node
 rescued   four nodes without a free block admit two new nodes, and give them tablets
-waiting   a target becomes full or dies: reshard, status and shards name it; the removal is canceled, and the reshard
-          undone
+waiting   a target becomes full or dies: reshard, status and shards name it; the removal is canceled, and the reshard undone
 """
 
 import argparse

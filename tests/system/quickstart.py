@@ -2,11 +2,9 @@
 """Tests scripts/quickstart with the programs of this build, and the errors of the scripts that it calls.
 
 - If another program uses a port, the script names the port, starts nothing, and sends no request to that program.
-- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running, also after it has
-  reported a
+- It reads a key before and after a restart, prints the URL of the dashboard, and keeps running, also after it has reported a
   node that was killed. After SIGTERM, and a second one, no process and no file is left.
-- It passes --allow-any-fs exactly if the server refuses the file system, as it does with tmpfs, and says so in one
-  line.
+- It passes --allow-any-fs exactly if the server refuses the file system, as it does with tmpfs, and says so in one line.
 - It reports a node that exits during the start, with its log, and not the node that waits for it.
 - scripts/build refuses a path with a blank.
 - Without apt, scripts/install-packages names all that is required and missing, and does not fail for what is optional.

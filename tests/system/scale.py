@@ -1,22 +1,16 @@
 #!/usr/bin/env python3
 """Tests large clusters, zones, the replacement of dead members, and members that do not vote.
 
-scale.py [--only PART[,PART...]] [--shards N] [--spares N] [--idle SECONDS] [--replace-after SECONDS] [--nodes N] [--old
-DIR]
+scale.py [--only PART[,PART...]] [--shards N] [--spares N] [--idle SECONDS] [--replace-after SECONDS] [--nodes N] [--old DIR]
 
-  zones        Shards of three nodes in three zones, with default timeouts. The cluster forms, and stays --idle. Under
-               load, one zone is
-               killed and restarted. Then one node is killed, is replaced, and returns. With a spare, the replacement is
-               paused first.
+  zones        Shards of three nodes in three zones, with default timeouts. The cluster forms, and stays --idle. Under load, one zone is
+               killed and restarted. Then one node is killed, is replaced, and returns. With a spare, the replacement is paused first.
   non_voting   A cluster without shards gets a member that does not vote.
   growth       A cluster grows from six nodes to --nodes, and shrinks again, under load.
-  upgrade      Fifteen nodes of the previous version are upgraded, get zones, and become 21, under load. See upgrade.py
-               for --old.
+  upgrade      Fifteen nodes of the previous version are upgraded, get zones, and become 21, under load. See upgrade.py for --old.
 
-The load consists of puts, appends, reads and transactions across tablets. No acknowledged write may be lost or
-repeated.
-By default the first two parts run at once, with ten nodes. `make check-scale` runs all parts, and the first one with 72
-nodes.
+The load consists of puts, appends, reads and transactions across tablets. No acknowledged write may be lost or repeated.
+By default the first two parts run at once, with ten nodes. `make check-scale` runs all parts, and the first one with 72 nodes.
 """
 
 import argparse

@@ -6,10 +6,8 @@ transactions.py [--seed S] [--faults N] [--backups N] [--only PART] [--throughpu
 responses    Random transactions get the same responses as from a cluster without shards, apart from revisions.
 contention   64 clients transfer among 4 accounts, and a plain writer increments one of them. All make progress.
 locked       A transaction whose home has no quorum keeps its keys locked, and nothing else.
-bank         Clients transfer among 1,000 accounts, and others rename items, while nodes are killed, paused and cut off,
-             and the
-             cluster is resharded. The sums are constant in read-only transactions, in scans at checkpoints and in
-             restored
+bank         Clients transfer among 1,000 accounts, and others rename items, while nodes are killed, paused and cut off, and the
+             cluster is resharded. The sums are constant in read-only transactions, in scans at checkpoints and in restored
              backups. Each acknowledged transfer is executed once, and none that was refused.
 
 With --throughput, the test measures transfers and checkpoints instead.

@@ -1,7 +1,7 @@
 """A load balancer on loopback: one address for several nodes, like a Service or an Ingress of Kubernetes.
 
     with Balancer(cluster.nodes) as balancer:
-        run_trilith([balancer], "get", "a")
+    run_trilith([balancer], "get", "a")
 """
 
 import re
