@@ -1,5 +1,5 @@
 /* trilith_bench.c - the load generator as a program, for scripts and for comparisons with other
- * stores. It leaves the keys that it writes. */
+ * databases. The program does not delete the keys that it writes. */
 
 #include <argp.h>
 #include <stdio.h>
@@ -176,7 +176,8 @@ int main(int argc, char **argv)
         NULL,    NULL,         NULL};
     struct arguments arguments = {.settings = LOAD_SETTINGS_DEFAULT};
     argp_err_exit_status = 2;
-    (void)argp_parse(&argp, argc, argv, 0, NULL, &arguments); /* exits with 2 on any error */
+    /* argp exits with status 2 on any error. */
+    (void)argp_parse(&argp, argc, argv, 0, NULL, &arguments);
     struct load_settings settings = arguments.settings;
     const struct protocol *protocol = settings.family->protocol;
     if (protocol != NULL && settings.value_bytes > protocol->value_bytes_max) {

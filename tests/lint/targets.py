@@ -73,7 +73,7 @@ def check_long_tests(database):
 
 
 def check_table():
-    """A test that is not in the table would never run."""
+    """Checks that the table of system tests lists every test, because an unlisted test would never run."""
     listed = {os.path.basename(test.command[0]) for test in read_table().values()}
     programs = {os.path.basename(path) for path in files(["tests/system/*.py", "tests/system/*.sh"])} - NOT_TESTS
     yield from (f"tests/system/tests.txt lacks {name}" for name in sorted(programs - listed))

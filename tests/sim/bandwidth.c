@@ -24,5 +24,5 @@ uint64_t bandwidth_leave(struct sim *sim, uint64_t *free_ns, enum peer_class cla
     uint64_t span_ns = bytes * SIM_S / rate;
     sim->result->counters.frames_queued += begin_ns > sim->now_ns;
     *free_ns = begin_ns + span_ns;
-    return is_urgent ? sim->now_ns + span_ns : *free_ns; /* queued bytes are delayed */
+    return is_urgent ? sim->now_ns + span_ns : *free_ns;
 }

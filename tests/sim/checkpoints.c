@@ -1,5 +1,6 @@
-/* checkpoints.c - clients that ask any node for checkpoints, which serial.c checks. After the storm
- * they go on until one of them has got a checkpoint. */
+/* checkpoints.c - simulated clients that request checkpoints (consistent points across all tablets)
+ * from random nodes; serial.c checks the results. After the fault phase, the clients continue until
+ * a request has succeeded. */
 
 #include "sim_internal.h"
 
@@ -49,7 +50,7 @@ void checkpoints_on_event(struct sim *sim, const struct sim_event *event)
         push_next(client);
         return;
     }
-    /* A backup chooses the id of its checkpoint. */
+    /* Some requests supply their own checkpoint id, as a backup does. */
     bool has_id = prng_chance(&sim->cross_random, 300000);
     uint64_t id = CHECKPOINT_ANY + (has_id ? ++sim->checkpoints.ids_count : 0);
     sim_trace(sim, "n%u is asked for the checkpoint %" PRIu64, node->number, id);

@@ -20,14 +20,16 @@
 #define DEFAULT_JUMP_US 10000000ll
 #define SLEEP_APART_NS (500 * SIM_MS)
 #define RATE_SLACK_US 5000u
-/* Each entry is a microsecond later than the one before, uncharged: after a burst of entries, log
- * time does not show in them before it has caught up. */
+/* The tolerance for bursts of log entries. Each entry's timestamp is at least a microsecond above
+ * the previous timestamp, so a burst runs ahead of the leader's clock for a while. */
 #define BURST_US 1000u
 #define CHAIN_SLACK_US 3000000u
-/* What the docs promise of an outcome that is kept. */
+/* The documented time for which a node remembers the result of a write with an Idempotency-Key. */
 #define KEEP_NS (150 * SIM_S)
-#define KEEP_FULL_NS (30 * SIM_S)  /* in a full table */
-#define KEEP_SLACK_NS (20 * SIM_S) /* an entry may be seen late where log commits hang */
+/* The shorter retention time that applies when the table of idempotency records is full. */
+#define KEEP_FULL_NS (30 * SIM_S)
+/* The tolerance for entries that the simulator sees late because log commits hang. */
+#define KEEP_SLACK_NS (20 * SIM_S)
 
 uint64_t clocks_real_ns(const struct sim *sim)
 {
@@ -58,7 +60,8 @@ static void map_grow(struct clock_map *map)
     *map = larger;
 }
 
-/* The item under the key, made if there is none. Valid until the next call. */
+/* Returns the map's item for the key, and creates the item if necessary. The pointer is valid until
+ * the next call. */
 static struct clock_item *map_get(struct clock_map *map, struct hash128 key, bool *out_is_new)
 {
     if (2 * map->count >= map->capacity) map_grow(map);
@@ -111,7 +114,7 @@ void clocks_jump(struct sim *sim, struct sim_node *node)
     node->clock_stopped_us = 0;
     switch (prng_below(&clocks->random, was_stopped ? 4 : 6)) {
     case 0:
-        node->clock_offset_us = 0; /* set right */
+        node->clock_offset_us = 0; /* the wall clock is corrected */
         break;
     case 1:
         node->clock_offset_us = clocks->jump_max_us;
@@ -130,12 +133,13 @@ void clocks_jump(struct sim *sim, struct sim_node *node)
               node->clock_offset_us / 1000, node->clock_stopped_us != 0 ? " and stopped" : "");
 }
 
-/* All machines sleep at once, as virtual machines do: records grow old without anything done. */
+/* Suspends all machines at once, as a hypervisor can, so that time passes while no node runs. */
 void clocks_sleep(struct sim *sim)
 {
     struct sim_clocks *clocks = &sim->clocks;
     if (sim_is_quiet(sim) || sim->now_ns < clocks->slept_last_ns + SLEEP_APART_NS) return;
-    bool is_long = prng_chance(&clocks->random, 250000); /* longer than any outcome is kept */
+    /* A long suspension outlasts the retention of all idempotency records. */
+    bool is_long = prng_chance(&clocks->random, 250000);
     uint64_t length = prng_between(&clocks->random, is_long ? 150 * SIM_S : 5 * SIM_S,
                                    is_long ? 400 * SIM_S : 80 * SIM_S);
     clocks->slept_last_ns = sim->now_ns;
@@ -145,7 +149,8 @@ void clocks_sleep(struct sim *sim)
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) host_wake(sim, &sim->nodes[i]);
 }
 
-/* Virtual time cannot pass within a turn, so the pause is a sleep of all machines. */
+/* Sometimes pauses a node within an iteration of its event loop. Virtual time cannot advance there,
+ * so the pause is simulated by suspending all machines. */
 void clocks_maybe_pause_in_turn(struct sim *sim, struct sim_node *node)
 {
     uint32_t ppm = sim->swarm.pause_in_turn_ppm;
@@ -169,7 +174,8 @@ void clocks_disturb(struct sim *sim, struct command *command)
     if (prng_chance(&clocks->random, 500000)) {
         clocks_sleep(sim);
     } else {
-        /* No entry has this time, so the request is refused or has to wait. */
+        /* The causal token is later than every log entry, so the request is refused or has to
+         * wait. */
         uint64_t ahead_us = prng_chance(&clocks->random, 500000) ? 30000000 : 2000000;
         command->causal_token_us += prng_below(&clocks->random, ahead_us);
     }
@@ -219,13 +225,14 @@ static uint64_t made_ns(struct sim *sim, const struct buf *entry)
     return item->real_ns;
 }
 
-/* Whether an entry is seen as soon as it is made. */
+/* Returns whether the simulator observes log entries as soon as a leader creates them. */
 static bool is_prompt(const struct sim *sim)
 {
     return sim->swarm.hang_weight == 0 && sim->swarm.stall_ppm == 0;
 }
 
-/* Invariant 41. A full table may forget an outcome earlier, but for its newest ones. */
+/* Checks that a write with an Idempotency-Key does not take effect twice within the retention time
+ * (invariant 41). A full table of records may forget all but its newest records earlier. */
 static void judge_effect(struct sim *sim, const struct command *command, uint64_t real_ns)
 {
     struct sim_clocks *clocks = &sim->clocks;
@@ -238,7 +245,7 @@ static void judge_effect(struct sim *sim, const struct command *command, uint64_
         sim_trace(sim, "a request takes effect again");
         uint64_t records_max =
             command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
-        /* A session's record may be ahead of the last second's other records in the queue. */
+        /* A session's idempotency record may be evicted before other records of the same second. */
         bool is_newest = number - item->number < records_plain_max(records_max) &&
                          (command->sequence == 0 || command->records_max == 0);
         uint64_t keep_ns = is_newest ? KEEP_NS : KEEP_FULL_NS;
@@ -255,7 +262,8 @@ static void judge_effect(struct sim *sim, const struct command *command, uint64_
     item->number = number;
 }
 
-/* Invariant 44, of commands: what a core appends by itself does not follow the time. */
+/* Checks that timestamps in the committed log rise at most twice as fast as real time (invariant
+ * 44). Only commands count, because Raft's own entries do not use the clock. */
 static void judge_chain(struct sim *sim, raft_group group, uint64_t time_us, uint64_t real_ns)
 {
     struct clock_chain *chain = &sim->clocks.chains[group];
@@ -288,13 +296,15 @@ void clocks_on_committed(struct sim *sim, raft_group group, const struct buf *en
     judge_effect(sim, &command, real_ns);
 }
 
-/* Invariants 42 and 43: of the node that leads, after each of its turns, for commands as above. */
+/* Checks that the timestamps which a leader assigns to commands rise neither too fast nor too
+ * slowly, compared with real time (invariants 42 and 43). */
 void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
                     const struct raft_status *status)
 {
     struct clock_lead *lead = &node->groups[group].lead;
     if (status->role != RAFT_LEADER || status->conf_index == status->last) return;
-    if (sim->clocks.paused_in_turn == node) { /* its entries may be from before the pause */
+    if (sim->clocks.paused_in_turn == node) {
+        /* The node may have created its newest entries before it was paused. */
         *lead = (struct clock_lead){.time_us = status->last_time_us};
     }
     if (lead->term == 0 && status->last_time_us == lead->time_us) return;
@@ -316,7 +326,7 @@ void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
                      (double)elapsed_us / 1e6);
         }
     }
-    /* A node may be paused between the vote that elects it and its next turn. */
+    /* A node may be paused between winning an election and its next event loop iteration. */
     bool was_paused = status->term != lead->term && node->paused_until_ns > node->turn_ns;
     *lead = (struct clock_lead){.term = status->term,
                                 .time_us = status->last_time_us,

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""coverage.py - branch coverage of the core and its host by simulation alone.
+"""coverage.py - branch coverage that the simulator alone reaches in the Raft and node code.
 
 Usage: coverage.py SOURCE-DIRECTORY BUILD-DIRECTORY [--with-h2o=DIR] [--missed]
 
@@ -27,7 +27,7 @@ def run(command, directory, **more):
 
 
 def files_in(directory, folder, ending):
-    """Of the folder and those in it, relative to `directory`."""
+    """Returns the source files of the folder and its subfolders, relative to `directory`."""
     paths = [os.path.join(where, name)
              for where, _, names in os.walk(os.path.join(directory, folder)) for name in names]
     return sorted(os.path.relpath(path, directory) for path in paths if path.endswith(ending))
@@ -57,7 +57,7 @@ def simulate(source, directory):
 
 
 def uncounted(path):
-    """Numbers of the lines whose branches do not count."""
+    """Returns the numbers of the lines whose branches do not count."""
     lines = set()
     depth = 0
     for number, line in enumerate(open(path, encoding="utf-8"), 1):
@@ -72,7 +72,7 @@ def uncounted(path):
 
 
 def branches_of(source, directory, path):
-    """{line: [counts of its branches]} of one source file."""
+    """Returns how often each branch of a source file was taken, by line number."""
     found = {}
     notes = path[:-2] + ".gcda"
     if not os.path.exists(os.path.join(directory, notes)):
@@ -103,7 +103,7 @@ def percentage(taken, count):
 
 
 def measure(source, directory, is_detailed):
-    """{directory: percentage}"""
+    """Returns the percentage of covered branches for each directory."""
     totals = {}
     for folder in DIRECTORIES:
         taken_sum = count_sum = 0

@@ -16,10 +16,10 @@
 
 struct sim_event {
     uint64_t time_ns;
-    uint64_t sequence; /* set by event_heap_push() */
+    uint64_t sequence; /* the insertion order, which event_heap_push() assigns */
     uint32_t kind;
-    uint32_t node;        /* the node that it concerns, or SIM_WORLD */
-    uint32_t incarnation; /* the node's incarnation when the event was created */
+    uint32_t node;        /* the node that the event concerns, or SIM_WORLD for no node */
+    uint32_t incarnation; /* the run of the node's process in which the event was created */
     uint32_t peer;
     uint64_t a;
     uint64_t b;

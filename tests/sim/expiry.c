@@ -16,7 +16,8 @@
 #include <stdlib.h>
 
 #define ROUNDING_US 10u
-#define LATE_US 500000u /* the time allowed to commit a tick; a second is promised */
+/* The time within which a leader must commit an expiry that is due; users are promised a second. */
+#define LATE_US 500000u
 #define FIRST_TICK_US 1000000u
 #define TICK_INTERVAL_US 5000000u
 
@@ -50,7 +51,8 @@ static void note_proposal(struct sim_expiry *expiry, raft_index index, raft_term
                                                  .led_last_ns = expiry->led_ns};
 }
 
-/* Returns what the leader has failed to do, or NULL. */
+/* Returns a description of the expiry work that the leader is late with, or NULL if there is
+ * none. */
 static const char *find_delay(const struct sim_expiry *expiry, const struct model_step *step)
 {
     uint64_t steady_us = (expiry->floor_ns - expiry->steady_ns) / 1000;
@@ -63,7 +65,7 @@ static const char *find_delay(const struct sim_expiry *expiry, const struct mode
     return is_recorded ? NULL : "recorded its clock for more than 5 s";
 }
 
-/* Invariant 99. */
+/* Checks that a leader which no fault delays expires keys and leases on time (invariant 99). */
 static void check_punctual(struct sim *sim, const struct sim_node *node,
                            const struct node_group_status *status)
 {
@@ -135,7 +137,7 @@ void expiry_after_turn(struct sim *sim, const struct sim_node *node)
 
 /* ---- the committed log ---- */
 
-/* Returns the most that a node's monotonic clock counts in this time. */
+/* Returns the most that the fastest simulated monotonic clock advances in the given real time. */
 static uint64_t fastest_us(const struct sim *sim, uint64_t real_ns)
 {
     int32_t ppm = 0;
@@ -144,7 +146,8 @@ static uint64_t fastest_us(const struct sim *sim, uint64_t real_ns)
     return (real_ns + real_ns / 1000 * (uint64_t)ppm / 1000) / 1000;
 }
 
-/* Invariant 98. The limit follows from the earlier stamp that gives the lowest one. */
+/* Checks that the lease clock in a committed entry has advanced by no more than the time for which
+ * the group had a leader, compared with every earlier entry (invariant 98). */
 static void check_stamp(struct sim *sim, raft_group group, const struct proposal *proposal)
 {
     struct sim_expiry *expiry = &sim->expiries[group];
@@ -167,7 +170,8 @@ static void check_stamp(struct sim *sim, raft_group group, const struct proposal
     expiry->limit_led_ns = proposal->led_first_ns;
 }
 
-/* Invariant 97. `real_ns` is not before the proposal of the tick. */
+/* Checks that no key or lease has expired before its TTL had passed (invariant 97). `real_ns` is at
+ * or after the time when the leader proposed the expiry. */
 static void check_expiries(struct sim *sim, raft_group group, raft_term term, uint64_t real_ns)
 {
     const struct model *model = &sim->models[group];
@@ -211,13 +215,14 @@ void expiry_on_committed(struct sim *sim, raft_group group, const struct buf *en
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
+    TL_ASSERT(err == TL_OK);
     struct sim_expiry *expiry = &sim->expiries[group];
     raft_index index = entry_index(entry);
     raft_term term = entry_term(entry);
     const struct model_step *step = model_step(&sim->models[group], index);
     count_command(sim, &command, &step->result);
-    if (step->deadlines_count == 0) expiry->steady_term = 0; /* the lease clock stops */
+    /* The lease clock stops while no key or lease has a deadline. */
+    if (step->deadlines_count == 0) expiry->steady_term = 0;
     if (!command.is_timed) return;
     sim_trace(sim, "g%" PRIu32 " entry %" PRIu64 " of type %d has the stamp %" PRIu64, group, index,
               (int)command.type, command.stamp_us);

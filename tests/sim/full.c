@@ -23,8 +23,8 @@ static bool is_low(const struct sim *sim, const struct sim_node *node)
     return mem_disk_free_bytes(node->disk) < sim->swarm.free_bytes_min;
 }
 
-/* Returns whether the logs fit into half of the headroom. In runs that keep all entries they may
- * not, and a full map would then end the process before the node has detected it. */
+/* Returns whether the Raft logs fit into half of the space that a node reserves in its LMDB map.
+ * With larger logs, a full map would end the process before the node could refuse writes. */
 static bool has_headroom(const struct mem_disk *disk)
 {
     uint64_t bytes = 0;
@@ -32,7 +32,7 @@ static bool has_headroom(const struct mem_disk *disk)
     return bytes < SIM_MAP_HEADROOM_BYTES / 2;
 }
 
-/* Fills the map, so that deletions do not free any space. */
+/* Makes an LMDB map appear full, in such a way that deletions do not free any space. */
 static void fill_map(struct sim *sim, struct sim_node *node)
 {
     bool is_log = prng_chance(&sim->more_random, 300000) && has_headroom(node->disk);
@@ -150,15 +150,15 @@ void full_on_stopped(struct sim *sim, struct sim_node *node)
              node->number);
 }
 
-/* Whether every node must have noticed that there is space again. Before that, leadership may still
- * move for lack of space. */
+/* Returns whether every node must have detected that its disk has free space again. Until then,
+ * leadership may still move for lack of space. */
 bool full_is_over(const struct sim *sim)
 {
     return sim->swarm.full_weight == 0 || sim->now_ns >= sim->full.ended_ns + 2 * SEEN_NS;
 }
 
-/* Fills the disk or a map of the data group's leader in an idle cluster. Returns the leader, or
- * NULL if no other node could lead. */
+/* Fills the disk or an LMDB map of the data group's leader in an idle cluster. Returns the leader,
+ * or NULL if no other node could lead. */
 struct sim_node *full_fill_leader(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
@@ -167,7 +167,7 @@ struct sim_node *full_fill_leader(struct sim *sim)
         if (!node->is_wanted || !host_has(node, NODE_DATA_GROUP)) continue;
         node_get_group_status(node->node, NODE_DATA_GROUP, &status);
         if (status.raft.role != RAFT_LEADER || status.raft.conf.voters_count < 3) continue;
-        sim->full.number++; /* ignore the pending end of the previous period */
+        sim->full.number++; /* cancels the scheduled end of the previous period of full disks */
         if (prng_chance(&sim->more_random, 500000)) {
             fill_map(sim, node);
         } else {
@@ -179,7 +179,8 @@ struct sim_node *full_fill_leader(struct sim *sim)
     return NULL;
 }
 
-/* In a punctual run a disk keeps half of its reserve, which is enough for such a write. */
+/* Checks that a write which adds no data was not refused for lack of space. In runs that require
+ * punctual expiry, a disk keeps half of its reserve, which is enough for such a write. */
 void full_judge_shrinking(struct sim *sim, enum command_type type, enum tl_err err)
 {
     if (!sim->swarm.is_punctual) return;

@@ -10,13 +10,14 @@
 #include "trilith/base/crash_point.h"
 #include "trilith/node/placement_change.h"
 
-#define DRAIN_NS (5 * SIM_S)       /* the server's time limit for draining */
+#define DRAIN_NS (5 * SIM_S)       /* the time that a stopping server has to finish its requests */
 #define COMMIT_MAX_NS (19 * SIM_S) /* a process exits when a commit hangs for 20 s by its clock */
-#define TIMERS_PAST_MAX 1000u      /* the limit of consecutive timers that are already due */
+#define TIMERS_PAST_MAX 1000u /* the most times in a row that a node may set a timer in the past */
 #define EXIT_EXPELLED 3
 #define EXIT_STORAGE 4
 
-static struct sim *sim_of; /* node_io's context is the node; one simulation at a time */
+/* The running simulation, for I/O callbacks, which receive only their node. */
+static struct sim *sim_of;
 
 uint64_t host_node_time(const struct sim_node *node, uint64_t world_ns)
 {
@@ -87,7 +88,7 @@ static uint64_t draw_latency(struct sim *sim, uint64_t min_ns, uint64_t mean_ns)
     return latency;
 }
 
-/* The writer takes everything that is there and commits it. */
+/* Begins one log commit for all queued batches, as the server's log writer thread does. */
 static void take_queue(struct sim *sim, struct sim_node *node)
 {
     if (node->taken != NULL || node->queue == NULL) return;
@@ -144,7 +145,8 @@ static void io_prefetch(void *context, struct node_prefetch_job *job)
     push(sim_of, context, latency, EVENT_PREFETCH, job);
 }
 
-/* Each node's page cache is cold for two of three seconds. */
+/* Returns whether a read would miss the simulated page cache, which is the case for two of every
+ * three seconds. */
 static bool io_is_cold(void *context)
 {
     const struct sim_node *node = context;
@@ -237,7 +239,8 @@ static void io_set_timer(void *context, uint64_t deadline_ns)
     }
     node->timer_token++;
     if (deadline_ns == UINT64_MAX) return;
-    /* Rounded up, so that the node's clock has passed its deadline then. */
+    /* The time is rounded up, so that the node's clock has passed the deadline when the timer
+     * fires. */
     uint64_t time_ns = world_time(node, deadline_ns) + 2000;
     struct sim_event event = {.kind = EVENT_TIMER,
                               .node = node->number,
@@ -257,12 +260,13 @@ static void io_fail(void *context, int exit_code, const struct tl_fault *fault)
     struct sim_node *node = context;
     struct sim *sim = sim_of;
     if (node->is_crashing) {
-        node->has_failed = true; /* perhaps amid a step */
+        node->has_failed = true;
         return;
     }
     sim_trace(sim, "n%u must end: %d %s", node->number, exit_code, fault->reason);
     const struct node_group *group = node_find_group(node->node, fault->group);
-    /* An entry may be applied between a client's query and the delayed exit. */
+    /* A node that finds damage in a log query exits after a delay, and may apply entries
+     * meanwhile. */
     uint64_t damage_ns = node->node->log_queries.damage_ns;
     bool is_delayed = damage_ns != 0 && node->node->now_ns >= damage_ns;
     if (group != NULL && !is_delayed && fault->index != 0 &&
@@ -292,16 +296,16 @@ static void io_log(void *context, enum log_level level, const char *event, const
     if (format != NULL) (void)vsnprintf(text, sizeof text, format, args);
     sim_trace(sim_of, "n%u log %d %s %s", node->number, (int)level, event, text);
     if (strcmp(event, "tentative_write_dropped") == 0) tentative_on_log(sim_of, node, text);
-    /* Invariant 26. */
-    /* After an entry was altered, other nodes may report the mismatch first. */
+    /* After the simulator has altered a log entry on one disk, healthy nodes may be the first to
+     * report the mismatch (invariant 26). */
     if (sim_of->result->counters.entries_altered > 0) return;
     if (strcmp(event, "diverged") == 0 || strcmp(event, "digests_differ") == 0) {
         sim_fail(sim_of, "[26] node %u: %s %s", node->number, event, text);
     }
 }
 
-/* A scan waits until its replica has been destroyed and created again, or until its deadline. A
- * scan that really takes so long would need more rows than a simulation has. */
+/* Returns whether to delay a scan until its replica has been destroyed and created again, or until
+ * its deadline. This imitates a scan of far more rows than a simulation has. */
 static bool io_delays_fetch(void *context, const struct fetch *fetch)
 {
     const struct sim_node *node = context;
@@ -350,8 +354,8 @@ bool host_has(const struct sim_node *node, raft_group group)
     return node->node != NULL && node_views(node->node, group) != NULL;
 }
 
-/* Most followers are idle in a turn, so an unchanged follower is inspected only at this interval.
- * Leaders are inspected in every turn. */
+/* The number of event loop iterations between checks of a follower whose state has not changed.
+ * Leaders are checked in every iteration. */
 #define LOOK_EVERY 8u
 
 bool host_has_news(const struct sim_node *node, raft_group group, struct sim_look *last)
@@ -406,7 +410,7 @@ const struct raft_conf *host_newest_conf(const struct sim_node *node, raft_group
 
 bool host_is_born(const struct sim_node *node)
 {
-    return host_has(node, 0); /* it has all its groups at once */
+    return host_has(node, 0);
 }
 
 bool host_leads(const struct sim *sim, const struct sim_node *node, raft_group group)
@@ -451,8 +455,8 @@ static void count_point(struct sim *sim, const char *point)
     }
 }
 
-/* From now on nothing that the process writes reaches its disk; it is destroyed when the present
- * call returns. */
+/* May crash the process at a crash point. Later writes of the process then do not reach its disk,
+ * and the node is destroyed when the current call into it returns. */
 static void on_crash_point(const char *name)
 {
     struct sim *sim = sim_of;
@@ -477,7 +481,8 @@ static void add_store(struct sim *sim, struct sim_node *node)
     node->store = sim->stores_count;
     struct sim_store *store = &sim->stores[sim->stores_count++];
     *store = (struct sim_store){.id = node->id, .node = node->number, .disk = node->disk};
-    for (raft_group g = 0; g < SIM_GROUPS_MAX; g++) { /* an older copy may have groups */
+    for (raft_group g = 0; g < SIM_GROUPS_MAX; g++) {
+        /* A disk that was restored from an older copy may already contain groups. */
         const struct mem_log *log = &node->disk->logs[g];
         store->past[g].has_destroyed = log->has_destroyed;
         store->past[g].destroyed = log->destroyed;
@@ -529,7 +534,7 @@ void host_init(struct sim *sim)
     }
 }
 
-/* Returns a random running member to join through, or NULL. */
+/* Returns a random running member that a new node can ask to join the cluster, or NULL. */
 static const struct sim_node *draw_introducer(struct sim *sim, const struct sim_node *node)
 {
     const struct sim_node *found = NULL;
@@ -549,8 +554,8 @@ static void set_member(struct member *member, const struct sim_node *node)
     (void)snprintf(member->peer_address, sizeof member->peer_address, "%s", node->peer_address);
 }
 
-/* view can hold all machines. The view of a node that joins contains the node itself, followed
- * by the member that it asks. */
+/* Fills in the options with which a node starts. `view` must have space for all machines. For a
+ * joining node it receives the node itself, followed by the member to contact. */
 static void fill_options(struct sim *sim, struct sim_node *node, struct member *view,
                          struct node_options *options)
 {
@@ -581,7 +586,8 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .election_timeout_ns = sim->swarm.election_timeout_ns,
         .heartbeat_interval_ns = sim->swarm.election_timeout_ns / 6,
         .memtable_age_ns = sim->swarm.memtable_age_ns,
-        .digest_interval = 16, /* so that short runs compare many */
+        /* A short interval, so that even short runs compare many state digests. */
+        .digest_interval = 16,
         .memtable_rows_max = sim->swarm.memtable_rows_max,
         .log_cache_bytes = sim->swarm.log_cache_bytes,
         .free_bytes_min = sim->swarm.free_bytes_min,
@@ -731,7 +737,7 @@ static void end_process(struct sim *sim, struct sim_node *node)
 {
     settle_writes(sim, node);
     count_up(sim, node);
-    /* A dead process deletes nothing. */
+    /* A crashed process must not delete files while the simulator frees its node. */
     if (node->is_crashing) node->disk->is_cut_off = true;
     destroy_readers(node);
     node_close(TL_TAKE(&node->node));
@@ -819,7 +825,7 @@ static void fail_commit(struct sim *sim, struct sim_node *node, struct node_log_
         sim_push(sim, sim->now_ns + SIM_TELL_DELAY_NS, &event);
         batch = next;
     }
-    node->disk->is_cut_off = true; /* the store accepts no more writes */
+    node->disk->is_cut_off = true; /* after a failed commit, the disk accepts no more writes */
 }
 
 static void on_log_done(struct sim *sim, struct sim_node *node, struct node_log_batch *batch,
@@ -829,7 +835,7 @@ static void on_log_done(struct sim *sim, struct sim_node *node, struct node_log_
     bool has_failed = err != TL_OK;
     tl_fault_set(&fault, node->data_dir, UINT32_MAX, 0, "a simulated error of the disk");
     node->has_failed = has_failed;
-    sim->at_disk = node; /* switching to a snapshot has crash points */
+    sim->at_disk = node; /* the node may crash while the commit installs a snapshot */
     node_on_log_done(node->node, batch, err, &fault);
     sim->at_disk = NULL;
     if (node->is_crashing) {
@@ -973,8 +979,8 @@ static void on_snapshot_done(struct sim *sim, struct sim_node *node)
     host_wake(sim, node);
 }
 
-/* Releases the readers of replicas that are to be destroyed, as the HTTP server does. The
- * destruction waits for that. */
+/* Releases the readers of replicas that are about to be destroyed, as the HTTP server does. The
+ * node destroys a replica only when it has no readers. */
 static void forget_readers(struct sim_node *node)
 {
     for (raft_group g = 0; g < SIM_GROUPS_MAX; g++) {
@@ -990,7 +996,7 @@ static void on_turn(struct sim *sim, struct sim_node *node)
     run_turn(sim, node);
     sim->at_disk = NULL;
     forget_readers(node);
-    oracle_observe(sim, node); /* checks the state that its last messages reflect */
+    oracle_observe(sim, node); /* checks the node's final state, which its last messages reflect */
     node->turn_ns = sim->now_ns;
     conf_on_turn(sim, node);
     watchers_observe(sim, node);
@@ -1021,7 +1027,8 @@ void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_even
         on_flush_commit(sim, node);
         break;
     case EVENT_FLUSH_DONE:
-        /* A reader that raced with the flush may have delivered the completion already. */
+        /* The node may already have been notified of this flush, if the flush was completed early
+         * to race with a read. */
         if (event->a != 0) {
             tell_flush_failed(sim, node, (enum tl_err) - (int)event->a);
         } else if (node->flush != NULL && node->flush_is_durable) {

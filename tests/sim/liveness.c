@@ -19,12 +19,17 @@
 
 #define SETTLE_NS SIM_S
 #define RECOVER_NS (20 * SIM_S)
-#define RECOVER_MEMBERS_NS (60 * SIM_S) /* a lost store stays a member for ten seconds */
-#define MOST_ALONE_NS (12 * SIM_S)      /* the downtime of the only node that kept its disk */
+/* The longer recovery limit for runs that change members; a node whose disk was lost stays a member
+ * for ten seconds. */
+#define RECOVER_MEMBERS_NS (60 * SIM_S)
+/* When all disks but one are emptied, the downtime of the node that keeps its data. */
+#define MOST_ALONE_NS (12 * SIM_S)
 #define MOST_NS (30 * SIM_S)
 #define REST_NS (3 * SIM_S)
-#define TRANSFER_NS SIM_S    /* the additional time for a leadership transfer after REST */
-#define YIELD_NS (4 * SIM_S) /* a leader checks every second; handovers are 3 s apart */
+#define TRANSFER_NS SIM_S /* the additional time for leadership transfers at the end of a run */
+/* The time in which a leader with a full disk must hand over; it checks its space every second, and
+ * handovers are 3 s apart. */
+#define YIELD_NS (4 * SIM_S)
 #define CHECK_NS (20 * SIM_MS)
 
 enum stage { STAGE_SETTLE, STAGE_RECOVER, STAGE_YIELD, STAGE_PROBE, STAGE_REST, STAGE_MOST };
@@ -71,7 +76,8 @@ static bool has_tentative_writes(const struct sim *sim, const struct sim_node *n
     return status.tentative_count > 0;
 }
 
-/* Returns NULL if the group has settled. Otherwise describes the problem of node *out_node. */
+/* Returns NULL if the group has recovered from the faults. Otherwise returns a description of the
+ * problem, and sets *out_node to the node that has it. */
 static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node)
 {
     raft_id leader = RAFT_ID_NONE;
@@ -152,7 +158,8 @@ static void check_yield(struct sim *sim)
     }
 }
 
-/* Sends one probe at a time: a write if probes_count is even, and otherwise a read. */
+/* Checks that every node of the recovered cluster serves requests, by sending a write and then a
+ * read to each node in turn. */
 static void check_probe(struct sim *sim)
 {
     if (!workload_is_idle(sim)) return;
@@ -177,8 +184,8 @@ static void check_probe(struct sim *sim)
     sim->has_probed = true;
 }
 
-/* The only node that still has the data has no quorum. The others must not form a new cluster,
- * whether it replies to them or not. */
+/* Checks that nodes with emptied disks do not form a new cluster while a single node, which has no
+ * quorum, still has the old cluster's data. */
 static void check_most(struct sim *sim)
 {
     uint64_t since_ns = sim->now_ns - sim->liveness_stage_ns;
@@ -206,7 +213,8 @@ static void check_most(struct sim *sim)
     if (since_ns > MOST_NS) sim->is_over = true;
 }
 
-/* Tablets may still go to the leaders that they prefer, and a tick may be under way. */
+/* Checks that the recovered cluster stays stable. Tablets may still move to their preferred
+ * leaders, and an expiry may be in progress. */
 static void check_rest(struct sim *sim)
 {
     uint64_t since_ns = sim->now_ns - sim->liveness_stage_ns;

@@ -18,7 +18,8 @@
 #include "sim.h"
 
 #define REPEAT_EVERY 20u
-#define COVERAGE_SEEDS_MIN 2000u /* a batch this large must exercise every counter */
+/* A batch of at least this many seeds must raise every event counter above zero. */
+#define COVERAGE_SEEDS_MIN 2000u
 
 struct arguments {
     struct sim_options options;

@@ -1,4 +1,4 @@
-/* mem_data_dir.c - data_dir.h over the simulated disks. */
+/* mem_data_dir.c - implements the data directory (data_dir.h) on the simulated disks. */
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -15,7 +15,7 @@ struct data_dir {
 enum tl_err data_dir_open(const char *path, const char *address, bool allow_any_fs,
                           struct data_dir **out_dir, struct tl_fault *out_fault)
 {
-    (void)allow_any_fs; /* a simulated flush always means something */
+    (void)allow_any_fs; /* every simulated file system supports durable flushes */
     struct mem_disk *disk = mem_disk_at(path);
     if (disk->is_locked) {
         tl_fault_set(out_fault, path, UINT32_MAX, 0, "locked by another process");
@@ -155,8 +155,8 @@ enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fa
     return dir->disk->is_refused ? TL_OK : TL_ERR_NOT_FOUND;
 }
 
-/* Only trilithd sets a store aside. The simulated operator empties a damaged disk instead, so a
- * simulated disk keeps neither the mark nor the folder. */
+/* Leaves no record of the damage. Only the real server moves a damaged data directory aside; in the
+ * simulator, the operator empties the disk instead. */
 enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
                                   const struct data_dir_members *members,
                                   struct tl_fault *out_fault)

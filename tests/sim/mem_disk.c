@@ -124,7 +124,7 @@ struct mem_table *mem_disk_table(struct mem_disk *disk, const char *path)
 {
     struct mem_table *table = mem_disk_find_table(disk, path);
     if (table != NULL) return table;
-    table = mem_disk_find_table(disk, ""); /* reuse the slot of a deleted table */
+    table = mem_disk_find_table(disk, "");
     if (table == NULL) {
         TL_ASSERT(disk->tables_count < MEM_DISK_TABLES_MAX);
         table = &disk->tables[disk->tables_count++];

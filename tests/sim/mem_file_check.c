@@ -50,7 +50,8 @@ const struct lmdb_version *file_check_differing_version(const struct file_check 
 
 bool log_version_is_intact(const struct lmdb_version *version)
 {
-    TL_ASSERT(version == NULL); /* never called, because no page differs */
+    /* This function is unreachable, because simulated disks report no damaged pages. */
+    TL_ASSERT(version == NULL);
     return true;
 }
 

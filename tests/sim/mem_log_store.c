@@ -1,4 +1,4 @@
-/* mem_log_store.c - log_store.h over the simulated disks. */
+/* mem_log_store.c - implements the Raft log storage (log_store.h) on the simulated disks. */
 
 #include <stdlib.h>
 
@@ -10,7 +10,8 @@
 struct log_store {
     struct mem_disk *disk;
     uint64_t retain_bytes;
-    struct mirror_log *mirror; /* NULL in a run without mirrors */
+    /* A real LMDB log that gets the same commits for comparison, or NULL. */
+    struct mirror_log *mirror;
 };
 
 struct log_reader {
@@ -33,7 +34,7 @@ struct buf *mem_log_record(struct mem_disk *disk, const struct mem_log *log, raf
     return log->damaged;
 }
 
-/* The damaged record is not there any more. */
+/* Clears the log's injected damage, after the damaged record was removed. */
 static void forget_damage(struct mem_log *log, raft_index index)
 {
     if (log->damaged_index == index) buf_release(TL_TAKE(&log->damaged));
@@ -79,7 +80,7 @@ static struct hash128 last_hash(const struct mem_log *log)
     return entry_hash(log->entries[log->last - 1]);
 }
 
-/* Grows the array so that it can hold entry `index`. */
+/* Grows the log's array of entries so that it can hold entry `index`. */
 static void log_reserve(struct mem_log *log, raft_index index)
 {
     size_t capacity = TL_MAX(log->entries_capacity, 256);
@@ -92,7 +93,7 @@ static void log_reserve(struct mem_log *log, raft_index index)
     log->entries_capacity = capacity;
 }
 
-/* A copy: a later change of the bytes in memory must not reach the disk. */
+/* Appends a copy of the entry, so that later changes in the node's memory do not reach the disk. */
 static void log_append(struct mem_log *log, const struct buf *entry)
 {
     TL_ASSERT(entry_index(entry) == log->last + 1);
@@ -103,7 +104,8 @@ static void log_append(struct mem_log *log, const struct buf *entry)
     log->used_bytes += entry->count;
 }
 
-/* Deletes the oldest entry: it becomes the base. */
+/* Deletes the oldest entry of the log, and records it as the position after which the log
+ * begins. */
 static void log_delete_first(struct mem_log *log)
 {
     struct buf *entry = log->entries[log->base.index];
@@ -159,7 +161,8 @@ static void log_retain(struct mem_disk *disk, struct mem_log *log, struct log_op
     }
 }
 
-/* Deletes the damaged entry and its successor, as far as the table contains them. */
+/* Deletes the log up to the entry after a damaged entry, but only entries that were already applied
+ * and flushed to the table. */
 static void log_drop(struct mem_log *log, struct log_op *op)
 {
     if (op->damaged_index <= log->base.index) return;
@@ -332,7 +335,8 @@ void log_store_close(struct log_store *store)
     free(store);
 }
 
-/* Reports the damaged record, whose hash may have failed the check of its successor. */
+/* Reports a failed check of the log. Names the record that was damaged, even if the mismatch of
+ * hashes appeared in the next record. */
 static enum tl_err bad_record(struct mem_disk *disk, raft_group group, const char *reason,
                               struct tl_fault *fault)
 {
@@ -340,7 +344,7 @@ static enum tl_err bad_record(struct mem_disk *disk, raft_group group, const cha
     return TL_ERR_CORRUPT;
 }
 
-/* Checks a record; previous_hash NULL: without its chain hash. */
+/* Verifies a log record, including its link in the hash chain unless previous_hash is NULL. */
 static enum tl_err check_record(struct mem_disk *disk, raft_group group, raft_index index,
                                 const struct hash128 *previous_hash, struct hash128 *out_hash,
                                 struct tl_fault *fault)
@@ -370,8 +374,8 @@ static enum tl_err previous_hash(struct mem_disk *disk, raft_group group, raft_i
     return check_record(disk, group, index - 1, NULL, out_hash, fault);
 }
 
-/* Checks what opening a log reads: hard state and base, the last record, and the last
- * configuration. */
+/* Verifies the records that a node reads when it opens a log: term and vote, the log's start, the
+ * last entry, and the last configuration. */
 static enum tl_err check_ends(struct mem_disk *disk, const struct mem_log *log, raft_group group,
                               struct tl_fault *fault)
 {
@@ -458,7 +462,8 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
     for (uint32_t i = 0; i < ops_count; i++) {
         has_install = has_install || ops[i].install != NULL;
         has_conf = has_conf || op_has_conf(&ops[i]);
-        /* An older version cannot open a log that has a tail. */
+        /* Older versions of the server cannot open a log whose newest entries are in a shared
+         * database. */
         TL_ASSERT(!ops[i].may_use_tail || store->disk->formats >= FORMATS_TAIL);
     }
     if (has_install) CRASH_POINT("switch-before-commit");

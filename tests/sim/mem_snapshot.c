@@ -1,5 +1,5 @@
-/* mem_snapshot.c - implements spool.h and table_builder.h over the simulated disks. The code that
- * cuts and stages snapshots on top of them is the server's own. */
+/* mem_snapshot.c - implements the files of snapshots (spool.h and table_builder.h) on the simulated
+ * disks. The server's own code creates and receives snapshots on top of them. */
 
 #include <stdlib.h>
 
@@ -57,7 +57,8 @@ enum tl_err spool_read(struct spool *spool, uint64_t offset, uint8_t *out_bytes,
     return TL_OK;
 }
 
-/* The table is in memory until it is finished: a crash before leaves an empty directory. */
+/* A table that is being built from a snapshot. The table stays in memory until it is complete, so
+ * an earlier crash leaves an empty directory. */
 struct table_builder {
     struct mem_disk *disk;
     struct mem_table *durable;
@@ -137,7 +138,7 @@ enum tl_err table_builder_commit(struct table_builder *builder, struct tl_fault 
     return mem_disk_may_write(builder->disk, out_fault);
 }
 
-/* The state row sorts before all others. */
+/* Inserts the row with the group's state at the front of the table, where its key sorts. */
 static void insert_state(struct table_builder *builder, const struct group_state *state,
                          struct bytes conf)
 {

@@ -20,7 +20,8 @@ struct table {
 
 struct table_reader {
     struct table *table;
-    struct mem_table_version *version; /* NULL: not begun */
+    /* The version of the table that is being read; NULL between reads. */
+    struct mem_table_version *version;
 };
 
 void mem_table_version_release(struct mem_table_version *version)
@@ -79,7 +80,7 @@ static const struct buf *version_find(const struct mem_table_version *version, s
     return item == NULL ? NULL : item->value;
 }
 
-/* Only damage in group 0 may end the process. */
+/* Reports a damaged table. Only damage in the metadata group permits the process to exit. */
 static enum tl_err damaged(const struct table *table, const char *reason,
                            struct tl_fault *out_fault)
 {
@@ -188,13 +189,14 @@ uint64_t table_data_bytes(const struct table *table)
     return table->disk->table_map_bytes + mem_table_bytes(table->durable);
 }
 
-/* A simulated table has no free pages. */
+/* Returns the size of the table's file, which has no free pages in the simulator. */
 uint64_t table_file_bytes(const struct table *table)
 {
     return table_data_bytes(table);
 }
 
-/* The new version while it is being merged from the old one and the memtable, both in order. */
+/* The state of a flush, which merges the old table and the memtable in key order into a new
+ * table. */
 struct merge {
     const struct mem_table_version *old;
     struct mem_table_version *new;
@@ -221,7 +223,8 @@ static void merge_keep(struct merge *merge)
     merge_push(merge, buf_acquire(item->key), buf_acquire(item->value))->is_damaged = is_damaged;
 }
 
-/* Copies the old items before `key`, and skips an old item with that key. */
+/* Copies the items before `key` from the old table to the new table, and skips an old item with
+ * that key. */
 static void merge_up_to(struct merge *merge, struct bytes key)
 {
     while (merge->old_at < merge->old->items_count) {
@@ -269,7 +272,7 @@ static bool merge_history_item(void *context, struct bytes env_key, struct bytes
     return true;
 }
 
-/* The histories follow all other items. */
+/* Merges the history of changes into the new table. Its keys sort after all other items. */
 static void merge_history(struct merge *merge, const struct history_delta *tail)
 {
     const struct mem_table_version *old = merge->old;
@@ -292,8 +295,8 @@ static void merge_history(struct merge *merge, const struct history_delta *tail)
     (void)history_delta_write(&trim, merge_history_item, merge);
 }
 
-/* One transaction: the rows of the memtable and, unless NULL, the state. The meta key 'm' sorts
- * before all keys a memtable holds. */
+/* Atomically writes the rows of the memtable to the table, together with the group's state unless
+ * that is NULL. The state's key 'm' sorts before all keys of a memtable. */
 static void commit(struct mem_table *durable, const struct memtable *memtable,
                    const struct group_state *state, struct bytes conf)
 {
@@ -350,7 +353,7 @@ void table_reader_destroy(struct table_reader *reader)
     free(reader);
 }
 
-/* Checks only rows. Other items are checked by the code that decodes them. */
+/* Verifies a table item if it is a user's row. Other items are verified when they are decoded. */
 static enum tl_err check_item(const struct table *table, const struct mem_table_item *item,
                               bool is_whole, struct tl_fault *out_fault)
 {
@@ -409,7 +412,7 @@ struct table *table_reader_table(const struct table_reader *reader)
     return reader->table;
 }
 
-/* The model has no pages. */
+/* A simulated table has no B-tree pages to describe. */
 const struct lmdb_tree *table_reader_tree(const struct table_reader *reader)
 {
     static const struct lmdb_tree empty;
@@ -486,7 +489,6 @@ enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *
 {
     TL_ASSERT(reader->version != NULL);
     *cursor = (struct table_cursor){.reader = reader, .is_reverse = is_reverse};
-    /* The position before the first item is SIZE_MAX, which is also past the end. */
     size_t at = version_search(reader->version, start) - (is_reverse ? 1 : 0);
     return cursor_set(cursor, at, out_fault);
 }
@@ -498,7 +500,8 @@ enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_
     return cursor_set(cursor, cursor->is_reverse ? at - 1 : at + 1, out_fault);
 }
 
-/* A simulated table has no branch pages. */
+/* A lookup cannot go astray in a simulated table, which has no B-tree pages that could be
+ * damaged. */
 enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)
 {
     (void)out_fault;

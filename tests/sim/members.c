@@ -12,8 +12,10 @@
 #include <stdlib.h>
 
 #define CHANGE_TIMEOUT_NS (3 * SIM_S)
-#define AWAITED_PPM 500000u   /* the share of changes whose completion the operator awaits */
-#define VOTERS_MIN_TO_WIPE 3u /* two voters cannot replace one of them */
+/* The share of membership changes whose completion the operator waits for. */
+#define AWAITED_PPM 500000u
+/* The fewest voters that can replace a voter whose disk was emptied. */
+#define VOTERS_MIN_TO_WIPE 3u
 
 static void push_operator(struct sim *sim)
 {
@@ -77,14 +79,14 @@ static void want(struct sim *sim, struct sim_node *node)
     bool is_stopped = !node->is_wanted && node->node == NULL;
     node->is_wanted = true;
     if (!is_stopped || members_has_removed(sim, node->id)) return;
-    node->is_off = false; /* it was to be stopped, but is a member now */
+    node->is_off = false; /* the machine was due to be stopped, but has become a member meanwhile */
     struct sim_event event = {.kind = EVENT_START, .node = node->number};
     sim_push(sim, sim->now_ns, &event);
 }
 
-/* A member has to run until its process ends by itself, because the others may need it for its own
- * removal. A machine that is not a member yet is stopped, because it would ask again and be added.
- */
+/* Retires a machine that the operator no longer wants. A member keeps running until it exits by
+ * itself, because its vote may be needed for its removal. A machine that is still joining is
+ * stopped, because it would otherwise be added. */
 static void release(struct sim *sim, struct sim_node *node)
 {
     node->is_wanted = false;
@@ -107,8 +109,8 @@ struct placement *members_decode_next(const struct sim *sim, const struct buf *e
     TL_ASSERT(placement != NULL);
     err = placement_decode(command.value, placement);
     TL_ASSERT(err == TL_OK);
-    /* A placement whose condition has failed has the same epoch as the one that was written before
-     * it. */
+    /* Ignore a placement (the record of members and replicas) that lost against a concurrent
+     * change; its epoch does not follow the committed epoch. */
     if (placement->epoch != (sim->placement == NULL ? 0 : sim->placement->epoch) + 1) {
         free(placement);
         return NULL;
@@ -156,9 +158,8 @@ static bool has_fellow_founder(const struct sim *sim, const struct sim_node *nod
     return false;
 }
 
-/* Restarts machines that join through a removed node, or with a view of machines that were all
- * removed. They get another node to join through.
- */
+/* Restarts joining machines that know only the addresses of removed nodes, and gives them a current
+ * member to contact. */
 static void restart_joiners(struct sim *sim, const struct sim_node *gone)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
@@ -185,14 +186,14 @@ void members_on_expelled(struct sim *sim, struct sim_node *node)
 
 /* ---- emptied disks ---- */
 
-/* The lost stores, and the next one to be lost. */
+/* The data directories that are lost, including the directory that the next fault would destroy. */
 struct losses {
     struct sim *sim;
     raft_id next;
 };
 
-/* Whether the store is lost. A voter that learned of its removal before it had any data has ended,
- * and is not started again. */
+/* Returns whether a member's data counts as lost. That includes a voter which learned of its
+ * removal before it received any data, because such a node exits for good. */
 static bool is_lost(const struct losses *losses, raft_id id)
 {
     const struct sim_node *node = host_find(losses->sim, id);
@@ -207,8 +208,8 @@ static bool half_bears(const struct losses *losses, const raft_id *ids, uint32_t
     return count == 0 || 2 * lost < count;
 }
 
-/* Lost learners count as voters, because they may be promoted before the leader detects the loss.
- */
+/* Returns whether the Raft configuration keeps a majority after the disk losses. Lost learners
+ * count as voters, because they may be promoted before the leader detects the loss. */
 static bool conf_bears(const struct losses *losses, const struct raft_conf *conf)
 {
     raft_id later[RAFT_MEMBERS_MAX];
@@ -222,7 +223,8 @@ static bool conf_bears(const struct losses *losses, const struct raft_conf *conf
            half_bears(losses, conf->outgoing, conf->outgoing_count);
 }
 
-/* Returns whether every configuration that may be in force keeps a majority after the losses. */
+/* Returns whether every Raft configuration that the group may be using keeps a majority after the
+ * disk losses. */
 static bool group_bears(struct sim *sim, raft_group group, const struct losses *losses)
 {
     const struct ghost_log *ghost = &sim->ghosts[group];
@@ -242,7 +244,8 @@ static bool group_bears(struct sim *sim, raft_group group, const struct losses *
     return true;
 }
 
-/* A founder may start with its view again as long as some other founder has the cluster. */
+/* Chooses how a machine with an empty disk rejoins. An initial member may use its original address
+ * list as long as another initial member still has the cluster's data. */
 static void choose_start(struct sim *sim, struct sim_node *node)
 {
     node->is_founder = node->number < sim->swarm.founders_count && has_fellow_founder(sim, node) &&
@@ -330,7 +333,7 @@ static const char *name_of(enum node_change_kind kind)
     return names[kind];
 }
 
-/* Requests a change from a random node. `shards` has the same meaning as in struct node_change. */
+/* Sends a membership change to a random node. `shards` is as in struct node_change. */
 static void ask_for(struct sim *sim, enum node_change_kind kind, const struct sim_node *target,
                     uint32_t shards)
 {
@@ -391,18 +394,19 @@ void members_transfer(struct sim *sim, struct sim_node *node, const struct sim_n
     host_wake(sim, node);
 }
 
-/* Starts an idle machine with an empty disk to join the cluster; sometimes the operator also adds
- * it. */
+/* Starts an unused machine with an empty disk, which asks to join. Sometimes the operator also
+ * requests the addition explicitly. */
 static void add(struct sim *sim, struct sim_node *node)
 {
     if (node->is_wanted) {
         if (!has_seat(sim, node)) ask_for(sim, NODE_CHANGE_ADD, node, 0);
         return;
     }
-    if (node->node != NULL) ask_for(sim, NODE_CHANGE_KEEP, node, 0); /* it is being removed */
+    /* Cancel the removal of a machine that is still running. */
+    if (node->node != NULL) ask_for(sim, NODE_CHANGE_KEEP, node, 0);
     if (node->node != NULL || sim->stores_count >= SIM_SMALL_STORES_MAX) return;
     if (sim->ghosts[0].count == 0) return; /* there is no cluster to join yet */
-    /* The others may need the data on its disk until its removal is complete. */
+    /* Other nodes may need the data on this machine's disk until its removal is complete. */
     if (sim->placement != NULL && placement_find(sim->placement, node->id) != NULL) return;
     if (node->disk->has_identity) host_empty_disk(sim, node);
     node->is_wanted = true;
@@ -433,8 +437,8 @@ static void change_shards(struct sim *sim, const struct sim_node *node)
     ask_for(sim, is_reshard ? NODE_CHANGE_RESHARD : NODE_CHANGE_ASSIGN, node, shards);
 }
 
-/* Requests a random change of the placement. The checks use only the committed placement, also in
- * a sharded cluster (tablets.c). */
+/* Requests a random change of the members or shards. The checks depend only on what the cluster
+ * commits, not on what was requested. */
 void members_on_event(struct sim *sim, const struct sim_event *event)
 {
     TL_ASSERT(event->kind == EVENT_OPERATOR);
@@ -453,7 +457,8 @@ void members_on_event(struct sim *sim, const struct sim_event *event)
 
 /* ---- the end ---- */
 
-/* Whether the node knows the address of a member, from which it can learn of its removal. */
+/* Returns whether the node knows the address of a member, from which it can learn of its
+ * removal. */
 static bool can_learn_of_removal(const struct sim *sim, const struct sim_node *node)
 {
     for (uint32_t k = 0; k < node->knows_count; k++) {
@@ -476,8 +481,8 @@ const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *
         const struct sim_node *node = &sim->nodes[i];
         *out_node = i;
         wanted_count += node->is_wanted;
-        /* A node that was never a member waits and reports the reason. One that crashed when it had
-         * only the first entry, whose members were all removed, cannot learn anything. */
+        /* A removed node must exit, with two exceptions: a node that never became a member keeps
+         * waiting, and a node that knows only removed members cannot learn of its removal. */
         if (!node->is_wanted && host_is_born(node) && can_learn_of_removal(sim, node)) {
             return "was removed and still runs";
         }

@@ -7,7 +7,7 @@
  * that the model has deleted. Its base is never above the base of the model.
  */
 
-#include "mirror_store.h" /* first, because it renames declarations of the other headers */
+#include "mirror_store.h" /* included first, because it renames declarations of the other headers */
 
 #include "mirror_log.h"
 
@@ -25,18 +25,19 @@
 
 struct mirror_log {
     const struct mem_disk *disk;
-    struct log_store *store; /* NULL while the mirror is closed */
+    struct log_store *store; /* the real LMDB log store; NULL while it is closed */
     struct log_reader *reader;
 };
 
 static struct mirror_run {
-    bool is_active; /* true if the run has mirrors and none has differed */
+    /* True if the run compares simulated logs with LMDB logs, and has found no difference. */
+    bool is_active;
     struct mirror_options options;
     struct prng prng;
-    char dir[TMPDIR_PATH_BYTES_MAX]; /* the directory with one subdirectory per mirror */
+    char dir[TMPDIR_PATH_BYTES_MAX]; /* the temporary directory that holds the LMDB logs */
     struct mirror_log mirrors[MEM_DISKS_MAX];
     uint32_t mirrors_count;
-    const struct mem_disk *committing; /* NULL outside of mirror_log_commit() */
+    const struct mem_disk *committing; /* the disk whose LMDB log is in a commit, or NULL */
 } run;
 
 void mirror_logs_begin(const struct mirror_options *options)
@@ -73,7 +74,8 @@ __attribute__((format(printf, 2, 3))) static void report(const struct mirror_log
     run.options.on_difference(run.options.context, text);
 }
 
-/* The text omits the fault's file, because the name of the directory is random. */
+/* Reports an error of the LMDB log. The text omits the file's random path, so that runs stay
+ * reproducible. */
 static void report_error(const struct mirror_log *mirror, const char *call, enum tl_err err,
                          const struct tl_fault *fault)
 {
@@ -81,7 +83,8 @@ static void report_error(const struct mirror_log *mirror, const char *call, enum
            tl_err_name(err), fault->reason, (int32_t)fault->group, fault->index);
 }
 
-/* Returns the index of the group's first entry in the tail, or UINT64_MAX if it has none there. */
+/* Returns the index of the group's first entry in the tail (the database of recent entries that all
+ * groups share), or UINT64_MAX if there is none. */
 static raft_index first_in_tail(const struct mirror_log *mirror, raft_group group)
 {
     const struct log_group *found = log_store_find(mirror->store, group);
@@ -91,7 +94,8 @@ static raft_index first_in_tail(const struct mirror_log *mirror, raft_group grou
 
 /* ---- comparisons ---- */
 
-/* Returns the name of the first field that differs, or NULL. */
+/* Compares the states of the simulated log and the LMDB log. Returns the name of the first field
+ * that differs, or NULL. */
 static const char *find_difference(const struct log_group_info *info, const struct mem_log *log)
 {
     if (info->exists != log->exists) return "existence";
@@ -135,7 +139,7 @@ void mirror_log_compare_state(struct mirror_log *mirror, raft_group group)
     buf_release(info.conf);
 }
 
-/* Returns the chain hash before an entry of the model. */
+/* Returns the chain hash of the entry that precedes the given entry in the simulated log. */
 static struct hash128 hash_before(const struct mem_log *log, raft_index index)
 {
     const struct buf *previous = mem_log_entry(log, index - 1);
@@ -188,7 +192,8 @@ void mirror_log_compare_entries(struct mirror_log *mirror, raft_group group)
     if (!is_in_use(mirror)) return;
     const struct mem_log *log = &mirror->disk->logs[group];
     uint32_t count = (uint32_t)(log->last - log->base.index);
-    /* The read asks for one more entry than the model has, which must not exist. */
+    /* Ask for one entry more than the simulated log has, to check that the LMDB log ends there
+     * too. */
     const struct mirror_read read = {.group = group,
                                      .first = log->base.index + 1,
                                      .last = log->last + 1,
@@ -269,8 +274,8 @@ int mirror_store_txn_commit(MDB_txn *txn)
     return EIO;
 }
 
-/* Counts what a committed op has done with the tail. The group's entries from `tail_first` on were
- * in the tail before the commit. */
+/* Updates the coverage counters for the tail, the database of recent log entries that all groups
+ * share. The group's entries from `tail_first` on were in the tail before this operation. */
 static void count_op(const struct mirror_log *mirror, const struct log_op *op,
                      raft_index tail_first)
 {
@@ -295,7 +300,7 @@ bool mirror_log_commit(struct mirror_log *mirror, const struct log_op *ops, uint
     for (uint32_t i = 0; i < ops_count; i++) {
         tail_firsts[i] = first_in_tail(mirror, ops[i].group);
         copies[i] = ops[i];
-        copies[i].damaged_index = 0; /* the mirror has no damage */
+        copies[i].damaged_index = 0;
         copies[i].deletable = TL_MIN(ops[i].deletable, mirror->disk->logs[ops[i].group].base.index);
     }
     uint64_t drains_count = mirror->store->tail.drains_count;

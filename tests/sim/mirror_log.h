@@ -18,40 +18,43 @@
 struct mirror_log;
 
 struct mirror_options {
-    uint64_t tail_bytes; /* see struct log_store_options */
+    uint64_t tail_bytes;
     uint64_t seed;
     struct sim_counters *counters;
-    /* This function is called for the first difference. The mirrors do nothing after it. */
+    /* Called for the first difference between a simulated log and its LMDB copy. The comparisons
+     * then stop. */
     void (*on_difference)(void *context, const char *text);
     void *context;
 };
 
-/* Gives a mirror to each log store that is opened from now on. The disks must be empty. */
+/* Gives each simulated log that is opened from now on a mirror: a real LMDB log that gets the same
+ * commits. The disks must be empty. */
 void mirror_logs_begin(const struct mirror_options *options);
-/* Deletes the files of all mirrors, if there are any. A mirror that a failed assertion has left
- * open must not be used again. */
+/* Deletes the files of all LMDB logs. A log that a failed assertion has left open must not be used
+ * again. */
 void mirror_logs_end(void);
 
-/* Returns whether the crash point is in a drain of the tail, which only a mirror can reach. */
+/* Returns whether the crash point is in the code that moves log entries from the shared tail
+ * database to their groups. Only the real LMDB log runs that code. */
 bool mirror_is_drain_point(const char *name);
 
-/* Opens or creates the disk's mirror and compares all its logs. Returns NULL if the run has no
- * mirrors. The functions below accept NULL, and then do nothing. */
+/* Opens or creates the LMDB copy of the disk's logs, and compares it with the simulated logs.
+ * Returns NULL if the run uses no such copies; the other mirror_log functions then do nothing. */
 struct mirror_log *mirror_log_open(const struct mem_disk *disk);
-/* Compares all logs and closes the mirror. */
+/* Compares the simulated logs with their LMDB copy, and closes the copy. */
 void mirror_log_close(struct mirror_log *mirror);
 
-/* Commits ops that the model has not applied yet. Returns false if the node has crashed in a drain
- * before the commit; the model must not apply the ops then. */
+/* Commits operations to the LMDB log before the simulated log gets them. Returns false if the node
+ * has crashed before the commit; the caller must then discard the operations. */
 TL_MUST_CHECK bool mirror_log_commit(struct mirror_log *mirror, const struct log_op *ops,
                                      uint32_t ops_count);
 
-/* Compares the results of log_store_recover() for the group. */
+/* Checks that log_store_recover() gives the same state for the simulated log and the LMDB log. */
 void mirror_log_compare_state(struct mirror_log *mirror, raft_group group);
-/* Compares all entries above the model's base, and runs log_reader_verify() on the mirror. */
+/* Compares all entries of the simulated log with the LMDB log, and verifies the LMDB log. */
 void mirror_log_compare_entries(struct mirror_log *mirror, raft_group group);
 
-/* The arguments of a log_reader_read() that has succeeded in the model. */
+/* The arguments of a log_reader_read() that has succeeded on the simulated log. */
 struct mirror_read {
     raft_group group;
     raft_index first;
@@ -59,7 +62,8 @@ struct mirror_read {
     uint32_t entries_max;
     size_t bytes_max;
 };
-/* Repeats the read in the mirror, which must return the same `count` entries as the model. */
+/* Repeats a read on the LMDB log, which must return the same `count` entries as the simulated
+ * log. */
 void mirror_log_compare_read(struct mirror_log *mirror, const struct mirror_read *read,
                              uint32_t count);
 

@@ -42,7 +42,8 @@
 int mirror_store_txn_commit(MDB_txn *txn);
 #define mdb_txn_commit(txn) mirror_store_txn_commit(txn)
 
-/* Passes the crash points of a drain to the simulator. The memory model has all the others. */
+/* Passes a crash point of the LMDB log to the simulator, unless the simulated log has the same
+ * point. */
 void mirror_store_crash_point(const char *name);
 #undef CRASH_POINT
 #define CRASH_POINT(name) mirror_store_crash_point(name)

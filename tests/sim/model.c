@@ -9,7 +9,7 @@
 
 #include "trilith/wire/formats.h"
 
-#define MODEL_RESULTS_BYTES_MAX 65536u /* what the workload asks for is far below */
+#define MODEL_RESULTS_BYTES_MAX 65536u /* far more than a simulated transaction returns */
 
 void model_init(struct model *model)
 {
@@ -54,7 +54,7 @@ static struct model_key *key_of(const struct model *model, struct bytes key)
     return NULL;
 }
 
-/* Keeps the keys in their order. */
+/* Returns the model's record of a key, and inserts it in key order if it is new. */
 static struct model_key *key_make(struct model *model, struct bytes key)
 {
     struct model_key *found = key_of(model, key);
@@ -122,7 +122,7 @@ bool model_has_header(const struct model_version *version, const struct row_head
 /* Returns what the key holds now, or NULL if it is absent. */
 static const struct model_version *key_now(const struct model_key *key)
 {
-    if (key->versions_count == 0) return NULL; /* it has only been locked */
+    if (key->versions_count == 0) return NULL;
     const struct model_version *version = &key->versions[key->versions_count - 1];
     return version->exists ? version : NULL;
 }
@@ -133,7 +133,7 @@ static uint64_t deadline_after(const struct model *model, uint64_t ttl_s)
     return model->lease_time_us + ttl_us + ttl_us / 64;
 }
 
-/* Returns whether the command may use its lease. Otherwise sets the reason. */
+/* Returns whether the command may use the lease that it names. If not, sets the error status. */
 static bool lease_is_usable(const struct model *model, const struct command *command,
                             enum kv_status *out_status)
 {
@@ -156,7 +156,7 @@ static struct model_record *record_find(const struct model *model, struct hash12
     return NULL;
 }
 
-/* Whether `text` is a whole decimal number that fits. */
+/* Parses `text` as a decimal integer. Returns false if it is malformed or out of range. */
 static bool parse_integer(struct bytes text, int64_t *out_number)
 {
     char copy[24];
@@ -169,15 +169,15 @@ static bool parse_integer(struct bytes text, int64_t *out_number)
     return sscanf(copy, "%" SCNd64, out_number) == 1;
 }
 
-/* What a command finds and makes. */
+/* The state of a key before and after a command. */
 struct change {
     const struct command *command;
-    const struct model_version *old; /* NULL: absent */
+    const struct model_version *old; /* the previous version; NULL if the key was absent */
     struct kv_result result;
     bool is_change;
-    struct buf *value; /* the new one; NULL: the key is deleted */
+    struct buf *value; /* the new value; NULL if the key is deleted */
     bool is_expired;
-    bool keeps_value; /* the flags of a put in a transaction */
+    bool keeps_value; /* true if a put in a transaction leaves the value unchanged */
     bool keeps_expiry;
 };
 
@@ -261,7 +261,7 @@ static void change_make(const struct model *model, struct change *change)
         change->is_change = true;
         break;
     default:
-        TL_ASSERT(false); /* the workload has no lists; the others do not come here */
+        TL_ASSERT(false);
     }
     if (change->is_change) change->result.status = change->old == NULL ? KV_CREATED : KV_REPLACED;
     if (change->command->lease == 0) return;
@@ -271,8 +271,8 @@ static void change_make(const struct model *model, struct change *change)
     change->result.number = 0;
 }
 
-/* A command without a TTL or lease makes the key permanent if it is a put, and otherwise keeps the
- * expiry. */
+/* Sets when a written key expires. Without a TTL or lease, a put makes the key permanent, and other
+ * commands leave its expiry unchanged. */
 static void set_expiry(const struct model *model, const struct change *change,
                        struct model_version *version)
 {
@@ -319,7 +319,7 @@ static void add_event(struct model *model, const struct model_key *key, const st
     model->events[model->events_count++] = event;
 }
 
-/* A touch changes nothing but the expiry, and is no event. */
+/* Records a touch command, which changes only the key's expiry and produces no watch event. */
 static void touch_keep(struct model *model, const struct change *change, raft_index index)
 {
     struct model_version version = *change->old;
@@ -329,7 +329,7 @@ static void touch_keep(struct model *model, const struct change *change, raft_in
     add_version(key_of(model, change->command->key), &version);
 }
 
-/* Writes the change down as the key's new version. */
+/* Records a change as the key's new version. */
 static void change_keep(struct model *model, struct change *change, raft_index index,
                         uint64_t time_us, uint64_t revision)
 {
@@ -413,7 +413,7 @@ static struct command prepare_of(const struct model_attempt *intent)
     return prepare;
 }
 
-/* Returns whether an intent keeps the key from being used with this lock. */
+/* Returns whether a prepared transaction holds a lock on the key that conflicts with this lock. */
 static bool is_locked(const struct model *model, struct bytes key, enum model_lock needed)
 {
     for (size_t i = 0; i < model->intents_count && needed != MODEL_LOCK_NONE; i++) {
@@ -437,7 +437,7 @@ static bool has_locked_key(const struct model *model, uint64_t lease)
     return false;
 }
 
-/* Returns whether a hold or a lock refuses the command. Each locked key is in model.keys. */
+/* Returns whether a checkpoint in progress or a transaction's lock blocks the command. */
 static bool is_blocked(const struct model *model, const struct command *command)
 {
     enum command_type type = command->type;
@@ -454,7 +454,7 @@ static bool is_blocked(const struct model *model, const struct command *command)
 
 /* ---- ranges, leases and ticks ---- */
 
-/* The keys that one entry deletes. A run has too few keys to reach the limits of an entry. */
+/* The keys that one log entry deletes. A run has too few keys to reach the server's limit. */
 struct deletion {
     raft_index index;
     uint64_t revision;
@@ -555,12 +555,12 @@ static struct kv_result run_renew_or_revoke(struct model *model, const struct co
     return result;
 }
 
-/* The deadlines that exist now. */
+/* A summary of the expiry times of all current keys and leases. */
 struct deadlines {
     uint64_t count;
     uint64_t leases_count;
     uint64_t first_us;
-    /* One of these two has the first deadline. Keys precede leases with the same time. */
+    /* The key or the lease that expires first. Keys precede leases with the same deadline. */
     const struct model_key *key;
     struct model_lease *lease;
 };
@@ -618,8 +618,8 @@ static struct kv_result run_tick(struct model *model)
     }
 }
 
-/* The mark that enables the history has a revision of its own, unless the revision is still at most
- * 1, as in a group that a restore may fill. */
+/* Applies an entry that raises the format version. If that enables the history of changes, the
+ * entry takes a revision of its own, unless the group's revision is still at most 1. */
 static struct kv_result run_mark(struct model *model, const struct command *command)
 {
     if (model->formats < FORMATS_WATCH && command->by >= FORMATS_WATCH) {
@@ -643,7 +643,7 @@ static struct kv_result run_compact(struct model *model, const struct command *c
 
 /* ---- transactions ---- */
 
-/* The key before entry `index`; NULL: absent. */
+/* Returns the key's version before log entry `index`, or NULL if the key was absent. */
 static const struct model_version *find_before(const struct model *model, struct bytes key,
                                                raft_index index)
 {
@@ -673,7 +673,7 @@ static bool version_satisfies(const struct model_version *version,
     return outcomes[condition->comparison];
 }
 
-/* A run has too few keys and conditions to reach the limits of comparisons. */
+/* Returns whether a transaction's conditions hold. A run never reaches the server's limits. */
 static bool model_satisfies(const struct model *model, const struct txn_condition *condition,
                             raft_index index)
 {
@@ -688,7 +688,7 @@ static bool model_satisfies(const struct model *model, const struct txn_conditio
     return !is_empty || version_satisfies(NULL, condition);
 }
 
-/* The operations that a transaction executes. Those of a nested transaction follow it. */
+/* The operations that a transaction executes, in order, with nested transactions expanded. */
 struct path {
     uint32_t count;
     const struct txn_op *ops[TXN_COMPOUND_LIST_MAX];
@@ -711,8 +711,8 @@ static enum txn_branch find_path(const struct model *model, const struct txn *tx
     return branch;
 }
 
-/* Returns what an operation on one key makes of the state before the transaction. The change points
- * to *single, which begins as a copy of the transaction's command. */
+/* Returns the change that one operation of a transaction makes to its key. The result points to
+ * *single, which the caller initializes with a copy of the transaction's command. */
 static struct change op_change(const struct model *model, const struct txn_op *op,
                                struct command *single, raft_index index)
 {
@@ -750,7 +750,7 @@ static void encode_op_result(const struct change *change, struct buf *buf)
     txn_result_encode(&result, buf);
 }
 
-/* Returns the status and position of the first operation that fails, or the status KV_TXN. */
+/* Returns the status and position of a transaction's first failing operation, or KV_TXN. */
 static struct kv_result try_path(const struct model *model, struct command single,
                                  const struct path *path, raft_index index)
 {
@@ -824,8 +824,8 @@ static struct path *path_of_branch(const struct txn *part, enum txn_branch branc
     return &path;
 }
 
-/* The votes are not modelled, because serial.c checks what follows from them. A run has too few
- * clients to reach the limits of intents and commit records. */
+/* Applies the PREPARE of a two-phase commit. The participant's vote is not modelled, because
+ * serial.c checks the outcome. A run never reaches the limits on open transactions. */
 static struct kv_result run_prepare(struct model *model, const struct command *command)
 {
     struct attempt_id id = attempt_step_of(command).id;
@@ -929,7 +929,7 @@ static struct kv_result run_release(struct model *model, const struct command *c
     return (struct kv_result){.status = KV_DELETED};
 }
 
-/* Returns the index at which model_predict() executes operations on the key. */
+/* Returns the log index at which a transaction across tablets sees the key. */
 static raft_index predicted_index(const struct model *models, raft_group home, struct bytes key)
 {
     return models[tablet_of_key(key)].steps_count + (tablet_of_key(key) != home);
@@ -1019,27 +1019,27 @@ static struct kv_result run_any(struct model *model, const struct command *comma
 
 /* ---- at most once ---- */
 
-/* A DECIDE has the fingerprint of the whole transaction, which serial.c checks. */
+/* Returns the hash that identifies a retried command. A DECIDE carries its transaction's hash. */
 static struct hash128 fingerprint_of(const struct command *command)
 {
     return command->type == COMMAND_DECIDE ? command->fingerprint : command_fingerprint(command);
 }
 
-/* The time from which a record's age counts for eviction. */
+/* Returns the time from which the age of an idempotency record counts for eviction. */
 static uint64_t queue_time_us(const struct model_record *record)
 {
     if (record->sequence == 0) return record->time_us;
     return (record->time_us / RECORD_QUEUE_STEP_US + 1) * RECORD_QUEUE_STEP_US - 1;
 }
 
-/* Returns the oldest record at or after `position`. */
+/* Returns the oldest idempotency record at or after `position`. */
 static struct model_record *record_from(const struct model *model, size_t position)
 {
     while (model->records[position].has_moved) position++;
     return &model->records[position];
 }
 
-/* Returns how many records are in the way of a new record for the command. */
+/* Returns how many idempotency records must be evicted before the command can add its record. */
 static uint64_t count_in_the_way(const struct model *model, const struct command *command)
 {
     int64_t limit = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
@@ -1050,8 +1050,8 @@ static uint64_t count_in_the_way(const struct model *model, const struct command
     return (uint64_t)TL_MAX(count, 0);
 }
 
-/* Evicts records that are old, and those that are not young and in the way of the command, which
- * may be NULL. */
+/* Evicts expired idempotency records. If `command` is not NULL and needs space for its record, also
+ * evicts records that have reached the minimum age. */
 static void evict_records(struct model *model, uint64_t time_us, const struct command *command)
 {
     for (uint32_t i = 0; i < RECORD_EVICT_MAX && model->records_first < model->records_count; i++) {

@@ -13,15 +13,16 @@
 #include "trilith/kv/kv_state.h"
 #include "trilith/wire/txn.h"
 
-/* The state of a key from one index until its next version. */
+/* The state of a key from one log index until the key's next change. */
 struct model_version {
     raft_index index;
     bool exists;
-    struct row_header header; /* the checksums are not filled in */
-    struct buf *value;        /* NULL when it does not exist */
-    const char *content_type; /* set only by an increment of an absent key */
-    raft_index ttl_index;     /* the entry that has set header.expiry.deadline_us */
-    uint64_t ttl_s;           /* the time to live that this entry has set */
+    struct row_header header; /* the row's metadata, without checksums */
+    struct buf *value;        /* the value; NULL if the key does not exist */
+    /* The value's content type, set only when an increment creates the key. */
+    const char *content_type;
+    raft_index ttl_index; /* the log entry that set the key's expiry time */
+    uint64_t ttl_s;       /* the time to live that the key was last given */
 };
 
 /* A lease from its grant or from one renewal until the next renewal or its end. */
@@ -31,22 +32,24 @@ struct model_lease {
     uint64_t deadline_us;
     char owner[LEASE_OWNER_BYTES_MAX + 1];
     raft_index index;
-    raft_index end_index; /* the entry that renewed or ended it; 0 if it is current */
+    /* The log entry that renewed or ended the lease; 0 if there is none yet. */
+    raft_index end_index;
 };
 
 struct model_event {
     uint64_t revision;
     struct bytes key;
-    struct model_version row; /* the values of both rows are borrowed from the key's versions */
+    /* The key's state after the event; the value is borrowed from the model. */
+    struct model_version row;
     struct model_version previous;
     bool is_expired;
     uint64_t bytes_before; /* the encoded size of all earlier events */
 };
 
-/* A key or lease that a tick has deleted. */
+/* A key or lease that was deleted because it expired. */
 struct model_expiry {
     bool is_lease;
-    raft_index ttl_index; /* the entry that had set or last renewed its deadline */
+    raft_index ttl_index; /* the log entry that last set the deadline of the key or lease */
     uint64_t ttl_s;
 };
 
@@ -61,8 +64,8 @@ struct model_key {
 struct model_step {
     enum entry_type type;
     uint64_t time_us;
-    uint64_t origin;         /* for a command, the number of the attempt that wrote it */
-    struct kv_result result; /* for a command, its result */
+    uint64_t origin;         /* the number of the client request that wrote the entry's command */
+    struct kv_result result; /* the expected result of the entry's command */
     struct buf *results;     /* the results of a transaction that this entry executed, or NULL */
     uint64_t revision;       /* the group's revision after the entry */
     uint64_t rows_count;
@@ -72,7 +75,7 @@ struct model_step {
     uint64_t lease_time_us;
     uint64_t deadlines_count; /* the number of keys and leases with a deadline */
     uint64_t leases_count;
-    /* UINT64_MAX if there is no deadline. */
+    /* The earliest expiry time of a key or lease, or UINT64_MAX if nothing expires. */
     uint64_t first_deadline_us;
     uint64_t intents_count;
     uint64_t commits_count;
@@ -80,16 +83,16 @@ struct model_step {
     uint64_t hold_id;
 };
 
-/* An intent, or a commit record. */
+/* What a tablet stores for an open two-phase commit: a prepared part, or the decision to commit. */
 struct model_attempt {
     struct attempt_id id;
-    struct buf *prepare; /* an intent's copy of its PREPARE; NULL in a commit record */
+    struct buf *prepare; /* a copy of the PREPARE entry; NULL in the record of a commit decision */
 };
 
 struct model_record {
     struct hash128 key;
-    uint64_t sequence; /* 0 for a plain key */
-    bool has_moved;    /* true if a later element of the array has replaced this one */
+    uint64_t sequence; /* the write's sequence number in its session; 0 without a session */
+    bool has_moved;    /* true if a newer idempotency record has replaced this record */
     struct hash128 fingerprint;
     uint64_t time_us;
     struct kv_result result;
@@ -98,31 +101,31 @@ struct model_record {
 struct model {
     struct model_key *keys;
     size_t keys_count;
-    struct model_step *steps; /* steps[i] is entry i + 1 */
+    struct model_step *steps; /* the result of each log entry; steps[i] belongs to index i + 1 */
     size_t steps_count;
     size_t steps_capacity;
     struct model_record *records; /* the idempotency records, oldest first */
     size_t records_count;
     size_t records_capacity;
-    size_t records_first; /* the oldest record that is not evicted */
+    size_t records_first; /* the position of the oldest idempotency record that is not evicted */
     uint64_t revision;
     uint64_t rows_count;
-    uint64_t plain_count; /* records of plain keys that exist */
+    uint64_t plain_count; /* the number of idempotency records that belong to no session */
     uint64_t sessions_count;
     uint64_t evictions_count;
     uint64_t session_evictions_count;
     uint64_t stale_sequences_count;
     uint64_t idempotent_retries_count;
     uint64_t formats;
-    uint64_t marked_revision;    /* the revision from which on tables keep the events */
-    uint64_t deletions_revision; /* the revision from which on tables keep the deletions */
+    uint64_t marked_revision;    /* the first revision whose watch events are stored in tables */
+    uint64_t deletions_revision; /* the first revision from which tables record deleted keys */
     uint64_t compacted_revision;
     uint64_t lease_time_us;
     struct hash128 entry_hash;  /* the hash of the entry that is being applied */
-    struct model_lease *leases; /* in the order of their indexes */
+    struct model_lease *leases; /* all grants and renewals of leases, in log order */
     size_t leases_count;
     size_t leases_capacity;
-    size_t leases_first; /* the position before which all leases have ended */
+    size_t leases_first; /* the position in `leases` before which all leases have ended */
     struct model_event *events;
     size_t events_count;
     size_t events_capacity;
@@ -140,15 +143,16 @@ struct model {
     uint64_t hold_id;
 };
 
-/* What a transaction across tablets would do. The caller releases its bufs. */
+/* The expected outcome of a transaction across tablets. The caller releases the buffers. */
 struct model_prediction {
-    struct kv_result result; /* without `results` */
-    struct buf *results;     /* the results of the branch, in which writes have no revision */
+    struct kv_result result;
+    /* The encoded results of the executed operations, without the revisions of writes. */
+    struct buf *results;
     bool may_write;
     uint32_t writes_count;
     struct model_write {
         struct bytes key;
-        struct buf *value; /* NULL for a deletion */
+        struct buf *value; /* the written value; NULL for a deletion */
         uint64_t ttl_s;
     } writes[TXN_LIST_MAX];
 };
@@ -170,16 +174,17 @@ const struct model_lease *model_find_lease(const struct model *model, uint64_t i
                                            raft_index index);
 /* Returns the number of the first event above `revision`, or events_count. */
 size_t model_events_after(const struct model *model, uint64_t revision);
-/* Returns whether the header of a row is that of the version. */
+/* Returns whether a stored row's header matches the model's version of the key. */
 bool model_has_header(const struct model_version *version, const struct row_header *header);
-/* Returns the lock that a command which is not extended needs on the key. */
+/* Returns the kind of lock that a command needs on the key. Extended transactions are not
+ * supported. */
 enum model_lock model_lock_needed(const struct command *command, struct bytes key);
-/* Executes a transaction across tablets on `models`, which is indexed by tablet, without changing
- * them. It sees the state of its home before that tablet's last entry. */
+/* Computes the outcome of a transaction across tablets, without changing `models`, which is indexed
+ * by tablet. The tablet that records the decision is read as it was before its last entry. */
 void model_predict(const struct model *models, raft_group home, const struct command *command,
                    struct model_prediction *out_prediction);
 
-/* Returns an array that has space for one more item. Its capacity doubles. */
+/* Returns the array with space for one more item, and doubles its capacity if necessary. */
 void *model_grow(void *array, size_t count, size_t *capacity, size_t item_bytes);
 
 #endif

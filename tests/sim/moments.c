@@ -4,7 +4,8 @@
 
 #include "sim_internal.h"
 
-#define WAIT_NS (2 * SIM_S) /* the longest wait for a moment before another is drawn */
+/* The longest wait for an event that triggers a fault, before another kind of event is chosen. */
+#define WAIT_NS (2 * SIM_S)
 
 enum fault { FAULT_CRASH, FAULT_ISOLATE, FAULT_PAUSE, FAULT_HANG, FAULT_DISCONNECT };
 
@@ -103,7 +104,8 @@ void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct
     }
 }
 
-/* Returns the node that coordinates the request, or for 0 the checkpoints. */
+/* Returns the node that coordinates the request with this number. The number 0 selects the node
+ * that coordinates checkpoints. */
 static uint32_t find_coordinator(const struct sim *sim, uint64_t origin)
 {
     if (origin != 0) return sim->attempts[origin - 1].node;
@@ -146,7 +148,7 @@ static void inject(struct sim *sim, struct sim_node *node, enum fault fault)
     case FAULT_HANG:
         nemesis_hang(sim, node);
         break;
-    case FAULT_DISCONNECT: /* the replies to forwarded writes are lost */
+    case FAULT_DISCONNECT: /* a disconnection loses the replies to forwarded writes */
         for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
             if (i != node->number) network_reset_link(sim, i, node->number, PEER_CLASS_FORWARD);
         }

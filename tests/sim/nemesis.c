@@ -4,7 +4,8 @@
 
 #include "sim_internal.h"
 
-#define PAUSE_AFTER_STORM_NS (3 * SIM_S) /* the longest that a pause outlasts the storm */
+/* The longest time that a process stays paused after the fault phase. */
+#define PAUSE_AFTER_STORM_NS (3 * SIM_S)
 /* The delay between the end of a pause and a repeated pause. */
 #define PAUSE_AGAIN_NS (150 * SIM_US)
 #define PAUSE_AGAIN_MEAN_NS (3 * SIM_S)
@@ -12,7 +13,8 @@
 #define HUNG_NS (5 * SIM_S) /* the duration of a hang of a leader's log commits */
 #define HUNG_APART_NS (16 * SIM_S)
 #define HUNG_CHECK_NS (50 * SIM_MS)
-#define HUNG_MAX_NS (2 * SIM_S) /* the time in which such a leader must step down */
+/* The time in which a leader whose log commits hang must step down. */
+#define HUNG_MAX_NS (2 * SIM_S)
 
 enum fault_kind {
     FAULT_CRASH,
@@ -41,7 +43,7 @@ static void push_fault(struct sim *sim)
 void nemesis_init(struct sim *sim)
 {
     push_fault(sim);
-    if (sim->swarm.outages_count > 0) return; /* the storm ends after the last outage */
+    if (sim->swarm.outages_count > 0) return; /* the fault phase ends after the last outage */
     struct sim_event end = {.kind = EVENT_STORM_END, .node = SIM_WORLD};
     sim_push(sim, sim->swarm.storm_ns, &end);
 }
@@ -74,7 +76,8 @@ void nemesis_maybe_crash_in(struct sim *sim, struct sim_node *node, uint32_t ppm
     struct sim_event event = {
         .kind = EVENT_CRASH, .node = node->number, .incarnation = node->incarnation};
     uint64_t time_ns = sim->now_ns + prng_below(&sim->fault_random, latency_ns + 200 * SIM_US);
-    sim_push(sim, TL_MIN(time_ns, sim->swarm.storm_ns), &event); /* a flush may take long */
+    /* A slow flush must not delay the crash beyond the fault phase. */
+    sim_push(sim, TL_MIN(time_ns, sim->swarm.storm_ns), &event);
 }
 
 /* ---- leadership ---- */
@@ -91,7 +94,7 @@ static bool keep_leaders(struct sim *sim)
     for (raft_group g = 0; g < sim->groups_count; g++) {
         const struct ghost_log *ghost = &sim->ghosts[g];
         bool is_led = ghost->leader_term_max > 0 && sim->now_ns - ghost->leader_since_ns > SIM_S;
-        if (!is_led) return false; /* it may be about to change already */
+        if (!is_led) return false; /* a change of leader may already be in progress */
     }
     for (raft_group g = 0; g < sim->groups_count; g++) {
         sim->ghosts[g].kept_term = sim->ghosts[g].leader_term_max;
@@ -127,7 +130,8 @@ void nemesis_heal(struct sim *sim, uint32_t number)
 
 enum cut_shape { CUT_HALVES, CUT_ISOLATE, CUT_BRIDGE, CUT_ONE_WAY_IN, CUT_ONE_WAY_OUT, CUT_LINK };
 
-/* Chooses the node that the shape isolates: half of the time the leader of a key's group. */
+/* Chooses the node that a partition isolates. Half of the time that is the leader of a data
+ * group. */
 static uint32_t choose_victim(struct sim *sim)
 {
     uint32_t count = sim->swarm.nodes_count;
@@ -143,7 +147,7 @@ static uint32_t choose_victim(struct sim *sim)
     return victim;
 }
 
-/* Whether the shape cuts what goes from `from` to `to`. */
+/* Returns whether a partition of this shape blocks traffic from node `from` to node `to`. */
 static bool is_in_shape(enum cut_shape shape, uint32_t victim, uint64_t side, uint32_t from,
                         uint32_t to)
 {
@@ -154,7 +158,7 @@ static bool is_in_shape(enum cut_shape shape, uint32_t victim, uint64_t side, ui
         return from_side != to_side;
     case CUT_ISOLATE:
         return from == victim || to == victim;
-    case CUT_BRIDGE: /* both halves reach the victim, and not each other */
+    case CUT_BRIDGE: /* two halves of the cluster reach one common node, but not each other */
         return from_side != to_side && from != victim && to != victim;
     case CUT_ONE_WAY_IN:
         return to == victim;
@@ -265,7 +269,7 @@ static void pause_node(struct sim *sim, struct sim_node *node, uint64_t length)
     node->paused_until_ns = TL_MAX(node->paused_until_ns, sim->now_ns + length);
     sim_trace(sim, "n%u pauses %.3f ms", node->number, (double)length / (double)SIM_MS);
     if (!prng_chance(&sim->more_random, sim->swarm.pause_again_ppm)) return;
-    /* The node may be paused again before it has seen the completions of its disk. */
+    /* Pause the node again before it has learned that its disk writes are complete. */
     struct sim_event event = {.kind = EVENT_PAUSE, .node = SIM_WORLD, .peer = node->number};
     uint64_t range_ns = sim->swarm.turn_delay_ns + PAUSE_AGAIN_NS;
     sim_push(sim, node->paused_until_ns + prng_below(&sim->more_random, range_ns), &event);
@@ -297,7 +301,8 @@ void nemesis_hang(struct sim *sim, struct sim_node *node)
     hang(sim, node, sim_exponential(&sim->more_random, sim->swarm.hang_mean_ns));
 }
 
-/* A disk with nothing to write appears healthy, and then a change of leader is allowed. */
+/* Makes the log commits of all nodes hang. A node with nothing to write still appears healthy, in
+ * which case a change of leader is allowed. */
 static bool hang_all_alike(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
@@ -426,12 +431,13 @@ static void inject(struct sim *sim)
 void nemesis_calm(struct sim *sim)
 {
     for (uint32_t i = 0; i < TL_COUNT_OF(sim->cuts); i++) nemesis_heal(sim, i);
-    /* Faults that concerned all nodes do not end at the same time on all of them. */
+    /* Leaders may change from now on, because a fault of all nodes ends at different times on each
+     * node. */
     for (raft_group g = 0; g < sim->groups_count; g++) sim->ghosts[g].kept_term = 0;
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
         node->hangs_until_ns = 0;
-        /* The node through which it joins may have been removed. */
+        /* The member that a joining node contacts may have been removed meanwhile. */
         if (node->is_wanted && !node->is_founder && !host_is_born(node)) host_crash(sim, node);
         struct sim_event event = {.kind = EVENT_START, .node = i};
         sim_push(sim, sim->now_ns + SIM_MS, &event);

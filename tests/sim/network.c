@@ -48,7 +48,7 @@ static bool knows(const struct sim_node *node, raft_id id)
     return false;
 }
 
-/* Returns a number that identifies the current stores of the two machines. */
+/* Returns a number that changes whenever either machine's disk is replaced. */
 static uint64_t stores_of(const struct sim *sim, uint32_t from, uint32_t to)
 {
     return (uint64_t)sim->nodes[from].stores_count << 32 | sim->nodes[to].stores_count;
@@ -59,7 +59,8 @@ static uint64_t stores_of(const struct sim *sim, uint32_t from, uint32_t to)
 static void push_maintenance(struct sim *sim, uint32_t a, uint32_t b)
 {
     struct sim_event event = {.kind = EVENT_CONNECT, .node = SIM_WORLD, .a = a, .b = b};
-    /* The number of pairs grows with the square of the machines, so large clusters wait longer. */
+    /* Large clusters try to reconnect less often, because the number of links grows
+     * quadratically. */
     uint64_t delay_max_ns = TL_MAX(250u, 8 * sim->swarm.nodes_count) * SIM_MS;
     uint64_t delay = prng_between(&sim->net_random, 10 * SIM_MS, delay_max_ns);
     sim_push(sim, sim->now_ns + delay, &event);
@@ -110,8 +111,8 @@ static void push_down(struct sim *sim, uint32_t node, uint32_t peer, enum peer_c
     sim_push(sim, sim->now_ns + delay_ns, &event);
 }
 
-/* Connections to a process that has ended are refused. The node is notified for every store that it
- * knows at that address. */
+/* Simulates a refused connection to a process that has exited. The connecting node is notified once
+ * for every member that it knows at that address. */
 static void maybe_refuse(struct sim *sim, struct sim_node *from, const struct sim_node *to,
                          enum peer_class class)
 {
@@ -264,8 +265,8 @@ static void send_datagram(struct sim *sim, uint32_t from, uint32_t to, enum peer
     if (prng_chance(&sim->net_random, sim->swarm.duplicate_ppm)) {
         sim->result->counters.frames_duplicated++;
         uint64_t late = sim_exponential(&sim->net_random, sim->swarm.duplicate_delay_ns);
-        /* A duplicate must arrive during the storm, because a repeated request to campaign starts
-         * an election. */
+        /* A duplicated frame must arrive before the fault phase ends, because it could start an
+         * election. */
         uint64_t arrival = TL_MIN(leave_ns + draw_delay(sim) + late, sim->swarm.storm_ns);
         push_frame(sim, EVENT_FRAME, from, to, arrival, stores_of(sim, from, to), class,
                    buf_acquire(frame));
@@ -309,7 +310,8 @@ bool network_send(struct sim *sim, struct sim_node *from, raft_id to, enum peer_
     TL_ASSERT(peer != from);
     struct sim_link *link = peer == NULL ? NULL : link_of(sim, from->number, peer->number, class);
     bool is_up = link != NULL && link->is_up[side_of(from->number, peer->number)];
-    /* A connection belongs to a store, so it is not valid after the peer's disk was replaced. */
+    /* A connection is tied to the peer's data directory, and is invalid after that disk was
+     * replaced. */
     if (!is_up || link->ids[side_of(peer->number, from->number)] != to) {
         buf_release(frame);
         return false;
@@ -342,7 +344,7 @@ size_t network_backlog(struct sim *sim, struct sim_node *from, raft_id to)
     return bandwidth_waiting(sim, link->free_ns[side], PEER_CLASS_RAFT);
 }
 
-/* Whether a frame that has travelled is received. */
+/* Returns whether a frame that arrives at its destination is delivered to the node. */
 static bool is_received(struct sim *sim, const struct sim_event *event)
 {
     const struct sim_node *node = &sim->nodes[event->node];
@@ -429,7 +431,7 @@ static void on_bootstrap_ask(struct sim *sim, const struct sim_event *event)
         struct frame_header header;
         reply = node_on_bootstrap(node->node, payload_of(frame, &header));
         host_wake(sim, node);
-        bool is_ending = node->has_failed; /* it exits soon, and no longer replies */
+        bool is_ending = node->has_failed; /* a failed node exits soon, and no longer replies */
         if (reply == NULL && !is_ending) {
             sim_fail(sim, "node %u finds a birth note garbage", event->node);
         }

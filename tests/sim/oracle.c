@@ -1,7 +1,8 @@
-/* oracle.c - the safety checks. Each group has a ghost log, the simulator's own record of the
- * committed entries. An entry is added when the first node has a commit index that covers it; at
- * that moment a quorum must have it on disk. Everything else is compared with the ghost log, and
- * with the sequential model that applies it. docs/testing/simulator.md describes the invariants.
+/* oracle.c - the safety checks. Each group has a reference log (struct ghost), the simulator's own
+ * record of the committed entries. An entry is added when the first node has a commit index that
+ * covers it; at that moment a quorum must have it on disk. Everything else is compared with that
+ * log, and with the sequential model that applies it. docs/testing/simulator.md describes the
+ * invariants.
  */
 
 #include "sim_internal.h"
@@ -28,7 +29,8 @@ static uint32_t node_of_disk(const struct sim *sim, const struct mem_disk *disk)
 
 /* ---- what becomes durable (hooks of the disks) ---- */
 
-/* Invariants 6, 7: terms rise, a vote is given once a term. */
+/* Checks that a stored term never decreases, and that a node votes once per term (invariants 6,
+ * 7). */
 static void check_hard_state(struct sim *sim, uint32_t node, const struct mem_log *log,
                              const struct log_op *op)
 {
@@ -39,7 +41,8 @@ static void check_hard_state(struct sim *sim, uint32_t node, const struct mem_lo
                  "[6] group %" PRIu32 ": the term of node %u falls from %" PRIu64 " to %" PRIu64,
                  op->group, node, old->term, new->term);
     }
-    /* The disk of a rolled-back store is included, in its state before the rollback. */
+    /* A disk that was replaced by an older copy still counts, with its contents before the
+     * replacement. */
     for (uint32_t i = 0; i < sim->stores_count; i++) {
         const struct mem_log *other = &sim->stores[i].disk->logs[op->group];
         if (sim->stores[i].id != sim->nodes[node].id || other->joined != log->joined) continue;
@@ -107,7 +110,7 @@ static void check_install(struct sim *sim, uint32_t node, const struct mem_log *
     }
 }
 
-/* Returns the index of the durable table that the group uses. */
+/* Returns the last log index that the group's table on this disk includes. */
 static raft_index table_index(const struct mem_disk *disk, raft_group group)
 {
     char name[64];
@@ -144,7 +147,7 @@ static void on_log_op(void *context, struct mem_disk *disk, const struct log_op 
     if (op->damaged_index > op->deletable) {
         sim_fail(sim, "[25] node %u would delete a damaged entry that is not flushed", node);
     }
-    /* Invariant 25: only what a durable flush covers may be deleted. */
+    /* Invariant 25: a log entry may be deleted only after its effect was flushed to the table. */
     if (op->deletable > table_index(disk, op->group)) {
         sim_fail(sim,
                  "[25] group %" PRIu32 ": node %u would delete up to %" PRIu64
@@ -153,7 +156,7 @@ static void on_log_op(void *context, struct mem_disk *disk, const struct log_op 
     }
 }
 
-/* The newest entry up to which every disk agrees with the ghost log. */
+/* Returns the highest index up to which the log of every disk agrees with the committed log. */
 static raft_index retain_floor(void *context, raft_group group)
 {
     struct sim *sim = context;
@@ -183,7 +186,7 @@ struct table_check {
     uint64_t records_count;
     uint64_t deadlines_count;
     uint64_t leases_count;
-    uint64_t attachments_count; /* the items that attach a key to a lease */
+    uint64_t attachments_count; /* the number of table items that attach a key to a lease */
     uint64_t leased_rows_count;
 };
 
@@ -386,7 +389,7 @@ void oracle_on_attempt_done(struct sim *sim, uint64_t number, enum attempt_state
     }
 }
 
-/* An entry that some disk has at an index, to find the other disks with it. */
+/* A log entry of one disk, which is searched for on the other disks to count a quorum. */
 struct holding {
     const struct sim *sim;
     raft_group group;
@@ -394,8 +397,8 @@ struct holding {
     const struct buf *entry;
 };
 
-/* Emptied disks count with their last contents, because they had the entry when it was
- * acknowledged. */
+/* Returns whether a replica has the log entry on disk. Emptied disks count with their last
+ * contents, because they had the entry when they acknowledged it. */
 static bool has_entry(void *context, raft_id id)
 {
     const struct holding *holding = context;
@@ -403,15 +406,16 @@ static bool has_entry(void *context, raft_id id)
     for (uint32_t i = 0; i < sim->stores_count; i++) {
         if (tablets_replica_on(&sim->stores[i], holding->group) != id) continue;
         const struct mem_log *log = &sim->stores[i].disk->logs[holding->group];
-        if (holding->index <= log->base.index) return true; /* in its table */
+        /* The entry was flushed to the table and deleted from the log. */
+        if (holding->index <= log->base.index) return true;
         const struct buf *entry = mem_log_entry(log, holding->index);
         if (entry != NULL && hash_equal(entry_hash(entry), entry_hash(holding->entry))) return true;
     }
     return false;
 }
 
-/* Finds the first configuration after `index` in a log. It may already be used while the entries
- * before it are not committed; there is at most one such configuration. */
+/* Finds the first Raft configuration after `index` in a log. Raft may use such a configuration
+ * before the preceding entries are committed. */
 static bool find_next_conf(const struct mem_log *log, raft_index index, struct raft_conf *out_conf)
 {
     for (raft_index i = index + 1; i <= log->last; i++) {
@@ -422,9 +426,8 @@ static bool find_next_conf(const struct mem_log *log, raft_index index, struct r
     return false;
 }
 
-/* Returns the entry that a quorum of disks has at `index`; NULL: there is none (invariant 20).
- * `active`: the configuration of the leader that reports the commit index, whose entry may not be
- * on any disk yet; or NULL. */
+/* Returns the entry that a quorum of disks has at `index`, or NULL if there is none (invariant 20).
+ * `active` is NULL or the leader's current configuration, which may not be on any disk yet. */
 static const struct buf *find_quorum_entry(struct sim *sim, raft_group group, raft_index index,
                                            const struct raft_conf *active)
 {
@@ -434,8 +437,8 @@ static const struct buf *find_quorum_entry(struct sim *sim, raft_group group, ra
         const struct mem_log *log = &sim->stores[i].disk->logs[group];
         holding.entry = mem_log_entry(log, index);
         if (holding.entry == NULL) continue;
-        /* One node decides entry 1 before the group exists. It is the genesis or is derived from
-         * it. */
+        /* The first log entry needs no quorum, because a single node decides it when the cluster is
+         * formed. */
         if (index == 1) return holding.entry;
         if (conf == NULL) continue;
         if (active != NULL && conf_holds(active, has_entry, &holding)) return holding.entry;
@@ -443,7 +446,8 @@ static const struct buf *find_quorum_entry(struct sim *sim, raft_group group, ra
         if (find_next_conf(log, index - 1, &next) && conf_holds(&next, has_entry, &holding)) {
             return holding.entry;
         }
-        bool is_conf = entry_type_of(holding.entry) == ENTRY_CONF; /* used from its own index on */
+        /* A new configuration already decides the quorum for its own entry. */
+        bool is_conf = entry_type_of(holding.entry) == ENTRY_CONF;
         if (!is_conf && conf_holds(conf, has_entry, &holding)) return holding.entry;
     }
     return NULL;
@@ -464,13 +468,14 @@ static void ghost_push(struct ghost_log *ghost, const struct buf *entry, raft_te
     };
 }
 
-/* No client sends ticks, marks, or the steps of attempts and checkpoints. */
+/* Checks a committed command against the client request that caused it. Commands for expiry,
+ * upgrades, two-phase commits and checkpoints come from the nodes themselves. */
 static void take_command(struct sim *sim, const struct sim_node *node, raft_group group,
                          const struct buf *entry)
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
+    TL_ASSERT(err == TL_OK);
     const struct model *model = &sim->models[group];
     raft_index index = entry_index(entry);
     if (entry_formats(entry) > model->formats) {
@@ -578,8 +583,8 @@ static void check_order(struct sim *sim, struct sim_node *node, raft_group group
 {
     const struct raft_status *raft = &status->raft;
     struct sim_node_group *seen = &node->groups[group];
-    /* A repair or a rewrite may set the state back, once for each new table. The core's applied
-     * index then waits until the state has caught up. */
+    /* Repairing or compacting a table may move the applied state back, once per new table. Raft's
+     * applied index then stands still until the state has caught up. */
     uint64_t table_number = node->disk->logs[group].table_number;
     if (status->state.index < raft->applied && table_number != seen->rewound_table) {
         seen->rewound_table = table_number;
@@ -610,7 +615,8 @@ static void check_order(struct sim *sim, struct sim_node *node, raft_group group
     seen->frozen_count = status->frozen_count;
 }
 
-/* What a core keeps in memory is bounded in bytes, however slowly its entries are applied. */
+/* Checks that the log entries in a replica's memory stay within their byte limit, however slowly
+ * they are applied. */
 static void check_memory(struct sim *sim, const struct sim_node *node, raft_group group,
                          const struct raft_status *status)
 {
@@ -626,8 +632,8 @@ static void check_memory(struct sim *sim, const struct sim_node *node, raft_grou
     }
 }
 
-/* Invariants 2, 8: the entries that a node regards as committed are on its disk and equal the ghost
- * log. */
+/* Invariants 2, 8: the entries that a node regards as committed are on its disk and equal the
+ * reference log. */
 static void check_prefix(struct sim *sim, struct sim_node *node, raft_group group,
                          const struct raft_status *status)
 {
@@ -649,7 +655,8 @@ static void check_prefix(struct sim *sim, struct sim_node *node, raft_group grou
     seen->verified = TL_MAX(seen->verified, end);
 }
 
-/* Invariant 5: equal index, equal state; and the state is the model's. */
+/* Checks that replicas at the same applied index have the same state as each other and as the
+ * reference model (invariant 5). */
 static void check_state(struct sim *sim, const struct sim_node *node, raft_group group,
                         const struct group_state *state)
 {
@@ -688,7 +695,8 @@ void oracle_on_start(struct sim *sim, struct sim_node *node)
         host_get_status(node, g, &status);
         node->replayed_count += status.replay_left;
         sim->result->counters.replayed_at_start += status.replay_left;
-        /* Invariant 24: recovery starts at what was flushed, unless the table cannot be used. */
+        /* Invariant 24: a restarted replica resumes at the index of its last flush, unless its
+         * table is unusable. */
         raft_index flushed = table_index(node->disk, g);
         if (status.state.index >= flushed || status.is_damaged) continue;
         sim_fail(sim,
@@ -712,7 +720,8 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
         if (!host_has_news(node, g, &seen->look)) continue;
         struct node_group_status status;
         host_get_status(node, g, &status);
-        /* A failed node may have stopped within a step. */
+        /* A failed node may have stopped halfway through an update, which leaves its indexes
+         * inconsistent. */
         if (!node->has_failed) check_order(sim, node, g, &status);
         seen->role = status.raft.role;
         seen->conf_index = status.raft.conf_index;
@@ -723,11 +732,12 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
         clocks_observe(sim, node, g, &status.raft);
         if (node->disk->is_altered) {
             rot_observe(sim, node, g, &status.raft);
-            continue; /* the node cannot detect the altered entry */
+            /* The simulator has altered this log entry in a way that the node cannot detect. */
+            continue;
         }
         check_prefix(sim, node, g, &status.raft);
         check_memory(sim, node, g, &status.raft);
-        /* A damaged replica has no state. */
+        /* A replica with a damaged table has no state that could be compared. */
         if (!status.is_damaged) check_state(sim, node, g, &status.state);
     }
     for (size_t i = 0; i < sim->judgements_count; i++) {
@@ -740,7 +750,8 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
 
 /* ---- what leaves a node ---- */
 
-/* Invariant 8: a promise is durable before it is sent. */
+/* Checks that a vote or an acknowledgement is on the sender's disk before it is sent (invariant
+ * 8). */
 static void check_promise(struct sim *sim, const struct sim_node *from,
                           const struct raft_message *message)
 {
@@ -898,8 +909,8 @@ static bool is_expected(const struct sim *sim, const struct judgement *judgement
            (!scan->has_end || bytes_compare(key, end) < 0);
 }
 
-/* A page is what the model has at its index, in order and without a hole, up to its limit. Keys
- * have one digit: their order is that of their numbers. */
+/* Checks that a scan returns the reference model's keys in order and without gaps, up to its limit.
+ * Key names have one digit, so they sort like their numbers. */
 static void judge_scan(struct sim *sim, const struct judgement *judgement)
 {
     _Static_assert(SIM_KEYS_MAX <= 10, "keys have one digit");
@@ -910,7 +921,8 @@ static void judge_scan(struct sim *sim, const struct judgement *judgement)
     for (uint32_t i = 0; i < SIM_KEYS_MAX; i++) {
         uint32_t number = scan->is_reverse ? SIM_KEYS_MAX - 1 - i : i;
         if (!is_expected(sim, judgement, number)) continue;
-        /* A page of a past revision also ends with its window (revision_scan.h). */
+        /* A scan of a past revision may end its page early, because it examines a limited range of
+         * keys at a time (revision_scan.h). */
         bool is_cut = judgement->is_past && seen > 0 && seen == judgement->keys_count;
         if (seen == scan->rows_max || is_cut) {
             is_last = false;
@@ -953,8 +965,9 @@ static void judge_absent(struct sim *sim, const struct judgement *judgement, raf
              judgement->attempt, (int)key.count, (const char *)key.data, floor);
 }
 
-/* Invariants 17 to 19: a read sees exactly one index; linearizable: one at or above everything
- * acknowledged before it was asked; causal: one that covers its token. */
+/* Checks that a read returns the state at a single log index (invariants 17 to 19). A linearizable
+ * read must include all writes acknowledged before it was sent, and a causal read all writes up to
+ * its token. */
 static void judge_read(struct sim *sim, const struct judgement *judgement)
 {
     if (judgement->is_of_altered) return;
@@ -980,7 +993,8 @@ static void judge_read(struct sim *sim, const struct judgement *judgement)
         sim_fail(sim, "[19] the causal read %" PRIu64 " at %" PRIu64 " does not cover its token",
                  judgement->attempt, applied);
     }
-    if (judgement->is_kept) return; /* a value from an outbox is not in the model yet */
+    /* A tentative write is not committed, so the reference model does not have its value. */
+    if (judgement->is_kept) return;
     for (uint32_t i = 0; i < judgement->keys_count; i++) judge_read_key(sim, judgement, i);
     if (judgement->is_count) {
         judge_count(sim, judgement);

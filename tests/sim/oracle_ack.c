@@ -18,8 +18,8 @@ void ack_on_install(struct sim *sim, uint32_t node, const struct mem_log *log,
     ack->is_unasked = true;
     ack->install = *base;
     if (ack->term != log->hard_state.term || base->index >= ack->index) return;
-    /* A process that is started on this disk has less than it has acknowledged in its term, and is
-     * refused as an old copy of itself. */
+    /* After a restart, this node would lack entries that it has acknowledged in the current term,
+     * and its peers would reject its disk as an outdated copy. */
     sim_fail(sim,
              "[57] group %" PRIu32 ": a snapshot at %" PRIu64 " takes from node %u what it has "
              "acknowledged in term %" PRIu64 ", up to %" PRIu64,
@@ -41,7 +41,7 @@ void ack_on_sent(struct sim *sim, const struct sim_node *from, const struct raft
              message->group, from->number, message->index, ack->install.term, message->term);
 }
 
-/* Records that a leader's append was delivered, which is a request for an acknowledgement. */
+/* Records that a follower has received an append message, which it may then acknowledge. */
 void ack_on_frame(struct sim *sim, const struct sim_node *to, struct bytes payload)
 {
     struct sim_ack *acks = sim->stores[to->store].acks;

@@ -9,7 +9,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define DEAF_TIMEOUTS 4u /* the election timeouts that a leader may lead without a quorum */
+/* The number of election timeouts for which a leader may stay without a quorum. */
+#define DEAF_TIMEOUTS 4u
 
 /* ---- quorums ---- */
 
@@ -178,7 +179,8 @@ void conf_on_log_op(struct sim *sim, uint32_t node, const struct mem_log *log,
     for (uint32_t i = 0; i < op->entries_count; i++) {
         const struct buf *entry = op->entries[i];
         if (entry_type_of(entry) != ENTRY_CONF) continue;
-        if (entry_index(entry) == 1) continue; /* a tablet begins with it */
+        /* A tablet's initial configuration has no predecessor to compare with. */
+        if (entry_index(entry) == 1) continue;
         if (!has_committed_in(ghost, entry_term(entry))) {
             sim_fail(sim,
                      "[36] group %" PRIu32 ": node %u has a configuration at %" PRIu64
@@ -208,8 +210,8 @@ static bool confs_equal(const struct raft_conf *a, const struct raft_conf *b)
            ids_equal(a->learners, a->learners_count, b->learners, b->learners_count);
 }
 
-/* The configuration in a log's payload. Most logs of a group have the same one, which
- * is decoded once. */
+/* Decodes the newest Raft configuration of a log. The result is cached, because most logs of a
+ * group have the same configuration. */
 static const struct raft_conf *decode_newest(struct ghost_log *ghost, struct bytes payload)
 {
     if (ghost->newest_payload != NULL && bytes_equal(buf_bytes(ghost->newest_payload), payload)) {
@@ -222,7 +224,8 @@ static const struct raft_conf *decode_newest(struct ghost_log *ghost, struct byt
     return &ghost->newest_conf;
 }
 
-/* The newest configuration in the log is in force, whatever was truncated or installed. */
+/* Checks that a replica uses the newest configuration in its log, also after a truncation or a
+ * snapshot. */
 static void check_active(struct sim *sim, const struct sim_node *node, raft_group group,
                          const struct raft_status *status)
 {
@@ -286,7 +289,8 @@ void conf_observe(struct sim *sim, const struct sim_node *node, const struct raf
 
 void conf_on_turn(struct sim *sim, struct sim_node *node)
 {
-    if (!host_is_born(node) || node->has_failed) return; /* mute, and about to end */
+    /* Skip nodes that have no cluster yet or are about to exit. */
+    if (!host_is_born(node) || node->has_failed) return;
     for (raft_group g = 0; g < sim->groups_count; g++) {
         if (node->groups[g].role != RAFT_LEADER) {
             node->groups[g].led_term = 0;

@@ -18,8 +18,9 @@
 #define KNOWN_UP_NS SIM_S
 #define KNOWN_SILENT_NS (8 * SIM_S)
 #define KNOWN_ENDED_NS (3 * SIM_S)
-#define DECISION_NS SIM_S           /* the interval at which the leader checks the members */
-#define TOLERANCE_NS (100 * SIM_MS) /* for the interval of the surveys and the rates of clocks */
+#define DECISION_NS SIM_S /* the interval at which the leader checks the members */
+/* The tolerance for the simulator's sampling interval and for clock drift. */
+#define TOLERANCE_NS (100 * SIM_MS)
 
 /* ---- the state of the machines ---- */
 
@@ -79,7 +80,8 @@ void replace_on_event(struct sim *sim)
         const struct sim_presence *presence = &sim->replace.presences[i];
         bool is_down = sim->now_ns >= presence->heard_ns + KNOWN_SILENT_NS ||
                        sim->now_ns >= presence->unrefused_ns + KNOWN_ENDED_NS;
-        /* A member without replicas need not count, because it may have failed much earlier. */
+        /* A dead member without replicas is not counted as down, because it may have failed long
+         * ago. */
         down_count += is_down && replace_has_replica(sim->placement, sim->nodes[i].id);
     }
     if (down_count > 1 && 4 * down_count >= sim->placement->members_count) {
@@ -120,8 +122,8 @@ static uint32_t count_vacancies(const struct placement *placement)
     return count;
 }
 
-/* Returns whether `next` replaces the machine. A guest that hands its replicas to a new member of
- * their shard is not replaced. */
+/* Returns whether the placement `next` replaces the machine as dead. A temporary holder that hands
+ * its replicas to a new member of their shard does not count as replaced. */
 static bool is_replaced(const struct sim *sim, const struct placement *next,
                         const struct sim_node *node)
 {
@@ -131,7 +133,8 @@ static bool is_replaced(const struct sim *sim, const struct placement *next,
     return !is_guest || count_vacancies(next) >= count_vacancies(sim->placement);
 }
 
-/* Describes the rule that the replacement of `dead` would break. Returns NULL if there is none. */
+/* Returns a description of the rule that forbids replacing the member `dead`, or NULL if the
+ * replacement is allowed. */
 static const char *find_broken_rule(struct sim *sim, const struct sim_node *leader,
                                     const struct sim_node *dead)
 {

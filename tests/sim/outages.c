@@ -15,14 +15,19 @@
 #include <stdio.h>
 
 #define STEP_NS (10 * SIM_MS)
-#define SETTLE_NS (30 * SIM_S)     /* the limit for forming, and for recovering from an outage */
-#define REACTION_NS (15 * SIM_S)   /* the limit for a reaction, after replace_after_ns */
-#define ROUGH_WAIT_NS (12 * SIM_S) /* the limit of any wait in a rough run */
-/* The longest times until the leader of group 0 sees a member as down. */
+/* The time in which the cluster must form, or recover from an outage. */
+#define SETTLE_NS (30 * SIM_S)
+/* The time in which the cluster must act once a dead member is due for replacement. */
+#define REACTION_NS (15 * SIM_S)
+/* The longest wait for the cluster's reaction in runs that also have random faults. */
+#define ROUGH_WAIT_NS (12 * SIM_S)
+/* The longest times until the leader of the metadata group sees a member as down. */
 #define KILL_DETECTION_NS (2500 * SIM_MS)
 #define CUT_DETECTION_NS (8 * SIM_S)
-#define PRESENT_NS (2 * SIM_S) /* a stay that the cluster must notice */
-#define FILLING_NS (2 * SIM_S) /* the delay of new replicas in lose_two() */
+/* The uptime after which the cluster must have noticed a member's return. */
+#define PRESENT_NS (2 * SIM_S)
+/* The time for which the disks of new replicas hang after two members were lost. */
+#define FILLING_NS (2 * SIM_S)
 #define REQUEST_NS (3 * SIM_S)
 
 /* ---- steps ---- */
@@ -33,7 +38,8 @@ static void push_step(struct sim *sim)
     sim_push(sim, sim->now_ns + STEP_NS, &event);
 }
 
-/* Begins the next step, and draws its duration. Returns false, because the outage continues. */
+/* Begins the next step of the outage, with a random duration. Returns false, which means that the
+ * outage continues. */
 static bool advance(struct sim *sim, uint64_t min_ns, uint64_t max_ns)
 {
     struct sim_outages *outages = &sim->outages;
@@ -48,8 +54,8 @@ static bool has_waited(const struct sim *sim)
     return sim->now_ns >= sim->outages.step_ns + sim->outages.wait_ns;
 }
 
-/* Returns whether a wait is over. `missing` describes what is awaited, or is NULL if it has
- * come. */
+/* Returns whether the outage can stop waiting for the cluster. `missing` describes the awaited
+ * condition, or is NULL if the condition holds. */
 static bool await(struct sim *sim, const char *missing, uint64_t limit_ns)
 {
     uint64_t since_ns = sim->now_ns - sim->outages.step_ns;
@@ -84,7 +90,7 @@ static void add_victim(struct sim *sim, const struct sim_node *node)
     sim->outages.victim = node->number;
 }
 
-/* Returns whether the machine shares a tablet with a victim. */
+/* Returns whether the machine shares a tablet with a machine that the outage takes down. */
 static bool is_near_victim(struct sim *sim, const struct sim_node *node)
 {
     for (raft_group g = 1; g < sim->groups_count; g++) {
@@ -97,8 +103,8 @@ static bool is_near_victim(struct sim *sim, const struct sim_node *node)
     return false;
 }
 
-/* Adds a random victim that has replicas, if there is a member whose loss leaves all tablets their
- * quorums. The victim does not lead group 0. */
+/* Adds a random member with replicas to the machines that the outage takes down, provided that all
+ * tablets keep their quorums. Never chooses the leader of the metadata group. */
 static void add_holder(struct sim *sim)
 {
     const struct sim_node *leader = find_leader(sim);
@@ -139,7 +145,7 @@ static void cut_off_victims(struct sim *sim)
     separate_victims(sim, others);
 }
 
-/* Kills the victims, or cuts them off from all other machines. */
+/* Kills the machines that were chosen for the outage, or partitions them from all others. */
 static void lose_victims(struct sim *sim)
 {
     (prng_chance(&sim->outages.random, 500000) ? kill_victims : cut_off_victims)(sim);
@@ -162,14 +168,14 @@ static void return_victims(struct sim *sim)
     }
 }
 
-/* Returns the time after their loss by which the victims are due for replacement. */
+/* Returns how long after an outage begins the lost machines are due for replacement. */
 static uint64_t due_ns(const struct sim *sim)
 {
     return sim->swarm.replace_after_ns +
            (sim->outages.is_cut ? CUT_DETECTION_NS : KILL_DETECTION_NS);
 }
 
-/* Returns true when all victims are replaced. */
+/* Returns true when the cluster has replaced all machines that the outage took down. */
 static bool await_replacement(struct sim *sim, uint64_t delay_ns)
 {
     const char *missing = NULL;
@@ -197,8 +203,8 @@ static bool is_used(const struct sim *sim, raft_group group)
     return false;
 }
 
-/* Returns whether the group has a leader outside the lost zone and, if the clients use the group,
- * whether they have had a response that includes a write after the loss. */
+/* Returns whether the group has survived the loss of a zone: its leader is in another zone, and its
+ * clients, if any, have seen a write that was committed after the loss. */
 static bool has_served(const struct sim *sim, raft_group group)
 {
     if (is_used(sim, group) && sim->acked_index[group] <= sim->outages.lost_at[group]) return false;
@@ -219,7 +225,8 @@ static void begin_zone_loss(struct sim *sim)
     outages->served_groups = 0;
     for (raft_group g = 0; g < sim->groups_count; g++) {
         outages->lost_at[g] = sim->ghosts[g].count;
-        /* A new zone of a machine may spoil the spread, which only an operator repairs. */
+        /* After a machine has changed its zone, too many replicas may share a zone until an
+         * operator rebalances them. */
         bool is_excused = outages->has_changed_zones &&
                           !conf_holds(conf_at(sim, g, sim->ghosts[g].count), is_spared, sim);
         if (is_excused) outages->served_groups |= 1u << g;
@@ -239,9 +246,9 @@ static void return_all_but_last(struct sim *sim)
     if (is_cut) cut_off_victims(sim);
 }
 
-/* A zone is lost for longer than replace_after_ns. All groups must continue to serve. With three
- * zones too many members are down for a replacement, and with six they are replaced in turn. One
- * member returns later than the others. */
+/* Takes a zone down for longer than replace_after_ns; all groups must keep serving. With three
+ * zones, too many members are down for automatic replacement; with six, the members are replaced
+ * one at a time. One member returns later than the others. */
 static bool lose_zone(struct sim *sim)
 {
     struct sim_outages *outages = &sim->outages;
@@ -265,8 +272,8 @@ static bool lose_zone(struct sim *sim)
 
 /* ---- the loss of voters ---- */
 
-/* Group 0 loses its leader and some more voters. If the other voters are a majority, they must
- * exchange a lost voter. */
+/* Takes down the leader and some other voters of the metadata group. If a majority remains, it must
+ * give a lost voter's role to another member. */
 static bool lose_voters(struct sim *sim)
 {
     struct sim_outages *outages = &sim->outages;
@@ -309,8 +316,8 @@ static bool return_during_replacement(struct sim *sim)
     return has_waited(sim);
 }
 
-/* A member returns shortly before it would be replaced, stays briefly, and is lost again. It then
- * returns at about the time of the decision. */
+/* Brings a lost member back briefly just before it would be replaced, and takes it down again. The
+ * member finally returns at about the time when the cluster decides to replace it. */
 static bool return_twice(struct sim *sim)
 {
     if (!has_waited(sim)) return false;
@@ -340,7 +347,8 @@ static bool lose_two(struct sim *sim)
     return advance(sim, 0, 0);
 }
 
-/* Only the leader of group 0 cannot reach a member, which must not be replaced. */
+/* Cuts only the link between a member and the leader of the metadata group. The member must not be
+ * replaced. */
 static bool hide_from_leader(struct sim *sim)
 {
     if (sim->outages.step > 1) return has_waited(sim);
@@ -352,7 +360,7 @@ static bool hide_from_leader(struct sim *sim)
     return advance(sim, due_ns(sim), due_ns(sim));
 }
 
-/* The leader of group 0 restarts shortly before it would replace a member. */
+/* The leader of the metadata group restarts shortly before it would replace a member. */
 static bool lose_with_election(struct sim *sim)
 {
     if (sim->outages.step == 1) {
@@ -389,7 +397,8 @@ static void request_pause(struct sim *sim, uint32_t length_s)
         .on_done = on_paused,
         .context = sim,
     };
-    /* The end of a pause is a time of the wall clocks, which only a rough run sets wrong. */
+    /* A pause of automatic replacement ends by the wall clock, which is wrong only in runs with
+     * random faults. */
     outages->pause_ends_ns =
         sim->swarm.is_rough ? 0 : sim->now_ns + length_s * SIM_S - 200 * SIM_MS;
     outages->is_pausing = true;
@@ -397,7 +406,8 @@ static void request_pause(struct sim *sim, uint32_t length_s)
     host_wake(sim, node);
 }
 
-/* A member is lost during a pause of replacements, and must be replaced after the pause. */
+/* Takes a member down while automatic replacement is paused. The member must be replaced after the
+ * pause. */
 static bool lose_in_pause(struct sim *sim)
 {
     uint64_t length_ns = sim->swarm.replace_after_ns + KILL_DETECTION_NS + 2 * SIM_S;
@@ -412,7 +422,7 @@ static bool lose_in_pause(struct sim *sim)
     return advance(sim, 0, 0);
 }
 
-/* Returns whether the committed placement has the machine with its present zone. */
+/* Returns whether the committed list of members has the machine with its current zone. */
 static bool is_recorded(const struct sim *sim, const struct sim_node *node)
 {
     const struct placement_member *member = placement_find(sim->placement, node->id);
@@ -421,7 +431,7 @@ static bool is_recorded(const struct sim *sim, const struct sim_node *node)
     return member != NULL && strcmp(member->member.zone, zone) == 0;
 }
 
-/* A member restarts in another zone, which the placement must record. */
+/* Restarts a member in another zone, which the cluster must record. */
 static bool change_zone(struct sim *sim)
 {
     struct sim_outages *outages = &sim->outages;
@@ -455,8 +465,8 @@ static const struct outage {
     {"lose_in_pause", lose_in_pause},
 };
 
-/* The first three seeds have all kinds. Each later round of seeds begins one kind later, so that
- * the kinds also follow each other in other combinations. */
+/* Returns the kind of the current outage. The first three seeds cover all kinds, and later seeds
+ * shift the sequence so that other combinations occur. */
 static const struct outage *current_kind(const struct sim *sim)
 {
     uint64_t first = (sim->options.seed - 1) * sim->swarm.outages_count;
@@ -483,7 +493,8 @@ void outages_init(struct sim *sim)
     const struct swarm *swarm = &sim->swarm;
     if (swarm->outages_count == 0) return;
     prng_init(&sim->outages.random, sim->options.seed ^ 0x6f7574616765);
-    /* The view is sorted by zone, which is the worst order for a plan that ignores zones. */
+    /* The initial members are sorted by zone, so that a placement which ignores zones puts all
+     * replicas of a tablet into one zone. */
     for (uint32_t i = 0; i < swarm->nodes_count; i++) {
         sim->nodes[i].zone = i < swarm->founders_count
                                  ? i * swarm->zones_count / swarm->founders_count

@@ -5,13 +5,13 @@
 
 #include "trilith/store/scan.h"
 
-/* The node whose reader is in view_begin(), so that a flush may run between its steps; NULL: none.
- */
+/* The simulation and the node that are beginning a read, during which a flush may be injected; NULL
+ * at other times. */
 static struct sim *meeting_sim;
 static struct sim_node *meeting_node;
 
-/* A reader on its own thread can race with both the flush and the turn that handles its completion.
- * A reader on the loop can race only with the flush. */
+/* May complete a flush in the middle of view_begin(). A reader on another thread can also race with
+ * the event loop's handling of that flush; a reader on the event loop cannot. */
 static void on_view_begin_step(int step)
 {
     (void)step;
@@ -24,7 +24,8 @@ static void on_view_begin_step(int step)
     meeting_node = node;
 }
 
-/* Reads a tentative write of the node that supersedes its row. Returns false if there is none. */
+/* Reads the key's value from a tentative write, which the node has accepted without a quorum.
+ * Returns false if no such write supersedes the stored row. */
 static bool read_kept(const struct sim_node *node, struct bytes key, const struct row_header *row,
                       struct judgement *judgement, uint32_t i)
 {

@@ -17,9 +17,12 @@
 
 #include "trilith/wire/frame.h"
 
-#define QUIET_NS (2 * SIM_S)   /* the time for other faults to end before the rollback */
-#define ELECT_NS (3 * SIM_S)   /* the downtime of a leader, so that another is elected */
-#define REFUSAL_NS (5 * SIM_S) /* the time from the restart until the node must be refused */
+/* The time for other faults to end before a disk is replaced by an older copy. */
+#define QUIET_NS (2 * SIM_S)
+/* The time for which a leader stays down, so that another node is elected. */
+#define ELECT_NS (3 * SIM_S)
+/* The time in which the cluster must reject a node that starts on an outdated disk. */
+#define REFUSAL_NS (5 * SIM_S)
 
 static void push_step(struct sim *sim, uint64_t delay_ns)
 {
@@ -124,8 +127,8 @@ static bool is_well(const struct sim *sim, const struct sim_node *node)
            node->paused_until_ns <= sim->now_ns && node->hangs_until_ns <= sim->now_ns;
 }
 
-/* Whether every machine runs and is connected, the groups have leaders, and a member can detect the
- * copy. */
+/* Returns whether a disk may be replaced by its older copy now: all machines are connected, all
+ * groups have leaders, and some member can detect that the copy is outdated. */
 static bool may_put_back(struct sim *sim, const struct sim_node *node)
 {
     bool is_known = false;
@@ -159,7 +162,8 @@ void rollback_inject(struct sim *sim, struct sim_node *node)
     if (!is_of_disk || prng_chance(&sim->fault_random, 200000)) {
         if (!node->disk->has_identity || mem_disks_are_full()) return;
         node->copy = mem_disk_copy(node->disk);
-        /* The copy of a stopped node would serve local reads until it is refused. */
+        /* Erase the record of a clean stop, with which the node would serve stale local reads from
+         * the old copy until its peers reject it. */
         memset(node->copy->stopped, 0, sizeof node->copy->stopped);
         sim_trace(sim, "the disk of n%u is copied", node->number);
         return;
@@ -176,7 +180,7 @@ static void put_back(struct sim *sim, struct sim_node *node)
     uint64_t delay_ns = leads(sim, node) ? ELECT_NS : SIM_MS;
     sim->result->counters.rollbacks++;
     sim->result->counters.rollbacks_of_leaders += leads(sim, node);
-    node->is_off = true; /* only this file starts it again */
+    node->is_off = true; /* keeps the other modules of the simulator from restarting the node */
     host_crash(sim, node);
     node->is_off = false;
     sim_trace(sim, "n%u goes back to a copy of its disk", node->number);
@@ -211,7 +215,8 @@ bool rollback_explains(const struct sim *sim, const struct sim_node *node)
     return sim->rollback.is_done && sim->rollback.node == node;
 }
 
-/* When the node is started again, it has to be refused again. */
+/* Handles the exit of a node whose outdated disk was rejected. If the node restarts on that disk,
+ * it must be rejected again. */
 void rollback_on_refused(struct sim *sim, struct sim_node *node)
 {
     sim->result->counters.rollbacks_refused++;

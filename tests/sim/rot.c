@@ -20,10 +20,12 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-/* The time from finding damage to the exit, including a second for responding to a client. */
+/* The time in which a node must exit after finding damage, including a second for responding to a
+ * client. */
 #define END_NS (3 * SIM_S)
 #define WRONG_NS (8 * SIM_S)
-#define ALTERED_NS (10 * SIM_S) /* the time to detect an altered entry after the storm */
+/* The time after the fault phase in which the nodes must detect an altered log entry. */
+#define ALTERED_NS (10 * SIM_S)
 
 bool rot_explains(const struct sim_node *node)
 {
@@ -97,7 +99,7 @@ static void on_checked(struct node_log_query *query, enum tl_err err)
     sim_trace(sim, "a check of a log ends: %s", tl_err_name(err));
 }
 
-/* A client asks for a check of the chain. */
+/* Asks a node to verify the hash chain of its log, as a client can. */
 static void check_log(struct sim *sim, const struct sim_node *node)
 {
     if (sim->is_log_checked || !host_is_born(node)) return;
@@ -118,7 +120,7 @@ static raft_group draw_data_group(struct sim *sim)
     return tablets_group_of(sim, (uint32_t)prng_below(&sim->cross_random, sim->swarm.keys_count));
 }
 
-/* An operator starts a scrub, or the rewrite of a table. */
+/* Starts a scrub (a check of all stored data) or a compaction of a table, as an operator would. */
 static void maintain(struct sim *sim, struct sim_node *node)
 {
     if (!host_is_born(node)) return;
@@ -154,8 +156,8 @@ void rot_inject(struct sim *sim, struct sim_node *node)
 
 /* ---- alteration ---- */
 
-/* Returns whether all other disks have the original entry, so that the altered entry cannot spread
- * to them. */
+/* Returns whether all other disks already have a log entry, so that an altered copy cannot be
+ * replicated to them. */
 static bool have_others(const struct sim *sim, const struct sim_node *node, raft_index index)
 {
     struct hash128 hash = sim->ghosts[NODE_DATA_GROUP].entries[index - 1].hash;
@@ -236,7 +238,8 @@ void rot_on_event(struct sim *sim, const struct sim_event *event)
     sim_fail(sim, "[45] node %u goes on after it has found damage", node->number);
 }
 
-/* The node may be restarted with the damaged disk, and must then exit again. */
+/* Handles the exit of a node that has found damage. The node may be restarted on the damaged disk,
+ * and must then exit again. */
 void rot_on_ended(struct sim *sim, struct sim_node *node)
 {
     struct sim_event event = {.kind = EVENT_START, .node = node->number};
@@ -248,14 +251,14 @@ void rot_on_ended(struct sim *sim, struct sim_node *node)
     members_empty_disk(sim, node);
 }
 
-/* A leader with an altered entry learns of the mismatch from its followers, and must then exit. */
+/* Checks that a leader whose log entry was altered exits once its followers report the mismatch. */
 void rot_observe(struct sim *sim, struct sim_node *node, raft_group group,
                  const struct raft_status *status)
 {
     if (group != NODE_DATA_GROUP) return;
     struct mem_disk *disk = node->disk;
     if (disk->is_alteration_gone && status->applied > disk->altered_index) {
-        disk->is_altered = false; /* it has installed an intact snapshot */
+        disk->is_altered = false; /* an intact snapshot has replaced the altered log entry */
         return;
     }
     bool is_wrong = status->role == RAFT_LEADER && status->has_quorum;
@@ -315,8 +318,8 @@ const char *rot_find_left(struct sim *sim, struct sim_node *node)
 {
     struct mem_disk *disk = node->disk;
     if (disk->is_diverged) {
-        /* The digests showed the difference before the log did. The operator follows the log line
-         * and empties the disk. */
+        /* The node has reported that its state digest differs from those of its peers. The operator
+         * empties its disk, as the log message advises. */
         host_crash(sim, node);
         members_empty_disk(sim, node);
         return "has an empty disk";
@@ -332,8 +335,8 @@ const char *rot_find_left(struct sim *sim, struct sim_node *node)
     if (sim->ghosts[NODE_DATA_GROUP].count > disk->altered_index) {
         sim_fail(sim, "[47] node %u goes on with an entry that is not the others'", node->number);
     }
-    /* No entry follows the altered one, so the nodes cannot detect it; the operator empties the
-     * disk. */
+    /* The nodes cannot detect an altered log entry that no other entry follows, so the operator
+     * empties the disk. */
     host_crash(sim, node);
     members_empty_disk(sim, node);
     return "has an empty disk";

@@ -21,34 +21,37 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define STARTED_NS (2 * SIM_S) /* the time by which the first elections have no effect any more */
+/* The time after which the initial elections no longer disturb requests. */
+#define STARTED_NS (2 * SIM_S)
 
-/* A DECIDE whose outcome a client may get. */
+/* The committed decision of a transaction across tablets, whose outcome a client may receive. */
 struct decision {
     struct attempt_id id;
     uint64_t origin;
-    struct command request;  /* borrows from the attempt's entry */
-    struct kv_result result; /* without `results` */
-    /* The results of the whole branch, in which writes have no revision. NULL unless this entry has
-     * executed the transaction. */
+    /* The client's whole transaction; its bytes are borrowed from the request. */
+    struct command request;
+    struct kv_result result;
+    /* The encoded results of the transaction's operations, without the revisions of writes. NULL
+     * unless this decision has executed the transaction. */
     struct buf *results;
     raft_group home;
-    bool is_resolved; /* true if a RESOLVE has found its commit record */
+    bool is_resolved; /* true if the recovery of the transaction has found that it committed */
 };
 
-/* A change of one key. The changes are listed in the order of their points. */
+/* A change of one key. The changes of all tablets are listed in serialization order. */
 struct serial_change {
     uint64_t point;
     raft_group group;
-    raft_index index; /* the entry that has made the change; SIM_NEVER while it is pending */
+    /* The log entry that made the change; SIM_NEVER while the change is decided but not applied. */
+    raft_index index;
     uint64_t revision;
-    /* The remaining fields are 0 for a change within one tablet. */
-    size_t decision;   /* the position in serial.decisions, plus 1 */
-    struct buf *value; /* NULL for a deletion */
+    /* The remaining fields are set only if a transaction across tablets made the change. */
+    size_t decision;   /* the transaction's position in serial.decisions, plus 1 */
+    struct buf *value; /* the written value; NULL for a deletion */
     uint64_t ttl_s;
 };
 
-/* A PREPARE, DECIDE or HOLD that was executed. */
+/* An executed step of a two-phase commit (PREPARE, DECIDE) or of a checkpoint (HOLD). */
 struct executed_step {
     enum command_type type;
     raft_group group;
@@ -71,7 +74,7 @@ static size_t *pending_of(struct sim *sim, struct bytes key)
     return &sim->serial.pending[key.data[key.count - 1] - '0'];
 }
 
-/* Returns the position of the new change, plus 1. */
+/* Appends a key's change to the serial history. Returns its position plus 1. */
 static size_t add_change(struct sim_serial *serial, struct serial_change change)
 {
     serial->changes = model_grow(serial->changes, serial->changes_count, &serial->changes_capacity,
@@ -83,7 +86,8 @@ static size_t add_change(struct sim_serial *serial, struct serial_change change)
 
 /* ---- the committed logs ---- */
 
-/* Invariant 107, for the keys of one tablet, or for 0 of all. */
+/* Checks that a command uses no key whose change is decided but not yet applied (invariant 107).
+ * Covers the keys of one tablet, or all keys if the tablet is 0. */
 static void check_no_pending_key(struct sim *sim, raft_group group, const struct command *command)
 {
     for (uint32_t number = 0; number < SIM_KEYS_MAX; number++) {
@@ -97,7 +101,7 @@ static void check_no_pending_key(struct sim *sim, raft_group group, const struct
     }
 }
 
-/* Invariant 109. */
+/* Checks that a step of a two-phase commit or checkpoint is executed only once (invariant 109). */
 static void check_once(struct sim *sim, raft_group group, const struct command *command,
                        const struct kv_result *result)
 {
@@ -123,7 +127,8 @@ static bool have_same_outcome(const struct kv_result *a, const struct kv_result 
            ((a->flags ^ b->flags) & (KV_RESULT_ELSE | KV_RESULT_REPLAYED)) == 0;
 }
 
-/* Executes the whole transaction of the newest decision, and makes its changes pending. */
+/* Executes the most recently decided transaction on the reference models, and records the changes
+ * that its tablets must then apply. */
 static void execute(struct sim *sim, struct decision *decision)
 {
     struct sim_serial *serial = &sim->serial;
@@ -205,7 +210,8 @@ static bool is_of_attempt(const struct sim *sim, size_t number, struct attempt_i
                0;
 }
 
-/* Invariant 106: the event of a DECIDE or FINISH is a pending change of its attempt. */
+/* Checks that a change which a two-phase commit applies belongs to its decided outcome, and was not
+ * applied before (invariant 106). */
 static void take_pending(struct sim *sim, const struct model_event *event, struct attempt_id id)
 {
     size_t *pending = pending_of(sim, event->key);
@@ -228,7 +234,8 @@ static void take_pending(struct sim *sim, const struct model_event *event, struc
              row->index, (int)event->key.count, (const char *)event->key.data, row->header.origin);
 }
 
-/* Invariant 106: no change of the attempt is pending in the tablet, or for 0 in any. */
+/* Checks that a transaction has applied all its changes in the tablet, or in all tablets if the
+ * tablet is 0 (invariant 106). */
 static void check_complete(struct sim *sim, raft_group group, struct attempt_id id)
 {
     for (uint32_t key = 0; key < SIM_KEYS_MAX; key++) {
@@ -333,19 +340,20 @@ raft_index serial_read_floor(struct sim *sim, const struct judgement *judgement)
 
 /* ---- transactions across tablets ---- */
 
-/* Returns the decision that has executed the request whose outcome this one reports. */
+/* Returns the decision that first executed a transaction, given the decision for a retry of it. */
 static const struct decision *find_original(const struct sim *sim, const struct decision *decision)
 {
     const struct decision *original = decision;
     while (original->results == NULL || original->request.sequence != decision->request.sequence ||
            !hash_equal(original->request.idempotency_key, decision->request.idempotency_key)) {
-        TL_ASSERT(original > sim->serial.decisions); /* the model has found its record */
+        TL_ASSERT(original > sim->serial.decisions);
         original--;
     }
     return original;
 }
 
-/* Returns the revision of the decision's changes in the tablet, or 0 if they are pending. */
+/* Returns the revision at which the tablet applied the transaction, or 0 if it has not done so
+ * yet. */
 static uint64_t find_revision(const struct sim *sim, const struct decision *decision,
                               raft_group group)
 {
@@ -357,8 +365,8 @@ static uint64_t find_revision(const struct sim *sim, const struct decision *deci
     return 0;
 }
 
-/* Returns whether these are the results of the decision. A participant's write may lack its
- * revision. */
+/* Returns whether a response has the expected results of a transaction across tablets. A write in a
+ * participating tablet may lack its revision. */
 static bool has_results(struct sim *sim, const struct decision *decision, struct bytes results)
 {
     struct txn *txn = txn_of_command(&decision->request);

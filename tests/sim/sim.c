@@ -10,7 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* A run that does not end is a violation of liveness. The limit is for a small cluster. */
+/* The most events in a run of a small cluster. A longer run counts as a violation of liveness. */
 #define EVENTS_MAX 5000000u
 
 static sigjmp_buf abort_jump;
@@ -42,7 +42,7 @@ static void trace_mix(struct sim *sim, const char *text, size_t count)
 {
     uint64_t hash = sim->result->trace_hash ^ sim->now_ns;
     for (size_t i = 0; i < count; i++) {
-        hash = (hash ^ (uint8_t)text[i]) * 0x100000001b3u; /* FNV-1a */
+        hash = (hash ^ (uint8_t)text[i]) * 0x100000001b3u;
     }
     sim->result->trace_hash = hash ^ (hash >> 29);
 }
@@ -59,20 +59,22 @@ void sim_trace(struct sim *sim, const char *format, ...)
     trace_mix(sim, line, TL_MIN((size_t)count, sizeof line - 1));
     if (sim->options.is_traced) {
         printf("%12.6f %s\n", (double)sim->now_ns / (double)SIM_S, line);
-        (void)fflush(stdout); /* an assertion may end this run */
+        (void)fflush(stdout); /* a failed assertion must not lose buffered trace output */
     }
 }
 
 uint64_t sim_exponential(struct prng *prng, uint64_t mean_ns)
 {
     if (mean_ns == 0) return 0;
-    /* -ln(u) by bits: floor(log2) from the leading zeros, the rest linear. Close enough, and the
-     * same on every machine, which libm does not promise. */
+    /* Approximate -ln(u) for a uniform random u in integers: the leading zeros give the whole part
+     * of log2, and the fraction is interpolated linearly. Unlike libm, this gives the same result
+     * on every machine. */
     uint64_t bits = prng_next(prng) | 1;
     uint64_t zeros = (uint64_t)__builtin_clzll(bits);
-    uint64_t rest = (bits << zeros) >> 11;                            /* 53 bits, the top one set */
-    uint64_t fraction = rest - (1ull << 52);                          /* in units of 2^-52 */
-    uint64_t scaled = 1000 * (zeros + 1) - ((fraction * 1000) >> 52); /* -log2(u) in thousandths */
+    uint64_t rest = (bits << zeros) >> 11;
+    uint64_t fraction = rest - (1ull << 52);
+    /* The negative binary logarithm of the random fraction, in thousandths. */
+    uint64_t scaled = 1000 * (zeros + 1) - ((fraction * 1000) >> 52);
     return TL_MIN(mean_ns * 10, mean_ns / 1000 * scaled * 693 / 1000);
 }
 
@@ -126,8 +128,8 @@ static void run_events(struct sim *sim)
         sim->now_ns = event.time_ns;
         if (event.node != SIM_WORLD && is_of_process(event.kind) &&
             sim->nodes[event.node].paused_until_ns > sim->now_ns) {
-            /* When the process resumes, its timers come first, then the completions of its disk,
-             * and then any completions after the pause. */
+            /* A resumed process gets its timers first, and then the completions of its disk
+             * operations in their original order. */
             bool is_late = event.kind == EVENT_LOG_DONE || event.kind == EVENT_FLUSH_DONE;
             uint64_t late_ns = is_late ? SIM_TELL_DELAY_NS / 2 : 0;
             sim_push(sim, sim->nodes[event.node].paused_until_ns + late_ns, &event);
@@ -157,7 +159,8 @@ static void drop_events(struct sim *sim)
 static void on_mirror_difference(void *context, const char *text)
 {
     struct sim *sim = context;
-    /* The last comparison takes place when the nodes are closed, after the last event. */
+    /* Closing the nodes compares the simulated logs with their LMDB copies once more, so violations
+     * must still be recorded. */
     sim->is_over = sim->result->is_violated;
     sim_fail(sim, "%s", text);
 }
@@ -237,7 +240,7 @@ void sim_run(const struct sim_options *options, struct sim_result *out_result)
         run(sim);
         free(sim);
     } else {
-        /* The assertion has printed itself on stderr. */
+        /* The failed assertion has already printed its message on stderr. */
         sim->is_over = false;
         sim_fail(sim, "an assertion of the code under test failed");
     }

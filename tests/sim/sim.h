@@ -216,7 +216,7 @@
     X(at_destroy_before_commit) \
     X(at_destroy_after_commit)
 
-/* The counters of the profile `zones`, which is not part of the mixture. */
+/* The event counters of the profile `zones`, which runs only on request. */
 #define SIM_ZONES_COUNTERS(X) \
     X(zones_lost)             \
     X(zones_changed)          \
@@ -228,7 +228,7 @@
     X(replacements_paused)    \
     X(vacancies_filled)
 
-/* The limits of sim_options.nodes_count. */
+/* The smallest and largest number of machines in the profile `zones`. */
 #define SIM_ZONES_NODES_MIN 12u
 #define SIM_NODES_MAX 128u
 
@@ -241,17 +241,18 @@ struct sim_counters {
 
 struct sim_options {
     uint64_t seed;
-    const char *profile;  /* a profile's name, or NULL to draw it from the seed */
+    /* The name of the fault profile to run, or NULL to choose it from the seed. */
+    const char *profile;
     uint32_t nodes_count; /* the number of machines in the profile `zones`; 0 for the default */
     bool has_trace;       /* true to hash the trace, which takes a tenth of the run time */
-    bool is_traced;       /* true to also print every event */
+    bool is_traced;       /* true to print every event of the run */
 };
 
 struct sim_result {
     bool is_violated;
     char violation[768];
-    uint64_t trace_hash; /* 0 without has_trace */
-    uint64_t end_ns;     /* the virtual time at the end */
+    uint64_t trace_hash; /* the hash of all events of the run; 0 unless tracing is enabled */
+    uint64_t end_ns;     /* the virtual time at the end of the run */
     struct sim_counters counters;
 };
 

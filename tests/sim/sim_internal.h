@@ -15,6 +15,7 @@
 #define TL_SIM_INTERNAL_H
 
 #include "event_heap.h"
+#include "event_kind.h"
 #include "mem_disk.h"
 #include "mirror_log.h"
 #include "model.h"
@@ -26,22 +27,25 @@
 #include "trilith/wire/formats.h"
 #include "trilith/wire/member_set.h"
 
-#define SIM_SMALL_NODES_MAX 6u /* the limit of machines in all profiles but `zones` */
-/* The limits of disks with an identity of their own in one run. Only small clusters lose disks. */
+#define SIM_SMALL_NODES_MAX 6u /* the most machines in any profile except `zones` */
+/* The most data directories that one run creates. Only small clusters lose disks and need more than
+ * one per machine. */
 #define SIM_SMALL_STORES_MAX 48u
 #define SIM_STORES_MAX SIM_NODES_MAX
 #define SIM_CLIENTS_MAX 8u
 #define SIM_KEYS_MAX 8u
 #define SIM_WATCHERS_MAX 6u
 #define SIM_CHECKPOINT_CLIENTS 2u
-#define SIM_LEASES_MAX 3u /* the clients use the leases that were granted last; one in a tablet */
+/* The number of most recently granted leases that clients use; a tablet uses only one. */
+#define SIM_LEASES_MAX 3u
 #define SIM_HISTORY_AMPLE_BYTES (256u << 20)
-#define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* the actual number is sim.groups_count */
+#define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* the most Raft groups in a run */
 #define SIM_READ_KEYS_MAX 3u
-/* One job per transfer, one for a table's deletion, and one for creating or destroying a replica.
- */
+/* The capacity of a node's queue of snapshot jobs: one per transfer, one to delete a table, and one
+ * to create or destroy a replica. */
 #define SIM_SNAPSHOT_JOBS_MAX 6u
-#define SIM_PAST_MAX 16u     /* the keyed requests that a client may repeat late */
+/* The number of past writes with an Idempotency-Key that are kept for late retries. */
+#define SIM_PAST_MAX 16u
 #define SIM_WORLD UINT32_MAX /* the `node` of an event that concerns no node */
 
 #define SIM_MAP_BYTES (1u << 30)
@@ -55,93 +59,45 @@
 #define SIM_MS 1000000ull
 #define SIM_S 1000000000ull
 
-enum event_kind {
-    EVENT_START, /* node; a: 1 even if it is off */
-    EVENT_TURN,
-    EVENT_TIMER,      /* a: token */
-    EVENT_LOG_COMMIT, /* the writer's commit is durable */
-    EVENT_LOG_DONE,   /* data: the batch; a: the error, as for EVENT_FLUSH_DONE */
-    EVENT_FLUSH_COMMIT,
-    EVENT_FLUSH_DONE, /* a: the error as a positive number, or 0 */
-    EVENT_LOG_READ,
-    EVENT_PREFETCH, /* data: the job */
-    EVENT_SNAPSHOT, /* the job at the head of the queue is executed */
-    EVENT_SNAPSHOT_DONE,
-    EVENT_FRAME, /* data: buf; a: connection generation; b: class */
-    EVENT_BOOTSTRAP_ASK,
-    EVENT_BOOTSTRAP_REPLY,
-    EVENT_DRAIN_CHECK,
-    EVENT_CRASH,
-    EVENT_CONNECT,   /* a, b: the pair */
-    EVENT_LINK_DOWN, /* peer; a: generation; b: class */
-    EVENT_REFUSED,   /* peer; b: class */
-    EVENT_REQUEST,   /* data: struct request */
-    EVENT_READ_NOW,  /* data: struct request */
-    EVENT_REPLY,     /* data: struct reply */
-    EVENT_CLIENT_NEXT,
-    EVENT_CLIENT_REPEAT,  /* a: attempt */
-    EVENT_CLIENT_GIVE_UP, /* a: attempt */
-    EVENT_FAULT,
-    EVENT_HEAL, /* a: partition number */
-    EVENT_OPERATOR,
-    EVENT_ROLLBACK, /* a: the number of the rollback */
-    EVENT_HUNG,     /* node: the node whose log commits hang */
-    EVENT_DEPOSAL,  /* peer: the node that is cut off; a: enum deposal */
-    EVENT_MOMENT,   /* peer: the victim; a: the fault; b: the victim's incarnation */
-    EVENT_MOMENT_NEXT,
-    EVENT_SPACE, /* a: the number of the period with full file systems */
-    EVENT_PAUSE, /* peer: the node that has just resumed */
-    EVENT_ROT,   /* peer: the node that has found damage; a: its incarnation */
-    EVENT_UPGRADE,
-    EVENT_WATCHER,      /* peer: the watcher */
-    EVENT_WATCH_RESUME, /* peer: the watcher; a: the number of its watch */
-    EVENT_CHECKPOINT,   /* peer: the client */
-    EVENT_OUTAGE,
-    EVENT_SURVEY,
-    EVENT_STORM_END,
-    EVENT_LIVENESS_CHECK,
-};
-
 /* The parameters of a run, drawn from its seed. The storm is the phase with faults. */
 struct swarm {
-    uint32_t nodes_count;    /* machines */
-    uint32_t founders_count; /* the machines that are started with the initial view */
-    /* The initial sharding; both fields are 0 in an unsharded cluster. */
+    uint32_t nodes_count;
+    uint32_t founders_count; /* the number of machines that form the initial cluster */
+    /* The initial numbers of shards and of replicas per shard; both are 0 in an unsharded
+     * cluster. */
     uint16_t shards_count;
-    uint16_t replicas_count; /* replicas per shard */
+    uint16_t replicas_count;
     uint32_t clients_count;
     uint32_t keys_count;
     uint64_t storm_ns;
     uint64_t bootstrap_spread_ns;
-    /* node options */
-    uint64_t election_timeout_ns; /* six heartbeats */
+    uint64_t election_timeout_ns; /* the election timeout, which is six heartbeat intervals */
     uint32_t memtable_rows_max;
     uint64_t memtable_age_ns;
     uint64_t log_retain_bytes;
     uint64_t log_cache_bytes;
     uint32_t snapshot_chunk_bytes;
-    bool has_snapshots; /* the log is deleted, so that members need snapshots */
-    /* network */
-    bool is_datagram; /* true if single Raft frames are lost, duplicated and reordered */
+    bool has_snapshots; /* true if old log entries are deleted, so that members need snapshots */
+    bool is_datagram;   /* true if single Raft frames are lost, duplicated and reordered */
     uint64_t delay_min_ns;
     uint64_t delay_mean_ns;
     uint32_t loss_ppm;
     uint32_t duplicate_ppm;
     uint64_t duplicate_delay_ns;
-    uint32_t reset_ppm; /* connections reset per frame */
-    /* disk */
+    uint32_t reset_ppm; /* the chance per frame that its connection is reset */
     uint64_t commit_min_ns;
     uint64_t commit_mean_ns;
     uint64_t flush_mean_ns;
-    uint64_t log_read_mean_ns; /* also the mean duration of a prefetch */
+    uint64_t log_read_mean_ns; /* the mean duration of a log read or a prefetch */
     bool has_prefetch;
-    uint64_t snapshot_mean_ns; /* per job */
+    uint64_t snapshot_mean_ns; /* the mean duration of a snapshot job */
     uint32_t stall_ppm;
     uint64_t stall_mean_ns;
-    /* turns: the time for which inputs accumulate before a turn */
+    /* The time for which inputs accumulate before a node's event loop runs. */
     uint64_t turn_delay_ns;
     int32_t clock_ppm_max;
-    /* faults: the mean time between faults, and the weight of each kind (0 disables the kind) */
+    /* The mean time between faults. Each weight below is the relative frequency of a kind of
+     * fault. */
     uint64_t fault_mean_ns;
     uint32_t crash_weight;
     uint32_t crash_all_weight;
@@ -150,80 +106,82 @@ struct swarm {
     uint32_t pause_weight;
     uint32_t clock_weight;
     uint32_t reset_weight;
-    uint32_t hang_weight;      /* hanging log commits on one, some or all nodes */
-    uint32_t transfer_weight;  /* requested leadership transfers */
-    uint32_t wipe_weight;      /* emptied disks */
-    uint32_t rollback_weight;  /* disks replaced by an older copy */
+    uint32_t hang_weight;      /* the relative frequency of hanging log commits */
+    uint32_t transfer_weight;  /* the relative frequency of leadership transfers */
+    uint32_t wipe_weight;      /* the relative frequency of emptied disks */
+    uint32_t rollback_weight;  /* the relative frequency of disk rollbacks */
     uint64_t operator_mean_ns; /* the mean time between membership changes; 0 for none */
-    bool delays_scans;         /* true if scans outlive the replica on which they became ready */
+    bool delays_scans;         /* true if scans are delayed until their replica was destroyed */
     uint32_t reshard_ppm;      /* the share of the operator's changes that concern shards */
     uint64_t hang_mean_ns;
-    uint32_t class_cut_ppm;  /* partitions that cut some classes of connections only */
-    uint64_t moment_mean_ns; /* the mean time between faults of moments.c; 0 for none */
-    uint32_t full_weight;    /* full file systems */
-    uint64_t free_bytes_min; /* the nodes' reserve */
-    uint32_t rot_weight;     /* damaged disks */
-    uint64_t bytes_per_s[PEER_CLASSES_COUNT]; /* the rate per direction; 0 for no limit */
+    uint32_t class_cut_ppm;  /* the share of partitions that cut only some kinds of connections */
+    uint64_t moment_mean_ns; /* the mean time between event-triggered faults; 0 for none */
+    uint32_t full_weight;    /* the relative frequency of full file systems */
+    uint64_t free_bytes_min; /* the free disk space below which nodes refuse writes */
+    uint32_t rot_weight;     /* the relative frequency of disk corruption */
+    uint64_t bytes_per_s[PEER_CLASSES_COUNT]; /* a link's bandwidth per direction; 0 for no limit */
     uint64_t queue_bytes_max;                 /* the limit of a link's send queue */
-    uint32_t limits_divisor;                  /* the divisor of the nodes' byte limits */
-    uint32_t padding_max;                     /* the most bytes of padding in a value */
-    uint32_t alter_ppm;  /* the chance that a process's last entry is altered when it ends */
-    bool hangs_all;      /* true if commits hang on all nodes or on none */
-    bool hangs_leader;   /* true if only the leader's commits hang */
-    uint32_t depose_ppm; /* the chance of isolating a leader at its election or transfer */
-    uint32_t absent_ppm; /* the chance per snapshot frame of isolating the receiver for long */
+    uint32_t limits_divisor; /* the factor by which the nodes' byte limits are scaled down */
+    uint32_t padding_max;    /* the most bytes of padding in a value */
+    uint32_t alter_ppm;      /* the chance that a node's last log entry is altered when it exits */
+    bool hangs_all;          /* true if commits hang on all nodes or on none */
+    bool hangs_leader;       /* true if only the leader's commits hang */
+    uint32_t depose_ppm;     /* the chance of isolating a leader at its election or transfer */
+    uint32_t absent_ppm;     /* the chance per snapshot frame that its receiver is isolated */
     uint64_t pause_max_ns;
-    uint32_t pause_again_ppm; /* the chance that another pause follows a pause at once */
+    uint32_t pause_again_ppm; /* the chance that a resumed process is paused again at once */
     bool isolates;            /* true if partitions isolate only nodes that lead no group */
     bool wipes_most;          /* true if all disks but one are emptied at the end */
     uint32_t commit_error_ppm;
-    uint32_t crash_in_commit_ppm; /* per commit */
+    uint32_t crash_in_commit_ppm; /* the chance of a crash during each log commit */
     uint32_t crash_in_flush_ppm;
-    uint32_t crash_at_point_ppm; /* per CRASH_POINT */
-    uint32_t crash_in_drain_ppm; /* per CRASH_POINT in a drain of the tail */
-    uint64_t mirror_tail_bytes;  /* 0: the disks have no mirrors (mirror_log.h) */
+    uint32_t crash_at_point_ppm; /* the chance of a crash at each CRASH_POINT */
+    /* The chance of a crash at each CRASH_POINT of the real LMDB log. */
+    uint32_t crash_in_drain_ppm;
+    /* The tail_bytes option of the real LMDB logs that run beside the simulated logs
+     * (mirror_log.h); 0 to run without them. */
+    uint64_t mirror_tail_bytes;
     uint64_t down_mean_ns;
     uint64_t partition_mean_ns;
     uint64_t pause_mean_ns;
-    /* workload */
     uint64_t think_mean_ns;
     uint32_t keyed_ppm;
     uint32_t read_ppm;
-    uint32_t causal_ppm; /* the share of plain writes and single reads that are causal */
+    uint32_t causal_ppm; /* the share of simple requests that use the causal APIs */
     uint64_t request_timeout_ns;
     uint32_t records_max;
-    uint32_t future_token_ppm; /* writes with a causal token from the future */
-    uint32_t late_repeat_ppm;  /* writes that repeat an earlier keyed request */
+    uint32_t future_token_ppm; /* the share of writes with a causal token from the future */
+    uint32_t late_repeat_ppm;  /* the share of writes that retry a much earlier request */
     bool has_wild_clocks;      /* true if all wall clocks start hours or days off */
-    bool reads_are_inline;     /* true to read in the callback, not later on another thread */
-    /* formats, watches and expiry */
+    bool reads_are_inline;     /* true if reads run on the event loop, not on another thread */
     uint8_t bootstrap_formats;
-    uint64_t upgrade_ns; /* when an older cluster is upgraded; never if after the storm */
+    /* When the operator upgrades the cluster's format; a time after the fault phase means never. */
+    uint64_t upgrade_ns;
     size_t history_bytes;
     uint32_t watchers_count;
-    uint32_t timed_ppm; /* writes that have a TTL or a lease, or delete a range */
+    uint32_t timed_ppm; /* the share of writes that use a TTL or a lease, or delete a range */
     uint32_t ttl_s_max;
-    bool has_fast_clocks;       /* some monotonic clocks gain a 64th */
-    uint32_t pause_in_turn_ppm; /* per reading of the monotonic clock in a turn */
-    bool is_punctual;           /* true if no fault delays a leader, so expiry must be on time */
-    /* transactions across tablets, and checkpoints */
-    uint32_t cross_ppm;          /* writes that are transactions across tablets */
+    bool has_fast_clocks;        /* true if some monotonic clocks run fast by 1/64 */
+    uint32_t pause_in_turn_ppm;  /* the chance of a pause each time a node reads its clock */
+    bool is_punctual;            /* true if no fault delays a leader, so expiry must be on time */
+    uint32_t cross_ppm;          /* the share of writes that are transactions across tablets */
     uint64_t checkpoint_mean_ns; /* a client's mean time between checkpoints; 0 for none */
-    uint32_t step_fault_ppm;     /* the chance of a fault after each moments_note_step() */
-    bool is_undisturbed; /* true if there is no fault, so every coordinator must end its attempts */
-    /* large clusters and members that do not vote */
-    uint32_t zones_count;      /* 0 if the nodes have no zones */
-    uint64_t replace_after_ns; /* 0 if dead members are not replaced */
-    uint32_t outages_count;    /* the number of outages, which end the storm; 0 to use storm_ns */
-    bool is_rough;             /* true if random faults accompany the outages */
-    uint32_t non_voting_count; /* the last machines, which are started with --non-voting */
+    /* The chance of a fault after each step of a two-phase commit or checkpoint. */
+    uint32_t step_fault_ppm;
+    bool is_undisturbed;  /* true if the run has no faults, so no transaction may need recovery */
+    uint32_t zones_count; /* the number of availability zones; 0 for none */
+    uint64_t replace_after_ns; /* the downtime after which a member is replaced; 0 for never */
+    /* The number of planned outages after which the fault phase ends; 0 if it ends at storm_ns. */
+    uint32_t outages_count;
+    bool is_rough;             /* true if random faults accompany the planned outages */
+    uint32_t non_voting_count; /* the number of machines that start with --non-voting */
 };
 
 struct request;
 struct reply;
 
-/* What a store has acknowledged in its newest term, and a snapshot it has switched to since a
- * leader's append was last delivered to it. */
+/* The log entries that a replica has acknowledged in its newest term, and any snapshot that it has
+ * installed since it last received an append message. */
 struct sim_ack {
     raft_term term;
     raft_index index;
@@ -231,21 +189,22 @@ struct sim_ack {
     struct raft_base install;
 };
 
-/* A disk with an identity. It is in a machine, or was until the machine's disk was emptied. */
+/* A data directory that a machine uses now, or used until the machine's disk was emptied. */
 struct sim_store {
     raft_id id;
     uint32_t node;
     struct mem_disk *disk;
     struct sim_ack acks[SIM_GROUPS_MAX];
-    struct replica_past past[SIM_GROUPS_MAX]; /* the newest replica that it has destroyed */
+    /* Each group's last replica that was destroyed on this disk. */
+    struct replica_past past[SIM_GROUPS_MAX];
 };
 
-/* The last log time that a leader has assigned (clocks.c). */
+/* The last timestamp that a leader has assigned to a log entry (clocks.c). */
 struct clock_lead {
     raft_term term;
     uint64_t time_us;
-    uint64_t real_ns;   /* when it was seen first */
-    uint64_t unseen_us; /* the leadership may have begun this much earlier */
+    uint64_t real_ns;   /* the real time at which the simulator first saw the timestamp */
+    uint64_t unseen_us; /* how long the node may have led before the simulator saw it as leader */
 };
 
 /* The values that host_has_news() compares to detect that a replica has changed. */
@@ -257,30 +216,31 @@ struct sim_look {
     raft_index applied;
     raft_index flushed;
     raft_index durable;
-    uint64_t count; /* the number of comparisons so far */
+    uint64_t count; /* how often the replica was examined for changes */
 };
 
 struct sim_node_group {
-    uint64_t rewound_table;  /* the last table that has set the applied index back */
-    raft_index rewound_from; /* the core's applied index at that time */
+    /* The number of the last table whose installation moved the applied state back. */
+    uint64_t rewound_table;
+    raft_index rewound_from; /* Raft's applied index when the state was last moved back */
     struct sim_look look;
     raft_id replica;   /* the replica that these fields describe */
     raft_index commit; /* the highest commit index since the process started */
     raft_index applied;
-    raft_index verified; /* the index up to which its disk equals the ghost log */
+    raft_index verified; /* the index up to which the replica's log is known to be correct */
     raft_term term;
-    raft_index conf_index; /* the index of the active configuration after the last turn */
-    enum raft_role role;   /* the role after the last turn */
+    raft_index conf_index; /* the index of the Raft configuration that the replica last used */
+    enum raft_role role;   /* the replica's most recently observed Raft role */
     uint32_t frozen_count;
-    /* For a leader, its term and configuration, and since when it has led with both. */
+    /* A leader's term and configuration, and the time since which both are unchanged. */
     raft_term led_term;
     raft_index led_conf;
     uint64_t led_since_ns;
     struct clock_lead lead;
 };
 
-/* What a store has promised to a process in delivered messages. For its newest replica of each
- * group, this is the highest term and the last entry acknowledged in that term. */
+/* What a node has learned about a peer's disk from delivered messages: for each group, the peer's
+ * highest term and the last entry that the peer acknowledged in that term. */
 struct sim_promise {
     raft_id id;
     raft_id replica[SIM_GROUPS_MAX];
@@ -293,88 +253,93 @@ struct sim_node {
     char address[32];
     char peer_address[32];
     char data_dir[32];
-    uint32_t zone;       /* its zone, counted from 0 */
-    bool is_non_voting;  /* true if started with --non-voting */
-    uint64_t elected_ns; /* when it last became the leader of group 0 */
+    uint32_t zone;       /* the machine's availability zone, counted from 0 */
+    bool is_non_voting;  /* true if the node is started with --non-voting */
+    uint64_t elected_ns; /* when the node last became the leader of the metadata group */
     struct mem_disk *disk;
-    struct mem_disk *copy; /* an older copy of one of its disks, or NULL */
-    raft_id id;            /* 0 until its disk has an identity */
+    struct mem_disk *copy; /* an older copy of the machine's disk, or NULL */
+    raft_id id;            /* the node's member id; 0 until its data directory is created */
     uint32_t incarnation;
     struct prng random;
     int32_t clock_ppm;
     int64_t clock_offset_us;
-    uint64_t clock_stopped_us; /* the time at which its wall clock stands still, or 0 */
+    uint64_t clock_stopped_us; /* the time at which the machine's wall clock is frozen, or 0 */
     uint64_t paused_until_ns;
-    bool is_crashing; /* its node is being destroyed: callbacks have no effect */
+    bool is_crashing; /* true while a crash destroys the node; callbacks then do nothing */
     bool is_draining;
-    bool has_crashed;     /* true if its last process ended without a clean stop */
-    bool is_wanted;       /* true if it must be a member at the end */
-    bool is_founder;      /* true if started with the view, not through a member */
-    bool is_off;          /* true if it must not be started: removed, or not needed yet */
+    bool has_crashed;     /* true if the machine's last process did not stop cleanly */
+    bool is_wanted;       /* true if the machine must be a member at the end of the run */
+    bool is_founder;      /* true if the node starts as an initial member instead of joining */
+    bool is_off;          /* true if the machine must stay down: it is removed or still unused */
     bool has_failed;      /* true if the node has reported that it must exit */
-    raft_term wrong_term; /* the term that it leads with an altered log, or 0 */
+    raft_term wrong_term; /* the term in which the node leads with an altered log, or 0 */
     uint64_t wrong_since_ns;
-    uint32_t stores_count;             /* the number of disks that it has had */
-    uint64_t hangs_until_ns;           /* the time until which its log commits hang */
-    uint32_t store;                    /* the position of its current disk in sim.stores */
-    uint64_t heard_ns[SIM_STORES_MAX]; /* the time of each store's last Raft frame */
-    uint64_t turn_ns;                  /* the time of its last observed turn */
-    uint64_t frame_ns;                 /* the time of its last received frame of any kind */
-    /* The lowest index at which it may serve a read: it has served that index, or the index was
-     * acknowledged before a restart after a crash. */
+    uint32_t stores_count;   /* the number of disks that the machine has had */
+    uint64_t hangs_until_ns; /* the time until which the node's log commits hang */
+    uint32_t store;          /* the position of the machine's current disk in sim.stores */
+    uint64_t heard_ns[SIM_STORES_MAX]; /* when the node last got a Raft frame from each peer */
+    uint64_t turn_ns;                  /* when the node's event loop last ran */
+    uint64_t frame_ns;                 /* when the node last received a frame of any kind */
+    /* For each group, the lowest log index at which the node may serve a read. The node has already
+     * served that index, or clients saw it before the node restarted after a crash. */
     raft_index read_floors[SIM_GROUPS_MAX];
 
-    /* The remaining fields describe the current incarnation. */
-    /* NULL while the process is down. */
+    /* The remaining fields describe the machine's current process. */
+    /* The running node, or NULL while the process is down. */
     struct node *node;
     uint64_t timer_token;
-    uint32_t timers_past; /* consecutive timers that were already due when set */
+    uint32_t timers_past; /* how many times in a row the node has set a timer in the past */
     bool has_turn_coming;
-    struct node_log_batch *queue; /* given to the writer, not yet taken */
-    struct node_log_batch *taken; /* the batches of the commit in progress */
-    uint64_t taken_ns;            /* when that commit began */
-    struct node_log_batch *done;  /* durable, but the node was not notified yet */
+    struct node_log_batch *queue; /* the log batches that wait for the next commit */
+    struct node_log_batch *taken; /* the log batches of the commit in progress */
+    uint64_t taken_ns;            /* when the log commit in progress began */
+    struct node_log_batch *done;  /* durable log batches not yet reported to the node */
     struct node_flush_job *flush;
     bool flush_is_durable;
-    bool flush_is_of_storm; /* true if its latency was drawn in the storm */
-    struct node_snapshot_job *snapshots[SIM_SNAPSHOT_JOBS_MAX]; /* a queue; the first is running */
+    bool flush_is_of_storm; /* true if the current flush began during the fault phase */
+    /* The queue of snapshot jobs, of which the first is running. */
+    struct node_snapshot_job *snapshots[SIM_SNAPSHOT_JOBS_MAX];
     uint32_t snapshots_count;
     enum tl_err snapshot_err;
     struct tl_fault snapshot_fault;
-    raft_id knows[CLUSTER_MEMBERS_MAX]; /* the members of its last io.set_peers() */
+    raft_id knows[CLUSTER_MEMBERS_MAX]; /* the peers that the node wants connections to */
     uint32_t knows_count;
-    struct view_reader *readers[SIM_GROUPS_MAX]; /* by group; NULL: none yet */
+    /* Each group's reader, or NULL before its first read. */
+    struct view_reader *readers[SIM_GROUPS_MAX];
     struct sim_node_group groups[SIM_GROUPS_MAX];
     uint64_t replayed_count;
-    struct sim_promise promises[SIM_SMALL_NODES_MAX]; /* by sending machine */
+    /* The terms and acknowledgements that the node has received from each machine. */
+    struct sim_promise promises[SIM_SMALL_NODES_MAX];
 };
 
-/* The connection of one class between two machines. Side 0 is the machine with the lower number. */
+/* One of the connections between two machines. Side 0 is the machine with the lower number. */
 struct sim_link {
     uint64_t generation;
     bool is_up[2];
-    bool is_broken; /* true if nothing is delivered, but a side has not detected it */
-    uint64_t last_arrival_ns[2][2]; /* by side, and separately for urgent frames */
-    uint64_t free_ns[2];            /* when each side's send queue will be empty */
-    raft_id ids[2];                 /* the connected stores */
+    bool is_broken; /* true if the link is dead, but one side has not detected that */
+    /* The arrival time of each side's last normal frame and last urgent frame. */
+    uint64_t last_arrival_ns[2][2];
+    uint64_t free_ns[2]; /* when each side's send queue will be empty */
+    raft_id ids[2];      /* the member ids of the link's two ends */
 };
 
 enum attempt_state { ATTEMPT_OPEN, ATTEMPT_OK, ATTEMPT_DEFINITE, ATTEMPT_UNKNOWN };
 
-/* One request to one node. Its number is the `origin` of its command. */
+/* One try of a client's operation on one node. Commands carry its number in their `origin`
+ * field. */
 struct attempt {
     uint32_t op;
     enum attempt_state state;
     bool may_resend;
     uint64_t begun_ns;
-    uint64_t begun_real_ns; /* clocks_real_ns() at that time */
-    raft_index first_index; /* its index in the committed log; 0: not committed */
+    uint64_t begun_real_ns; /* the real time at which the request was sent */
+    raft_index first_index; /* the log index at which the request was first committed, or 0 */
     uint32_t node;
-    struct buf *cross_entry; /* owned; the request if it is across tablets, and otherwise NULL */
+    struct buf *cross_entry; /* an owned copy of a transaction across tablets, or NULL */
     /* The remaining fields concern requests of the older causal APIs. */
     bool is_causal;
     uint8_t key;
-    uint64_t outbox_number; /* its number in the store's outbox; 0 if it was not tentative */
+    uint64_t outbox_number; /* the write's number in the node's queue of tentative writes, or 0 */
     uint32_t store;
     uint64_t kept_ns;
     uint32_t effects_count;
@@ -389,16 +354,16 @@ struct sim_scan {
     bool has_end;
     uint8_t start;
     uint8_t end;
-    uint8_t rows_max; /* 1 to SIM_KEYS_MAX */
+    uint8_t rows_max;
 };
 
 struct client {
     uint32_t number;
     bool is_busy;
-    bool is_waiting;         /* true between two attempts */
-    uint64_t attempt;        /* the attempt whose response it awaits */
-    uint32_t attempts_count; /* the attempts of the current operation */
-    struct command command;  /* its key and value point to the next two fields */
+    bool is_waiting;         /* true while the client waits before a retry */
+    uint64_t attempt;        /* the number of the request whose response the client awaits */
+    uint32_t attempts_count; /* how often the client has sent its current operation */
+    struct command command;  /* the current write, whose key and value are stored in this struct */
     uint8_t key[16];
     uint8_t value[SIM_VALUE_BYTES_MAX + 48];
     bool is_read;
@@ -407,47 +372,46 @@ struct client {
     uint8_t read_keys[SIM_READ_KEYS_MAX];
     struct sim_scan scan;
     struct buf *txn;  /* the transaction that the command's value points to, or NULL */
-    raft_index floor; /* the lowest index allowed for the response */
+    raft_index floor; /* the lowest log index that the response may reflect */
     uint64_t causal_token_us;
     bool is_causal;   /* true if the operation uses the older causal APIs */
-    uint64_t seen_us; /* the newest time in their responses, sent with each request */
+    uint64_t seen_us; /* the newest timestamp that the client got from the causal APIs */
     uint64_t ops_count;
     uint64_t responses_count;
 };
 
-/* An entry of the ghost log, which is the simulator's own record of the committed log. */
+/* An entry of the reference log, which is the simulator's own record of the committed log. */
 struct ghost_entry {
     raft_term term;
-    raft_term committed_term; /* term of the first node that reported it as committed */
+    raft_term committed_term; /* the term of the first node that reported the entry as committed */
     struct hash128 hash;
     uint64_t time_us;
-    bool has_state; /* true if the digests were set by the first replica seen at this index */
+    bool has_state; /* true once a replica's state digests at this index were recorded */
     struct hash128 rows_digest;
     struct hash128 records_digest;
 };
 
-/* A committed configuration. */
 struct ghost_conf {
     raft_index index;
     struct raft_conf conf;
 };
 
 struct ghost_log {
-    struct ghost_entry *entries; /* entries[i] is entry i + 1 */
+    struct ghost_entry *entries; /* the committed entries; entries[i] has index i + 1 */
     size_t count;
     size_t capacity;
-    raft_id *leaders; /* per term */
+    raft_id *leaders; /* the leader of each term */
     size_t leaders_count;
     raft_term leader_term_max;
-    uint64_t leader_since_ns; /* when the leader of that term was first seen */
-    raft_term kept_term;      /* the term of a leader that must stay, or 0 */
+    uint64_t leader_since_ns; /* when the leader of the newest term was first seen */
+    raft_term kept_term;      /* the term of a leader that must not be deposed, or 0 */
     struct ghost_conf *confs;
     size_t confs_count;
     struct buf *newest_payload; /* the payload that newest_conf was decoded from, or NULL */
     struct raft_conf newest_conf;
 };
 
-/* The operator that changes the members: one change at a time. */
+/* The simulated operator, who requests one membership change at a time. */
 struct sim_operator {
     bool is_busy;
     uint32_t node; /* the node that receives the request */
@@ -460,14 +424,14 @@ struct sim_operator {
 /* The kinds of events whose n-th occurrence can trigger a fault (moments.c). */
 enum sim_moment {
     MOMENT_NONE,
-    MOMENT_LOG_COMMIT, /* a leader commits to its log; counted from its election */
-    MOMENT_CONF,       /* a configuration is about to be durable */
-    MOMENT_TRUNCATION, /* a truncation is about to be durable */
+    MOMENT_LOG_COMMIT, /* a leader writes to its log, counted from its election */
+    MOMENT_CONF,       /* a Raft configuration is about to become durable */
+    MOMENT_TRUNCATION, /* a truncation of a log is about to become durable */
     MOMENT_CHUNK,      /* a part of a snapshot is sent */
     MOMENT_INSTALL,    /* the switch to a snapshot is about to be durable */
     MOMENT_ELECTION,   /* a node becomes the leader of a new term */
-    MOMENT_TRANSFER,   /* a leader tells another to take over */
-    MOMENT_VOTE,       /* a vote is sent */
+    MOMENT_TRANSFER,   /* a leader tells another node to take over */
+    MOMENT_VOTE,       /* a node sends a vote in an election */
     MOMENT_FREEZE,
     MOMENT_FLUSH_BEGIN,
     MOMENT_FLUSH_DONE,
@@ -477,43 +441,42 @@ enum sim_moment {
 
 /* The event that triggers the next fault of moments.c. */
 struct sim_trigger {
-    /* MOMENT_NONE while no event is awaited. */
+    /* The kind of event that triggers the next fault, or MOMENT_NONE. */
     enum sim_moment moment;
-    uint32_t left; /* the occurrences left until the fault */
+    uint32_t left; /* how often the event must still occur before the fault is injected */
     uint32_t step;
-    uint64_t number; /* the number of moments awaited so far */
+    uint64_t number; /* the number of fault triggers that were set so far */
 };
 
 /* The replacement of a disk by an older copy. No other fault is injected until the copy is refused.
  */
 struct sim_rollback {
-    struct sim_node *node; /* NULL: none */
+    struct sim_node *node; /* the machine whose disk is being rolled back, or NULL */
     uint64_t number;
-    bool is_done;         /* true if the copy is in the machine */
-    uint64_t incarnation; /* the incarnation that runs on the copy; 0 until it sends a frame */
+    bool is_done;         /* true once the older copy has replaced the machine's disk */
+    uint64_t incarnation; /* the process that runs on the old disk; 0 until it sends a frame */
     bool knows_better[SIM_SMALL_NODES_MAX];
 };
 
-/* File systems that are full. */
+/* The state of the fault that fills file systems or LMDB maps. */
 struct sim_full {
     bool is_active;
-    bool is_near;      /* true if all have some free space left */
-    bool is_of_maps;   /* LMDB maps are full, and not file systems */
-    uint64_t number;   /* the number of such periods so far */
-    uint64_t since_ns; /* when all machines became full; 0 if only one did */
-    uint64_t ended_ns; /* when the space was freed */
+    bool is_near;      /* true if the disks are only nearly full */
+    bool is_of_maps;   /* true if LMDB maps are full, instead of file systems */
+    uint64_t number;   /* the number of periods with full disks so far */
+    uint64_t since_ns; /* when the disks of all machines became full; 0 if only one disk did */
+    uint64_t ended_ns; /* when the full disks got free space again */
     bool is_leader_tested;
-    struct sim_node *leader; /* the leader whose disk was filled after the recovery */
+    struct sim_node *leader; /* the leader whose disk is filled to test that it hands over */
 };
 
-/* A response that is checked when the ghost log has reached the applied index of the responding
- * node. */
+/* A response to a client that waits to be checked until the simulator knows all committed entries
+ * that the responding node had applied. */
 struct judgement {
     bool is_read;
     raft_group group;
     uint64_t attempt;
     struct kv_result result;
-    /* reads */
     raft_index applied;
     raft_index floor;
     uint64_t causal_token_us;
@@ -521,24 +484,24 @@ struct judgement {
     uint32_t keys_count;
     uint8_t keys[SIM_KEYS_MAX];
     struct row_header headers[SIM_KEYS_MAX];
-    struct buf *values[SIM_KEYS_MAX]; /* NULL: absent */
-    /* scans: `keys` lists the returned keys in order */
+    struct buf *values[SIM_KEYS_MAX]; /* the values that were read; NULL for absent keys */
     struct sim_scan scan;
     bool is_last_page;
-    bool is_of_altered; /* true if the responding node has an altered entry */
+    bool is_of_altered; /* true if the responding node has an altered log entry */
     bool is_causal;
-    bool is_kept;   /* true if the value of the single key comes from an outbox */
-    bool is_absent; /* true if the key is absent, at an index that the response omits */
+    bool is_kept;   /* true if the read returned a tentative, uncommitted write */
+    bool is_absent; /* true for a "not found" response, which names no log index */
     bool is_count;  /* true if the scan only counts its rows, in rows_count */
-    bool is_past;   /* true if the read asks for the revision of the entry `applied` */
+    bool is_past;   /* true if the read asks for a past revision */
     uint64_t rows_count;
-    /* transactions: a copy of the results in `result` */
+    /* An owned copy of the results of a transaction's operations. */
     struct buf *results;
     bool is_cross;
-    size_t pending[SIM_KEYS_MAX]; /* reads: serial.pending when the read was sent */
-    /* checkpoints: `results` has the checkpoint */
+    /* Each key's decided but unapplied change at the time when the read was sent. */
+    size_t pending[SIM_KEYS_MAX];
+    /* True if the response is a checkpoint, which is then stored in `results`. */
     bool is_checkpoint;
-    size_t changes_before; /* serial.changes_count when the request was sent */
+    size_t changes_before; /* the number of key changes in all tablets when the request was sent */
 };
 
 /* ---- clocks.c ---- */
@@ -551,19 +514,19 @@ struct clock_item {
 };
 
 struct clock_map {
-    struct clock_item *items; /* open addressing */
-    size_t capacity;          /* a power of two, or 0 */
+    struct clock_item *items;
+    size_t capacity;
     size_t count;
 };
 
-/* The upper limit of log time along the committed log. */
+/* The upper limit for the timestamps of committed log entries, which rises with real time. */
 struct clock_chain {
     uint64_t limit_us;
-    uint64_t real_ns; /* 0: nothing is committed */
+    uint64_t real_ns; /* the real time at which the limit applied; 0 before the first commit */
 };
 
 struct sim_past {
-    struct buf *entry; /* NULL: none; owned */
+    struct buf *entry; /* an owned copy of a past write, or NULL */
     uint8_t key;
 };
 
@@ -572,46 +535,51 @@ struct sim_clocks {
     int64_t jump_max_us;
     uint64_t slept_ns; /* the total time for which all machines were suspended */
     uint64_t slept_last_ns;
-    const struct sim_node *paused_in_turn; /* the last turn was this node's, and had a pause */
-    struct clock_map made;                 /* by entry: when it was seen first */
-    struct clock_map effects; /* by Idempotency-Key: the time and number of its last effect */
+    /* The node that was paused within the last event loop iteration, or NULL. */
+    const struct sim_node *paused_in_turn;
+    struct clock_map made;    /* the time at which each log entry was first seen */
+    struct clock_map effects; /* when a write with each Idempotency-Key last took effect */
     uint64_t effects_count;
     struct clock_chain chains[SIM_GROUPS_MAX];
     struct sim_past past[SIM_CLIENTS_MAX][SIM_PAST_MAX];
     uint32_t past_count[SIM_CLIENTS_MAX];
-    /* Owned; the entry that the command borrows from, or NULL. */
+    /* For each client, the owned bytes of the past write that it is retrying, or NULL. */
     struct buf *repeated[SIM_CLIENTS_MAX];
 };
 
 /* ---- expiry.c ---- */
 
-/* When an entry was proposed. The proposal lies within one turn of its leader. */
+/* The time at which a log entry was proposed, to within one iteration of the leader's event
+ * loop. */
 struct proposal {
-    raft_term term;        /* 0: the time is not known */
-    uint64_t real_ns;      /* the end of the turn */
-    uint64_t led_first_ns; /* led_ns at its beginning and end */
+    raft_term term;   /* the entry's term; 0 if the time of its proposal is unknown */
+    uint64_t real_ns; /* the latest real time at which the entry can have been proposed */
+    /* The bounds on how long the group had had a leader when the entry was proposed. */
+    uint64_t led_first_ns;
     uint64_t led_last_ns;
 };
 
 struct sim_expiry {
-    /* The real time that may count towards a TTL, and when it was last brought up to date. */
+    /* The total real time for which the group had a leader, which is the time that may count
+     * towards a TTL, and when that total was last updated. */
     uint64_t led_ns;
     uint64_t led_real_ns;
-    struct proposal *proposals; /* by index */
+    struct proposal *proposals; /* the time of each entry's proposal, by log index */
     size_t proposals_capacity;
-    /* These four fields describe the replica that has its turn. */
+    /* These four fields describe the replica whose node is running its event loop. */
     bool is_turn_seen;
     bool had_quorum;
     raft_index last_before_turn;
     uint64_t led_before_turn_ns;
-    /* The lease time may be at most limit_us when led_ns is limit_led_ns. */
+    /* The upper bound of the lease clock: at most limit_us when the group has had a leader for
+     * limit_led_ns. */
     bool has_limit;
     uint64_t limit_us;
     uint64_t limit_led_ns;
-    raft_term tick_term; /* the term of the last tick */
-    /* The leader of steady_term has had deadlines and no fault since steady_ns, so its clock was at
-     * least floor_us at floor_ns. */
-    raft_term steady_term; /* 0: there is no such leader */
+    raft_term tick_term; /* the term of the last entry that advanced the lease clock */
+    /* The term of a leader that has had expiring keys and no fault since steady_ns, or 0. That
+     * leader's lease clock was at least floor_us at the time floor_ns. */
+    raft_term steady_term;
     uint64_t steady_ns;
     uint64_t floor_us;
     uint64_t floor_ns;
@@ -621,13 +589,13 @@ struct sim_expiry {
 
 struct sim_upgrade {
     struct node_write write;
-    bool is_marked; /* the committed log of group 0 allows the newest formats */
+    bool is_marked; /* true once the upgrade to the newest format is committed */
 };
 
 /* ---- serial.c ---- */
 
 struct sim_serial {
-    uint64_t point; /* the number of commands that all tablets have committed */
+    uint64_t point; /* the total number of commands committed in all tablets */
     struct decision *decisions;
     size_t decisions_count;
     size_t decisions_capacity;
@@ -637,8 +605,10 @@ struct sim_serial {
     struct executed_step *steps;
     size_t steps_count;
     size_t steps_capacity;
-    size_t pending[SIM_KEYS_MAX]; /* the position of each key's pending change plus 1, or 0 */
-    size_t events_counts[SIM_GROUPS_MAX]; /* the events of each model that are in `changes` */
+    /* For each key, the position plus 1 of its decided but unapplied change, or 0. */
+    size_t pending[SIM_KEYS_MAX];
+    /* The number of each tablet's events that were copied to `changes`. */
+    size_t events_counts[SIM_GROUPS_MAX];
 };
 
 /* ---- checkpoints.c ---- */
@@ -647,14 +617,14 @@ struct checkpoint_client {
     struct sim *sim;
     struct node_write write;
     bool is_busy;
-    bool is_after_storm; /* true if the request was sent after the storm */
+    bool is_after_storm; /* true if the request was sent after the fault phase */
     size_t changes_before;
 };
 
 struct sim_checkpoints {
     struct checkpoint_client clients[SIM_CHECKPOINT_CLIENTS];
     uint64_t ids_count;
-    bool has_recovered; /* true if a request after the storm has succeeded */
+    bool has_recovered; /* true if a checkpoint has succeeded after the fault phase */
 };
 
 /* ---- outages.c ---- */
@@ -663,37 +633,42 @@ struct sim_outages {
     struct prng random;
     uint32_t done_count;
     uint32_t step;             /* the progress of the current outage; 0 before it begins */
-    uint64_t step_ns;          /* when that step began */
-    uint64_t wait_ns;          /* the duration that the step has drawn */
-    struct member_set victims; /* by machine */
-    uint32_t victim;           /* the machine that was added to `victims` last */
+    uint64_t step_ns;          /* when the current step of the outage began */
+    uint64_t wait_ns;          /* the random duration of the outage's current step */
+    struct member_set victims; /* the machines that the outage takes down */
+    uint32_t victim;           /* the machine that was last chosen to be taken down */
     bool is_cut;               /* true if the outage has a partition */
     uint32_t partition;
     bool has_changed_zones; /* true if a machine has moved to another zone */
-    uint32_t served_groups; /* the groups that have served since a zone was lost, as bits */
+    /* A bit for each group that has served requests since a zone was lost. */
+    uint32_t served_groups;
     raft_index lost_at[SIM_GROUPS_MAX]; /* the committed indexes when the zone was lost */
     struct node_change pause;
-    bool is_pausing;          /* true while `pause` is in progress */
-    uint64_t pause_ends_ns;   /* the earliest end of the pause that was requested last */
-    uint64_t paused_until_ns; /* the earliest end of the pause that was acknowledged last */
+    bool is_pausing;        /* true while a request to pause automatic replacement is in progress */
+    uint64_t pause_ends_ns; /* the earliest end of the last requested pause of replacements */
+    uint64_t paused_until_ns; /* the earliest end of the last confirmed pause of replacements */
 };
 
 /* ---- oracle_replace.c ---- */
 
-/* The state of a machine, as the voters of group 0 can see it. */
+/* The state of a machine, as the voters of the metadata group can see it. */
 struct sim_presence {
-    uint64_t unreached_ns; /* the last time at which it had no contact to a majority of them */
-    uint64_t present_ns;   /* the last time at which it had had that contact for long enough */
-    uint64_t heard_ns;     /* the last time at which it could reach their leader, or half of them */
-    uint64_t unrefused_ns; /* the last time at which it ran, or a partition hid it from a voter */
+    /* When the machine last lacked contact with a majority of the metadata group. */
+    uint64_t unreached_ns;
+    /* When the machine had last been reachable for long enough that the leader must know it. */
+    uint64_t present_ns;
+    /* When the machine could last reach the leader or half of the voters of the metadata group. */
+    uint64_t heard_ns;
+    /* When connections to the machine were last not refused, because it ran or was partitioned. */
+    uint64_t unrefused_ns;
 };
 
 struct sim_replace {
     struct sim_presence presences[SIM_NODES_MAX];
-    uint64_t changed_ns;   /* when the last placement was committed */
+    uint64_t changed_ns;   /* when a change of members or replicas was last committed */
     uint64_t many_down_ns; /* the last time at which a quarter of the members were down */
-    /* The last proposal that has broken a rule, and the rule. The text is empty if there is
-     * none. */
+    /* The hash of the last proposed replacement of a member that broke a rule, and a description of
+     * the rule. The description is empty if there was no such proposal. */
     struct hash128 wrong_hash;
     char wrong_text[200];
 };
@@ -707,18 +682,20 @@ struct sim {
     struct event_heap heap;
     uint64_t now_ns;
     bool is_over;
-    bool is_calm; /* the storm is over */
+    bool is_calm; /* true once the simulator has stopped injecting faults */
     struct prng net_random;
     struct prng disk_random;
     struct prng fault_random;
     struct prng work_random;
-    struct prng more_random;  /* for newer features, so that old seeds keep their runs */
-    struct prng timed_random; /* for formats, watches and expiry */
-    struct prng drain_random; /* for crashes in drains of the tail */
-    struct prng cross_random; /* for transactions across tablets, and checkpoints */
+    /* A separate random stream for optional features, which leaves the other choices of a seed
+     * unchanged. */
+    struct prng more_random;
+    struct prng timed_random; /* the random stream for upgrades, watches and expiry */
+    struct prng drain_random; /* the random stream for crashes inside the real LMDB logs */
+    struct prng cross_random; /* the random stream for two-phase commits and checkpoints */
 
     struct sim_node nodes[SIM_NODES_MAX];
-    struct sim_node *at_disk; /* the node that may crash at a crash point now; NULL: none */
+    struct sim_node *at_disk; /* the node that a crash point would crash now, or NULL */
     struct sim_store stores[SIM_STORES_MAX];
     uint32_t stores_count;
     struct sim_operator operator;
@@ -730,49 +707,56 @@ struct sim {
     struct sim_outages outages;
     struct sim_replace replace;
     struct sim_expiry expiries[SIM_GROUPS_MAX];
-    struct watcher *watchers;   /* an array of swarm.watchers_count items */
-    bool is_in_turn;            /* a node has its turn, and has not been paused in it */
-    uint64_t turn_real_ns;      /* when the last turn began */
-    uint64_t isolated_until_ns; /* the end of the most recent isolation */
-    uint64_t hung_ns;           /* when the leader's log commits hung last; 0: never */
-    struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT]; /* [low][high] */
+    struct watcher *watchers; /* the clients that watch keys; swarm.watchers_count items */
+    bool is_in_turn;       /* true during a node's event loop iteration, until the node is paused */
+    uint64_t turn_real_ns; /* when the last event loop iteration of any node began */
+    uint64_t isolated_until_ns; /* when the most recent isolation of a node ends */
+    uint64_t hung_ns;           /* when a leader's log commits were last made to hang, or 0 */
+    /* The connections, indexed by the lower machine number, the higher number, and the class. */
+    struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT];
     /* The number of partitions that block each direction, indexed [from][to][class]. */
     uint32_t blocked[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT];
-    uint8_t cuts[64][SIM_NODES_MAX][SIM_NODES_MAX]; /* per partition number: the classes, as bits */
+    /* For each partition, a bit mask of the connection classes that it cuts between each pair of
+     * machines. */
+    uint8_t cuts[64][SIM_NODES_MAX][SIM_NODES_MAX];
     uint32_t partitions_count;
     struct sim_trigger trigger;
     struct sim_full full;
     struct node_log_query log_check;
-    bool is_log_checked; /* true while log_check is in progress */
+    bool is_log_checked; /* true while a node verifies its log on request */
 
     struct client clients[SIM_CLIENTS_MAX];
-    struct attempt *attempts; /* attempts[i] has number i + 1 */
+    struct attempt *attempts; /* all client requests; attempts[i] has number i + 1 */
     size_t attempts_count;
     size_t attempts_capacity;
-    struct request *requests;             /* the requests that await a node's response */
-    uint64_t last_revision[SIM_KEYS_MAX]; /* the last acknowledged revisions, for conditions */
-    uint64_t leases[SIM_GROUPS_MAX][SIM_LEASES_MAX]; /* ids of acknowledged grants; 0 if unused */
-    bool takes_no_more;                              /* true if clients start no new operations */
-    /* By group, the highest index in any response to a client. */
+    struct request *requests; /* the requests that await a node's response */
+    /* Each key's last acknowledged revision, which conditional writes compare with. */
+    uint64_t last_revision[SIM_KEYS_MAX];
+    /* The ids of recently granted leases; 0 in unused slots. */
+    uint64_t leases[SIM_GROUPS_MAX][SIM_LEASES_MAX];
+    bool takes_no_more; /* true if clients start no new operations */
+    /* For each group, the highest log index in any response to a client. */
     raft_index acked_index[SIM_GROUPS_MAX];
 
     uint32_t groups_count;
     struct ghost_log ghosts[SIM_GROUPS_MAX];
-    struct placement *placement; /* the committed placement; NULL until it differs from genesis */
-    struct model models[SIM_GROUPS_MAX]; /* one model per data group */
+    /* The committed assignment of replicas to members; NULL until it first changes. */
+    struct placement *placement;
+    struct model models[SIM_GROUPS_MAX]; /* the reference model of each data group */
     struct judgement *judgements;
     size_t judgements_count;
     size_t judgements_capacity;
-    struct store_id cluster_id; /* zero: none yet */
+    struct store_id cluster_id; /* the cluster's id; zero until the cluster is formed */
 
-    uint32_t liveness_stage; /* liveness.c */
+    uint32_t liveness_stage;
     uint64_t liveness_stage_ns;
-    bool is_at_rest; /* the cluster has recovered, and no fault follows */
+    bool is_at_rest; /* true once the cluster has recovered and no more faults follow */
     raft_term settled_term[SIM_GROUPS_MAX];
     raft_id settled_leader[SIM_GROUPS_MAX];
     uint32_t probes_count;
     bool has_probed;
-    uint64_t probe_responses_count; /* client 0's responses before the current probe */
+    /* The number of responses that client 0 had received before its current test request. */
+    uint64_t probe_responses_count;
 };
 
 /* ---- sim.c ---- */
@@ -790,29 +774,31 @@ void host_init(struct sim *sim);
 void host_deinit(struct sim *sim);
 void host_start(struct sim *sim, struct sim_node *node);
 void host_crash(struct sim *sim, struct sim_node *node);
-void host_stop(struct sim *sim, struct sim_node *node); /* drains, then ends */
-/* Schedules a turn of the node. Must be called after every call into the node. */
+/* Stops the node cleanly, after it has finished its requests. */
+void host_stop(struct sim *sim, struct sim_node *node);
+/* Schedules an iteration of the node's event loop. Must follow every call into the node. */
 void host_wake(struct sim *sim, struct sim_node *node);
 void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_event *event);
 /* Completes a pending flush at once, as the flusher's thread may during a read. With `also_tell`,
- * also notifies the node and runs a turn. */
+ * also notifies the node and runs its event loop once. */
 void host_run_flush_now(struct sim *sim, struct sim_node *node, bool also_tell);
 /* Returns the machine that has the store or replica with this id, or NULL if there is none. */
 struct sim_node *host_find(struct sim *sim, raft_id id);
 /* Puts an empty disk into a machine that is down. */
 void host_empty_disk(struct sim *sim, struct sim_node *node);
-/* Puts the copy of its disk into a machine that is down. */
+/* Replaces the disk of a machine that is down by the older copy of that disk. */
 void host_put_back(struct sim *sim, struct sim_node *node);
 uint64_t host_node_time(const struct sim_node *node, uint64_t world_ns);
-uint64_t host_clock_us(const struct sim_node *node); /* the node's current wall clock */
+/* Returns the time on the node's wall clock. */
+uint64_t host_clock_us(const struct sim_node *node);
 bool host_is_born(const struct sim_node *node);
 /* Returns whether the node runs and has a replica of the group. */
 bool host_has(const struct sim_node *node, raft_group group);
 /* Returns whether the replica must be checked again, because it leads, has changed, or has not been
- * checked for some turns. */
+ * checked for a while. */
 bool host_has_news(const struct sim_node *node, raft_group group, struct sim_look *last);
-/* Gets the status that the checks need. The node must have a replica of the group. Members are
- * identified by the ids of their replicas, not of their stores. */
+/* Gets the Raft status of the node's replica of the group, which must exist. The status identifies
+ * members by replica id, not by store id. */
 void host_get_status(const struct sim_node *node, raft_group group,
                      struct node_group_status *out_status);
 /* Returns the first revision in the history of the node's replica, or UINT64_MAX if there is no
@@ -833,10 +819,11 @@ bool network_send(struct sim *sim, struct sim_node *from, raft_id to, enum peer_
 size_t network_backlog(struct sim *sim, struct sim_node *from, raft_id to);
 void network_ask(struct sim *sim, struct sim_node *from, const char *peer_address,
                  struct buf *frame);
-bool network_is_whole(const struct sim *sim); /* true if all links between members are up */
+/* Returns whether all links between members are up. */
+bool network_is_whole(const struct sim *sim);
 /* Returns whether both machines run, and Raft frames pass between them in both directions. */
 bool network_connects(const struct sim *sim, uint32_t a, uint32_t b);
-/* Returns whether `from` runs and partitions do not stop all its frames to `to`. */
+/* Returns whether the machine `from` is running and can send to `to` on at least one connection. */
 bool network_may_carry(const struct sim *sim, uint32_t from, uint32_t to);
 /* Closes the node's links to machines that it no longer knows. */
 void network_on_peers(struct sim *sim, struct sim_node *node);
@@ -849,13 +836,14 @@ void network_on_event(struct sim *sim, const struct sim_event *event);
  * the queue is full. */
 uint64_t bandwidth_leave(struct sim *sim, uint64_t *free_ns, enum peer_class class, bool is_urgent,
                          size_t bytes);
-/* Returns the number of bytes in one direction's queue that are not sent yet. */
+/* Returns the number of unsent bytes in the send queue of one side of a link. */
 uint64_t bandwidth_waiting(const struct sim *sim, uint64_t free_ns, enum peer_class class);
 
 /* ---- nemesis.c ---- */
 void nemesis_init(struct sim *sim);
 void nemesis_on_event(struct sim *sim, const struct sim_event *event);
-void nemesis_calm(struct sim *sim); /* heals everything */
+/* Ends all faults, so that the cluster can recover. */
+void nemesis_calm(struct sim *sim);
 /* Schedules the restart of a process that has ended. */
 void nemesis_on_end(struct sim *sim, struct sim_node *node);
 void nemesis_maybe_crash_in(struct sim *sim, struct sim_node *node, uint32_t ppm,
@@ -864,50 +852,52 @@ void nemesis_maybe_crash_in(struct sim *sim, struct sim_node *node, uint32_t ppm
 /* Heals all partitions and isolates the victim. With `is_deaf_only`, blocks only frames to the
  * victim. */
 void nemesis_cut_off(struct sim *sim, uint32_t victim, bool is_deaf_only, uint64_t length_ns);
-/* Cuts all connections between two sets of machines. Returns the number for nemesis_heal(). */
+/* Cuts all connections between two sets of machines. Returns the partition's number, which
+ * nemesis_heal() takes. */
 uint32_t nemesis_separate(struct sim *sim, struct member_set some, struct member_set others);
 void nemesis_heal(struct sim *sim, uint32_t number);
 
 /* ---- outages.c ---- */
 void outages_init(struct sim *sim);
 void outages_on_event(struct sim *sim);
-/* Called when `next`, which replaces a member, is committed. */
+/* Called when the cluster commits the placement `next`, which replaces a dead member. */
 void outages_on_replaced(struct sim *sim, const struct placement *next);
 
 /* ---- oracle_replace.c ---- */
 void replace_init(struct sim *sim);
 void replace_on_event(struct sim *sim);
-/* Returns whether the leader of group 0 may still change the placement, if the last fault was at
+/* Returns whether the cluster may still replace a member, given that the last fault was at
  * `calm_ns`. */
 bool replace_may_follow(const struct sim *sim, uint64_t calm_ns);
-/* Called when the node begins to write an entry of group 0 to its log. */
+/* Called when the node begins to write an entry of the metadata group to its log. */
 void replace_on_written(struct sim *sim, const struct sim_node *node, const struct buf *entry);
-/* Checks a committed placement before it becomes sim.placement. */
+/* Checks that a newly committed placement obeys the rules for replacing dead members. */
 void replace_on_committed(struct sim *sim, const struct buf *entry, const struct placement *next);
-/* Returns whether the placement gives the store a wanted replica. */
+/* Returns whether the placement assigns any replica to the member. */
 bool replace_has_replica(const struct placement *placement, raft_id store);
 
 /* ---- deposal.c ---- */
-/* Called when a leader is first seen in its term. */
+/* May isolate a leader that has just been elected. */
 void deposal_on_leader(struct sim *sim, const struct sim_node *node);
 void deposal_on_sent(struct sim *sim, const struct sim_node *from,
                      const struct raft_message *message);
-/* Called when a snapshot frame or the reply to one is sent. */
+/* May isolate the receiver of a snapshot. Called for each snapshot frame and each reply. */
 void deposal_on_bulk(struct sim *sim, const struct sim_node *from, raft_id to);
 void deposal_on_event(struct sim *sim, const struct sim_event *event);
 /* Isolates the node for the usual duration of a partition. */
 void nemesis_isolate(struct sim *sim, const struct sim_node *node);
 void nemesis_pause(struct sim *sim, struct sim_node *node);
-void nemesis_hang(struct sim *sim, struct sim_node *node); /* makes its log commits hang */
+/* Makes the node's log commits hang for a while. */
+void nemesis_hang(struct sim *sim, struct sim_node *node);
 
 /* ---- moments.c ---- */
 void moments_init(struct sim *sim);
-/* Counts an event in the node. A fault may follow at once or within 2 ms. */
+/* Counts an event, such as a vote or a flush, that may trigger a fault within the next 2 ms. */
 void moments_note(struct sim *sim, const struct sim_node *node, enum sim_moment moment);
 void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct log_op *ops,
                       uint32_t ops_count);
-/* Called when `leader` has committed a PREPARE, DECIDE, HOLD or RELEASE. A
- * fault may follow, mostly of that node or of the step's coordinator. */
+/* Called when `leader` has committed a step of a two-phase commit or of a checkpoint. A fault may
+ * follow, usually on that node or on the coordinator. */
 void moments_note_step(struct sim *sim, const struct sim_node *leader, uint64_t origin);
 void moments_on_event(struct sim *sim, const struct sim_event *event);
 
@@ -937,7 +927,7 @@ void rot_on_found(struct sim *sim, struct sim_node *node);
 /* Called when a process has exited because of damage. */
 void rot_on_ended(struct sim *sim, struct sim_node *node);
 void rot_on_event(struct sim *sim, const struct sim_event *event);
-/* Checks a node whose last entry was altered. */
+/* Checks that a node whose last log entry was altered does not keep leading. */
 void rot_observe(struct sim *sim, struct sim_node *node, raft_group group,
                  const struct raft_status *status);
 void rot_check_sent(struct sim *sim, const struct sim_node *from,
@@ -951,11 +941,12 @@ const char *rot_find_left(struct sim *sim, struct sim_node *node);
 /* ---- workload.c ---- */
 void workload_init(struct sim *sim);
 void workload_on_event(struct sim *sim, const struct sim_event *event);
-void workload_drop_event(const struct sim_event *event); /* frees its data */
+/* Frees the data of a client event that will not run. */
+void workload_drop_event(const struct sim_event *event);
 bool workload_is_idle(const struct sim *sim);
 void workload_deinit(struct sim *sim);
 size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[16]);
-/* Sends one write (or linearizable read) of client 0 to this node; the workload is idle. */
+/* Makes client 0 send one write or linearizable read to the node. All clients must be idle. */
 void workload_probe(struct sim *sim, uint32_t node, bool is_read);
 
 /* ---- oracle.c ---- */
@@ -964,52 +955,57 @@ void oracle_deinit(struct sim *sim);
 void oracle_on_start(struct sim *sim, struct sim_node *node);
 void oracle_observe(struct sim *sim, struct sim_node *node);
 void oracle_observe_message(struct sim *sim, struct sim_node *from, struct bytes frame);
-/* Checks a response, now or when the ghost log has caught up. Takes ownership of the buffers in
+/* Checks a response, now or when the reference log has caught up. Takes ownership of the buffers in
  * `judgement`. */
 void oracle_judge(struct sim *sim, const struct judgement *judgement);
 void oracle_on_attempt_done(struct sim *sim, uint64_t attempt, enum attempt_state state);
-/* Records that this entry has executed the request of its origin. */
+/* Records that this log entry has executed the client request that it came from. */
 void oracle_note_executed(struct sim *sim, raft_group group, raft_index index);
 
 /* ---- serial.c ---- */
 void serial_deinit(struct sim *sim);
-/* Checks each committed command of a data group in order, after the model has applied it. */
+/* Checks that a committed command is serializable with those of all tablets. Called in log order,
+ * after the reference model has applied the command. */
 void serial_on_committed(struct sim *sim, raft_group group, const struct command *command);
-/* Records what a read that is being sent must include. */
+/* Records which decided transactions a read that is sent now must see. */
 void serial_begin_read(const struct sim *sim, struct judgement *judgement);
 /* Returns the lowest index that is allowed for the response to a read. */
 raft_index serial_read_floor(struct sim *sim, const struct judgement *judgement);
-/* Checks an error with which a request has ended. */
+/* Checks that no request fails because of a lock in a run without faults. */
 void serial_judge_error(struct sim *sim, uint64_t attempt, enum tl_err err);
 void serial_judge_txn(struct sim *sim, const struct judgement *judgement);
 void serial_judge_checkpoint(struct sim *sim, const struct judgement *judgement);
-/* Describes what attempts and checkpoints have left in the group. Returns NULL if nothing. */
+/* Describes the unfinished transactions or checkpoints in the group. Returns NULL if there are
+ * none. */
 const char *serial_find_unsettled(const struct sim *sim, raft_group group);
 
 /* ---- checkpoints.c ---- */
 void checkpoints_init(struct sim *sim);
 void checkpoints_on_event(struct sim *sim, const struct sim_event *event);
-/* Returns whether a checkpoint has succeeded after the storm, and no request is open. */
+/* Returns whether a checkpoint has succeeded after the fault phase, and no request is open. */
 bool checkpoints_are_over(const struct sim *sim);
 
 /* ---- clocks.c ---- */
 void clocks_init(struct sim *sim);
 void clocks_deinit(struct sim *sim);
-uint64_t clocks_real_ns(const struct sim *sim); /* virtual time plus the time spent suspended */
+/* Returns the simulated real time: virtual time plus the time spent suspended. */
+uint64_t clocks_real_ns(const struct sim *sim);
 void clocks_jump(struct sim *sim, struct sim_node *node);
 void clocks_sleep(struct sim *sim);
-/* Called when a node reads its monotonic clock in a turn. May suspend all machines first. */
+/* Called when a node reads its monotonic clock in its event loop. May suspend all machines
+ * first. */
 void clocks_maybe_pause_in_turn(struct sim *sim, struct sim_node *node);
 /* Gives a new write a causal token from the future, or suspends all machines. */
 void clocks_disturb(struct sim *sim, struct command *command);
-/* Records a client's finished keyed write, so that it can be repeated later. */
+/* Records a finished write with an Idempotency-Key, so that a client can retry it much later. */
 void clocks_note_past(struct sim *sim, const struct client *client);
 /* Sometimes makes the client's next write a repetition of an earlier write, and then returns true.
  */
 bool clocks_draw_repeat(struct sim *sim, struct client *client);
 /* Records when an entry was created or first seen. */
 void clocks_on_made(struct sim *sim, const struct buf *entry);
-/* Checks each committed entry in order, after the model has applied it. */
+/* Checks the timestamp and the idempotency of each committed entry, after the reference model has
+ * applied it. */
 void clocks_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
 void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
                     const struct raft_status *status);
@@ -1023,27 +1019,27 @@ void ack_on_sent(struct sim *sim, const struct sim_node *from, const struct raft
 void ack_on_frame(struct sim *sim, const struct sim_node *to, struct bytes payload);
 
 /* ---- oracle_conf.c ---- */
-/* Returns whether `holds` is true for a quorum of the configuration. Does not use the core's code.
- */
+/* Returns whether the predicate `holds` is true for a quorum of the configuration. The count is
+ * independent of the Raft code under test. */
 bool conf_holds(const struct raft_conf *conf, bool (*holds)(void *context, raft_id id),
                 void *context);
 bool conf_has_voter(const struct raft_conf *conf, raft_id id);
 /* Returns the committed configuration in force at `index`, or NULL if there is none yet. */
 const struct raft_conf *conf_at(const struct sim *sim, raft_group group, raft_index index);
 void conf_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
-/* Called before an operation with configurations becomes durable. */
+/* Checks the Raft configurations in a log write before they become durable. */
 void conf_on_log_op(struct sim *sim, uint32_t node, const struct mem_log *log,
                     const struct log_op *op);
 void conf_observe(struct sim *sim, const struct sim_node *node, const struct raft_status *status,
                   raft_group group);
-/* Checks after a turn that the node does not keep leading without a quorum. */
+/* Checks after an event loop iteration that the node does not keep leading without a quorum. */
 void conf_on_turn(struct sim *sim, struct sim_node *node);
 
 /* ---- members.c ---- */
 void members_init(struct sim *sim);
 void members_deinit(struct sim *sim);
 void members_on_event(struct sim *sim, const struct sim_event *event);
-/* Called for each committed entry of group 0. */
+/* Updates the simulator's list of members from a committed entry of the metadata group. */
 void members_on_committed(struct sim *sim, const struct buf *entry);
 /* Empties the node's disk, if the cluster can survive that. */
 void members_wipe(struct sim *sim, struct sim_node *node);
@@ -1058,10 +1054,10 @@ void members_transfer(struct sim *sim, struct sim_node *node, const struct sim_n
 /* Called when a node reports that its store was removed from the cluster. */
 void members_on_expelled(struct sim *sim, struct sim_node *node);
 bool members_has_removed(const struct sim *sim, raft_id id);
-/* Returns whether the machine is to vote in group 0. */
+/* Returns whether the machine should be a voter of the metadata group. */
 bool members_is_to_vote(const struct sim *sim, const struct sim_node *node);
-/* Returns the placement that an entry of group 0 writes, if its epoch follows that of the committed
- * placement, and otherwise NULL. The caller frees the result. */
+/* Returns the placement that an entry of the metadata group writes, if its epoch follows that of
+ * the committed placement, and otherwise NULL. The caller frees the result. */
 struct placement *members_decode_next(const struct sim *sim, const struct buf *entry);
 /* Describes how the group differs from the wanted membership. Returns NULL if it does not. */
 const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node);
@@ -1071,18 +1067,20 @@ const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *
 void rollback_inject(struct sim *sim, struct sim_node *node);
 void rollback_on_event(struct sim *sim, const struct sim_event *event);
 void rollback_on_frame(struct sim *sim, struct sim_node *to, const struct sim_node *from,
-                       struct bytes payload); /* a delivered Raft frame */
-/* Returns whether the node runs on an old copy of its disk, and so must be refused. */
+                       struct bytes payload);
+/* Returns whether the node runs on an outdated copy of its disk, so that its peers must reject
+ * it. */
 bool rollback_explains(const struct sim *sim, const struct sim_node *node);
-/* Called when the refused process has exited. */
+/* Called when a node has exited because its peers rejected its outdated disk. */
 void rollback_on_refused(struct sim *sim, struct sim_node *node);
-/* Called for each frame that the rolled-back node sends. */
+/* Called for each frame that a node on an outdated copy of its disk sends. */
 void rollback_on_sent(struct sim *sim, const struct buf *frame);
 /* Called after a Raft frame was delivered to a node, which ignored `ignored_count` of its messages.
  */
 void rollback_on_taken(struct sim *sim, const struct sim_node *by, struct bytes payload,
                        uint64_t ignored_count);
-bool sim_is_quiet(const struct sim *sim); /* true while no fault may be injected */
+/* Returns whether the injection of faults is suspended. */
+bool sim_is_quiet(const struct sim *sim);
 
 /* ---- tablets.c ---- */
 struct key_range {
@@ -1093,9 +1091,9 @@ bool sim_is_sharded(const struct sim *sim);
 raft_group tablets_group_of(const struct sim *sim, uint32_t key);
 /* Returns all keys that the clients use in the key's group. */
 struct key_range tablets_keys_with(const struct sim *sim, uint32_t key);
-/* Derives the first placement from the genesis entry. */
+/* Derives the initial assignment of tablets to members from the cluster's first log entry. */
 void tablets_on_genesis(struct sim *sim, const struct buf *entry);
-/* Whether the committed placement gives the machine a replica of the group. */
+/* Returns whether the committed placement gives the machine a replica of the group. */
 bool tablets_are_to_have(const struct sim *sim, const struct sim_node *node, raft_group group);
 /* Returns whether the replica is the tablet's preferred leader. */
 bool tablets_prefer(const struct sim *sim, raft_group group, raft_id replica);
@@ -1105,15 +1103,16 @@ raft_id tablets_replica_on(const struct sim_store *store, raft_group group);
 void tablets_on_log_op(struct sim *sim, uint32_t node, const struct log_op *op);
 /* Checks that a committed configuration names no destroyed replica. */
 void tablets_check_conf(struct sim *sim, raft_group group, const struct raft_conf *conf);
-void tablets_check_placement(struct sim *sim); /* checks the committed placement */
+/* Checks that the committed placement gives each tablet the right members. */
+void tablets_check_placement(struct sim *sim);
 /* Describes how the group's replicas differ from the placement. Returns NULL if they do not. */
 const char *tablets_find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node);
 /* Checks that every key of the command belongs to the group. */
 void tablets_check_command(struct sim *sim, raft_group group, const struct buf *entry);
-/* Builds the argument of node_fetch() for a read. Its keys are stored in `buffers`. */
+/* Builds the node_fetch() request for a client's read. The keys are stored in `buffers`. */
 void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t buffers[2][16],
                         struct fetch *out_fetch);
-/* Turns some fetches into reads of a recent revision. */
+/* Sometimes changes a read so that it asks for a recent past revision. */
 void tablets_maybe_read_past(const struct sim *sim, const struct sim_node *node,
                              struct judgement *judgement, struct fetch *fetch);
 /* Stores the result of a fetch in `judgement`. `err` is TL_OK, or TL_ERR_NOT_FOUND for an absent
@@ -1122,11 +1121,11 @@ void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err
                          const struct fetch_result *result, struct judgement *judgement);
 
 /* ---- tentative.c ---- */
-/* Records that the node has acknowledged attempt `number` as a tentative write. */
+/* Records that the node has accepted request `number` as a tentative write, without a quorum. */
 void tentative_on_kept(struct sim *sim, const struct sim_node *node, uint64_t number,
                        uint64_t outbox_number);
 void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *text);
-/* Checks each committed command in order, after the model has applied it. */
+/* Checks that a committed tentative write takes effect once and overwrites no later write. */
 void tentative_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
 /* Checks that every tentative write was either committed once or dropped. All outboxes must be
  * empty. */
@@ -1138,25 +1137,27 @@ void upgrade_on_event(struct sim *sim);
 
 /* ---- watchers.c ---- */
 void watchers_init(struct sim *sim);
-void watchers_deinit(struct sim *sim); /* after all nodes were closed */
+/* Frees the watching clients. All nodes must be closed first. */
+void watchers_deinit(struct sim *sim);
 void watchers_on_event(struct sim *sim, const struct sim_event *event);
-/* Checks the events that the node's watches have received. The ghost logs must contain all entries
- * that the node has applied. */
+/* Checks the events that the node's watches have received. The reference logs must contain all
+ * entries that the node has applied. */
 void watchers_observe(struct sim *sim, const struct sim_node *node);
 void watchers_begin_rest(struct sim *sim);
-/* Checks that every watcher has reached the revisions of watchers_begin_rest(). */
+/* Checks that every watching client has received all events up to the cluster's recovery. */
 void watchers_check_caught_up(struct sim *sim);
 
 /* ---- expiry.c ---- */
 void expiry_deinit(struct sim *sim);
 void expiry_before_turn(struct sim *sim, const struct sim_node *node);
 void expiry_after_turn(struct sim *sim, const struct sim_node *node);
-/* Checks each committed command of a data group in order, after the model has applied it. */
+/* Checks the lease clock and the expired keys of each committed command, after the reference model
+ * has applied it. */
 void expiry_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
 
 /* ---- reading.c ---- */
-/* Reads the keys of a judgement through the node's own reader. Returns false if there is no view.
- */
+/* Reads the requested keys from the node's replica into `judgement`. Returns false if the replica
+ * has no readable state. */
 bool reading_read(struct sim *sim, struct sim_node *node, struct judgement *judgement);
 
 /* ---- liveness.c ---- */

@@ -17,7 +17,8 @@ static uint64_t pick(struct draw *draw, const uint64_t *values, size_t count)
     pick((draw), (const uint64_t[]){__VA_ARGS__}, \
          sizeof((const uint64_t[]){__VA_ARGS__}) / sizeof(uint64_t))
 
-/* Returns the weight of a fault. Half of the time it is 0, which disables the fault. */
+/* Returns a random relative frequency for a kind of fault. Half of the results are 0, which
+ * disables the fault. */
 static uint32_t weight(struct draw *draw, uint32_t weight_max)
 {
     if (prng_chance(&draw->prng, 500000)) return 0;
@@ -100,8 +101,8 @@ static void draw_workload(struct draw *draw, struct swarm *swarm)
     swarm->late_repeat_ppm = swarm->future_token_ppm > 0 ? 100000 : 0;
 }
 
-/* Draws the parameters that were added later, separately, so that existing seeds keep their values.
- */
+/* Generates further parameters of a run from a separate random stream, so that they do not affect
+ * the other parameters of a seed. */
 static void draw_more(struct draw *draw, struct swarm *swarm)
 {
     swarm->class_cut_ppm = (uint32_t)PICK(draw, 0, 0, 300000, 700000);
@@ -188,7 +189,7 @@ static void profile_snapshots(struct swarm *swarm)
     swarm->crash_at_point_ppm = 100000;
 }
 
-/* Machines come and go, most of the time several at once. */
+/* Configures a run in which machines join and leave, usually several at once. */
 static void profile_membership(struct swarm *swarm)
 {
     swarm->founders_count = 1 + swarm->clients_count % 4;
@@ -206,7 +207,7 @@ static void profile_membership(struct swarm *swarm)
     swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS);
 }
 
-/* Disks are emptied, and their nodes rejoin without an operator. */
+/* Configures a run in which disks are emptied, and their nodes rejoin without an operator. */
 static void profile_wipes(struct swarm *swarm)
 {
     swarm->founders_count = 3 + 2 * (swarm->clients_count % 2);
@@ -221,7 +222,7 @@ static void profile_wipes(struct swarm *swarm)
     swarm->loss_ppm = TL_MIN(swarm->loss_ppm, 20000);
 }
 
-/* Disks go back to older copies of themselves, between crashes and partitions. */
+/* Configures a run in which disks are replaced by older copies, between crashes and partitions. */
 static void profile_rollback(struct swarm *swarm)
 {
     swarm->founders_count = 3 + 2 * (swarm->clients_count % 2);
@@ -239,7 +240,7 @@ static void profile_rollback(struct swarm *swarm)
     swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS);
 }
 
-/* Membership changes and emptied disks together, with up to five voters. */
+/* Configures a run with both membership changes and emptied disks, and up to five voters. */
 static void profile_churn(struct swarm *swarm)
 {
     profile_membership(swarm);
@@ -250,7 +251,7 @@ static void profile_churn(struct swarm *swarm)
     swarm->wipe_weight = 2;
 }
 
-/* Log commits that hang, of one node or of all. */
+/* Configures a run in which log commits hang on one node or on all nodes. */
 static void profile_hangs(struct swarm *swarm)
 {
     swarm->hang_weight = 6;
@@ -267,7 +268,7 @@ static void make_healthy(struct swarm *swarm)
     swarm->crash_weight = swarm->crash_all_weight = swarm->stop_weight = swarm->hang_weight = 0;
     swarm->partition_weight = swarm->pause_weight = swarm->clock_weight = swarm->reset_weight = 0;
     swarm->wipe_weight = swarm->transfer_weight = 0;
-    swarm->future_token_ppm = 0; /* and machines do not sleep */
+    swarm->future_token_ppm = 0; /* this also disables the suspension of machines */
     swarm->class_cut_ppm = 0;
     swarm->moment_mean_ns = 0;
     swarm->rot_weight = swarm->full_weight = 0;
@@ -281,7 +282,8 @@ static void make_healthy(struct swarm *swarm)
     swarm->read_ppm = 50000;
 }
 
-/* Log commits that hang at all nodes at once, and nothing else: no reason for an election. */
+/* Configures a run whose only fault is that log commits hang on all nodes at once, which must not
+ * cause an election. */
 static void profile_stalls(struct swarm *swarm)
 {
     make_healthy(swarm);
@@ -292,7 +294,8 @@ static void profile_stalls(struct swarm *swarm)
     swarm->commit_mean_ns = 20 * SIM_MS;
 }
 
-/* Only a leader's log commits hang, so that leader must step down. */
+/* Configures a run in which only the leader's log commits hang, so that the leader must step
+ * down. */
 static void profile_handover(struct swarm *swarm)
 {
     make_healthy(swarm);
@@ -302,12 +305,10 @@ static void profile_handover(struct swarm *swarm)
     swarm->hang_weight = 1;
     swarm->fault_mean_ns = SIM_S;
     swarm->commit_min_ns = 100 * SIM_US;
-    /* The other disks are fast. */
     swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS);
 }
 
-/* Isolates one node at a time that leads no group, and heals it. That must have no effect on the
- * others. */
+/* Configures a run that isolates one follower at a time, which must not disturb the other nodes. */
 static void profile_isolation(struct swarm *swarm)
 {
     make_healthy(swarm);
@@ -319,7 +320,7 @@ static void profile_isolation(struct swarm *swarm)
     swarm->think_mean_ns = 20 * SIM_MS;
 }
 
-/* Frequent leadership transfers, and nodes that stop and hand over. */
+/* Configures a run with frequent leadership transfers and clean stops. */
 static void profile_transfers(struct swarm *swarm)
 {
     swarm->transfer_weight = 8;
@@ -331,8 +332,8 @@ static void profile_transfers(struct swarm *swarm)
     swarm->down_mean_ns = 50 * SIM_MS;
 }
 
-/* Wall clocks that are hours or days off, set back and forth and stopped while leaders change,
- * machines that sleep, and requests that are repeated late. */
+/* Configures a run in which wall clocks are far off, jump or stand still while leaders change.
+ * Machines are also suspended, and requests are retried late. */
 static void profile_clocks(struct swarm *swarm)
 {
     swarm->has_wild_clocks = true;
@@ -352,8 +353,8 @@ static void profile_clocks(struct swarm *swarm)
     swarm->records_max = swarm->records_max == 8 ? 100 : swarm->records_max;
 }
 
-/* Leaders are isolated when they are elected or while they hand over. Their writes are then
- * committed by other leaders or arrive in a snapshot. */
+/* Configures a run that isolates leaders when they are elected or while they hand over, so that
+ * later leaders decide the fate of their writes. */
 static void profile_deposals(struct swarm *swarm)
 {
     profile_calm(swarm);
@@ -379,7 +380,7 @@ static void profile_deposals(struct swarm *swarm)
     swarm->memtable_rows_max = 4;
 }
 
-/* Faults, mostly crashes, at the n-th occurrence of an event (moments.c). */
+/* Configures a run in which events such as votes or flushes trigger faults, mostly crashes. */
 static void profile_moments(struct swarm *swarm)
 {
     swarm->has_snapshots = true;
@@ -397,17 +398,19 @@ static void profile_moments(struct swarm *swarm)
     swarm->partition_mean_ns = TL_MIN(swarm->partition_mean_ns, 500 * SIM_MS);
 }
 
-/* Disks that give back other bytes than were written, between crashes. */
+/* Configures a run with corrupted disks and crashes. */
 static void profile_rot(struct swarm *swarm)
 {
     swarm->founders_count = swarm->nodes_count = 3 + 2 * (swarm->clients_count % 2);
     swarm->storm_ns = 15 * SIM_S;
-    swarm->clients_count = TL_MIN(swarm->clients_count, 3); /* often all disks are alike */
+    /* With few clients, all disks often have the same log. */
+    swarm->clients_count = TL_MIN(swarm->clients_count, 3);
     swarm->think_mean_ns = 50 * SIM_MS;
     swarm->rot_weight = 3;
     swarm->alter_ppm = 700000;
     swarm->crash_weight = 3;
-    swarm->crash_all_weight = 3; /* so a node with an altered last entry may be elected */
+    /* After a crash of all nodes, a node with an altered last log entry may be elected. */
+    swarm->crash_all_weight = 3;
     swarm->stop_weight = 1;
     swarm->partition_weight = 1;
     swarm->wipe_weight = 0;
@@ -417,7 +420,7 @@ static void profile_rot(struct swarm *swarm)
     swarm->loss_ppm = TL_MIN(swarm->loss_ppm, 20000);
 }
 
-/* Large values, small windows, slow links and full queues. */
+/* Configures a run with large values, small replication windows, slow links and full queues. */
 static void profile_large(struct swarm *swarm)
 {
     swarm->nodes_count = TL_MAX(swarm->nodes_count, 3);
@@ -440,7 +443,7 @@ static void profile_large(struct swarm *swarm)
     swarm->storm_ns = TL_MIN(swarm->storm_ns, 12 * SIM_S);
 }
 
-/* File systems that become full and are freed again. */
+/* Configures a run in which file systems become full and are freed again. */
 static void profile_full(struct swarm *swarm)
 {
     swarm->founders_count = swarm->nodes_count = TL_MAX(swarm->nodes_count, 3);
@@ -454,8 +457,8 @@ static void profile_full(struct swarm *swarm)
     swarm->partition_mean_ns = TL_MIN(swarm->partition_mean_ns, 500 * SIM_MS);
 }
 
-/* A process is paused for longer than a log commit may take. It must see the commit's completion
- * before it checks the timeout. */
+/* Configures a run that pauses processes for longer than the timeout of a log commit. A resumed
+ * node must see that the commit has completed before it checks the timeout. */
 static void profile_pauses(struct swarm *swarm)
 {
     make_healthy(swarm);
@@ -470,7 +473,7 @@ static void profile_pauses(struct swarm *swarm)
     swarm->pause_again_ppm = 500000;
 }
 
-/* Followers that need a snapshot, and are away when it comes. */
+/* Configures a run in which followers are isolated while they receive a snapshot. */
 static void profile_absences(struct swarm *swarm)
 {
     make_healthy(swarm);
@@ -488,8 +491,8 @@ static void profile_absences(struct swarm *swarm)
     swarm->absent_ppm = 300000;
 }
 
-/* Tablets with their own replicas, which clients write and read through any node. The members stay,
- * and their disks do not fail. */
+/* Configures a sharded cluster whose clients use any node. The members do not change, and their
+ * disks do not fail. */
 static void profile_shards(struct swarm *swarm)
 {
     swarm->founders_count = swarm->nodes_count = 4 + swarm->clients_count % 3;
@@ -498,8 +501,8 @@ static void profile_shards(struct swarm *swarm)
     } else {
         swarm->replicas_count = (uint16_t)(1 + swarm->keys_count / 2 % 3);
     }
-    swarm->keys_count = SIM_KEYS_MAX; /* in several tablets */
-    /* Then many tablets need one at once. */
+    swarm->keys_count = SIM_KEYS_MAX; /* enough keys to use several tablets */
+    /* In a sharded run with snapshots, many tablets need a snapshot at the same time. */
     if (swarm->has_snapshots) {
         swarm->log_retain_bytes = 0;
         swarm->log_cache_bytes = 1;
@@ -517,9 +520,10 @@ static void profile_shards(struct swarm *swarm)
     swarm->reset_weight = TL_MAX(swarm->reset_weight, 1);
     swarm->operator_mean_ns = 0;
     swarm->wipe_weight = swarm->rollback_weight = swarm->rot_weight = swarm->full_weight = 0;
-    swarm->future_token_ppm = 0; /* tokens do not move the log time of tablets */
+    /* Causal tokens do not advance the timestamps of a sharded cluster. */
+    swarm->future_token_ppm = 0;
     swarm->limits_divisor = 1;
-    /* Unlimited, for the many heartbeats. */
+    /* The bandwidth is unlimited, because the many tablets send many heartbeats. */
     memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
 }
 
@@ -531,7 +535,7 @@ static void profile_tentative(struct swarm *swarm)
     swarm->founders_count = swarm->nodes_count = 2 + swarm->clients_count % 4;
     swarm->causal_ppm = 800000;
     swarm->think_mean_ns = TL_MAX(swarm->think_mean_ns, 50 * SIM_MS);
-    swarm->read_ppm = 500000; /* also of what is not yet committed */
+    swarm->read_ppm = 500000;
     swarm->keyed_ppm = TL_MIN(swarm->keyed_ppm, 200000);
     swarm->storm_ns = 24 * SIM_S;
     swarm->fault_mean_ns = SIM_S;
@@ -543,7 +547,7 @@ static void profile_tentative(struct swarm *swarm)
     swarm->crash_all_weight = swarm->hang_weight = swarm->wipe_weight = 0;
     swarm->rot_weight = swarm->full_weight = 0;
     swarm->future_token_ppm = 0;
-    swarm->records_max = 0; /* a full queue of records would delay tentative writes */
+    swarm->records_max = 0; /* a full table of idempotency records would delay tentative writes */
     swarm->request_timeout_ns = 2 * SIM_S;
     swarm->down_mean_ns = 200 * SIM_MS;
     swarm->crash_in_commit_ppm = 2000;
@@ -552,28 +556,30 @@ static void profile_tentative(struct swarm *swarm)
     swarm->commit_mean_ns = TL_MIN(swarm->commit_mean_ns, 5 * SIM_MS);
     if (swarm->nodes_count < 4 || swarm->keys_count % 4 != 1) return;
     swarm->shards_count = 2;
-    swarm->keys_count = SIM_KEYS_MAX; /* in several tablets */
+    swarm->keys_count = SIM_KEYS_MAX; /* enough keys to use several tablets */
     swarm->storm_ns = 8 * SIM_S;
     swarm->limits_divisor = 1;
-    /* Unlimited, for the many heartbeats. */
+    /* The bandwidth is unlimited, because the many tablets send many heartbeats. */
     memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
 }
 
-/* Tablets get other replicas all the time: shards, members and disks change, also while an earlier
- * change is being followed. There are fewer faults of other kinds, for most changes need a quorum
- * of group 0. */
+/* Configures a run in which replicas move constantly, because shards, members and disks change,
+ * even during earlier moves. Other faults are rarer, because most changes need a quorum of the
+ * metadata group. */
 static void profile_rebalance(struct swarm *swarm)
 {
     bool has_wipes = swarm->clients_count % 2 == 0;
     profile_shards(swarm);
     swarm->nodes_count = SIM_SMALL_NODES_MAX;
-    if (swarm->shards_count > 0) { /* a larger cluster, which can lose a member */
+    if (swarm->shards_count > 0) {
+        /* A sharded cluster gets more machines, so that it can lose a member. */
         swarm->founders_count = SIM_SMALL_NODES_MAX - 1;
         swarm->shards_count = 2;
     }
     swarm->storm_ns = 12 * SIM_S;
     swarm->operator_mean_ns = 500 * SIM_MS;
-    /* With replicas the shards follow from the members. */
+    /* With a fixed number of replicas per shard, the number of members determines the number of
+     * shards. */
     swarm->reshard_ppm = swarm->replicas_count > 0 ? 50000 : 800000;
     swarm->wipe_weight = has_wipes;
     swarm->crash_at_point_ppm = 30000;
@@ -603,8 +609,8 @@ static void profile_reshards(struct swarm *swarm)
     swarm->request_timeout_ns = 6 * SIM_S;
 }
 
-/* Many watchers, on nodes that are cut off for long, restart and need snapshots. A quarter of the
- * seeds have shards, which change. */
+/* Configures a run with many watching clients, whose nodes are isolated, restart and need
+ * snapshots. A quarter of the seeds also reshard. */
 static void profile_watches(struct swarm *swarm)
 {
     bool is_sharded = swarm->storm_ns == 4 * SIM_S;
@@ -622,7 +628,8 @@ static void profile_watches(struct swarm *swarm)
     swarm->log_cache_bytes = 1024;
     swarm->think_mean_ns = TL_MAX(swarm->think_mean_ns, 10 * SIM_MS);
     swarm->read_ppm = 50000;
-    if (swarm->padding_max > 0) { /* so that a watch that is far behind needs several messages */
+    if (swarm->padding_max > 0) {
+        /* Large values make a lagging watch need several messages to catch up. */
         swarm->padding_max = SIM_VALUE_BYTES_MAX;
         memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
     }
@@ -633,7 +640,7 @@ static void profile_watches(struct swarm *swarm)
     swarm->partition_mean_ns = 3 * SIM_S;
 }
 
-/* Writes are rare enough for keys to expire before they are written again. */
+/* Makes writes so rare that keys expire before they are written again. */
 static void make_expiring(struct swarm *swarm)
 {
     swarm->has_fast_clocks = swarm->clients_count % 2 == 0;
@@ -658,8 +665,8 @@ static void profile_expiry(struct swarm *swarm)
     swarm->partition_mean_ns = TL_MIN(swarm->partition_mean_ns, 500 * SIM_MS);
 }
 
-/* All nodes restart more often than most keys expire, and disks are nearly full. Nothing delays a
- * leader while it leads, so its ticks have to be on time. */
+/* Configures a run in which all nodes restart more often than most keys expire, and disks are
+ * nearly full. No fault delays a running leader, so keys must expire on time. */
 static void profile_restarts(struct swarm *swarm)
 {
     uint32_t nodes_count = swarm->nodes_count == 1 ? 1 : 3;
@@ -703,7 +710,7 @@ static void make_responsive(struct swarm *swarm)
     swarm->moment_mean_ns = 0;
 }
 
-/* Many clients compete for the locks of a cluster without faults. */
+/* Configures a run without faults, in which many clients compete for transaction locks. */
 static void make_undisturbed(struct swarm *swarm)
 {
     profile_calm(swarm);
@@ -714,9 +721,9 @@ static void make_undisturbed(struct swarm *swarm)
     swarm->storm_ns = 3 * SIM_S;
 }
 
-/* Most writes are transactions across tablets, and most faults follow one of their steps. Some
- * requests outlast the recovery of their own attempts. A sixth of the seeds each have changing
- * shards, full disks, expiring keys, damaged disks or no faults. */
+/* Configures a run in which most writes are transactions across tablets, and most faults follow a
+ * step of a two-phase commit. Each of these variants gets a sixth of the seeds: resharding, full
+ * disks, expiring keys, damaged disks, and no faults. */
 static void profile_transactions(struct swarm *swarm)
 {
     uint32_t variant = (swarm->clients_count + swarm->keys_count) % 6;
@@ -754,7 +761,7 @@ static void profile_transactions(struct swarm *swarm)
     }
 }
 
-/* Members with --non-voting are among the founders, join and leave, in a cluster without shards. */
+/* Configures an unsharded run in which non-voting members form the cluster, join and leave. */
 static void profile_learners(struct swarm *swarm)
 {
     profile_churn(swarm);
@@ -782,7 +789,8 @@ static void profile_zones(struct swarm *swarm)
     swarm->replicas_count = 0;
     swarm->bootstrap_formats = FORMATS_NEWEST;
     swarm->has_snapshots = true;
-    /* The log must outlast the transfer of a snapshot, because the clients never stop. */
+    /* Clients keep writing during a snapshot transfer, so the log must retain enough entries for
+     * the receiver to catch up. */
     swarm->log_retain_bytes = swarm->log_cache_bytes = 65536;
     swarm->memtable_age_ns = 5 * SIM_S;
     swarm->padding_max = TL_MIN(swarm->padding_max, 300u);
@@ -820,17 +828,18 @@ static void profile_calm(struct swarm *swarm)
     swarm->moment_mean_ns = 0;
 }
 
-/* The number of profiles in the first draw of a mixed run. Newer profiles are drawn separately, so
- * that recorded seeds keep their behaviour. The last profiles run only on request, except those
- * that maybe_shard() selects. */
+/* The number of profiles among which a seed chooses first, if no profile is requested. Further
+ * profiles are chosen by separate random draws, so that recorded seeds keep their behaviour, or run
+ * only on request. */
 #define PROFILES_DRAWN 11u
 #define PROFILES_DRAWN_LATER 3u
 #define PROFILES_DRAWN_LAST 7u
 #define SHARDS_PPM 500000u
-#define PROFILES_TIMED 3u /* the last ones of the list */
+#define PROFILES_TIMED 3u /* the number of profiles for watches and expiry */
 #define ZONES_NODES_COUNT 20u
 #define TIMED_PPM 120000u
-#define MIRROR_PPM 500000u /* the share of the seeds with tablets that have mirrors */
+/* The share of sharded runs that compare the simulated logs with real LMDB logs. */
+#define MIRROR_PPM 500000u
 
 static const struct profile {
     const char *name;
@@ -868,7 +877,7 @@ bool sim_profile_exists(const char *name)
     return find_profile(name) != NULL;
 }
 
-/* A seed without another profile may have a sharded cluster, or writes without a quorum. */
+/* Sometimes gives a run without a profile a sharded cluster, or writes without a quorum. */
 static void maybe_shard(struct swarm *swarm, uint64_t seed)
 {
     static void (*const applied[])(struct swarm *) = {
@@ -879,7 +888,8 @@ static void maybe_shard(struct swarm *swarm, uint64_t seed)
     applied[prng_below(&draw.prng, TL_COUNT_OF(applied))](swarm);
 }
 
-/* The sharded seeds of the mixture have transactions across tablets and checkpoints. */
+/* Adds transactions across tablets and checkpoints to a sharded run whose profile was chosen at
+ * random. */
 static void maybe_cross(struct swarm *swarm, uint64_t seed)
 {
     if (swarm->shards_count == 0 && swarm->replicas_count == 0) return;
@@ -890,15 +900,17 @@ static void maybe_cross(struct swarm *swarm, uint64_t seed)
     swarm->step_fault_ppm = (uint32_t)PICK(&draw, 0, 10000, 30000);
 }
 
-/* Only tablets use the shared tail of the log. A small tail is drained often. In a large one,
- * entries stay until a truncation, an install or the retention needs them in their group. */
+/* Sometimes runs real LMDB logs beside the simulated logs of a sharded cluster, to test the tail
+ * database that tablets share. A small tail is emptied often; a large tail keeps entries until a
+ * truncation, a snapshot or a deletion affects them. */
 static void maybe_mirror(struct swarm *swarm, uint64_t seed)
 {
     bool has_tablets = swarm->shards_count > 0 || swarm->replicas_count > 0;
     bool changes_disks = swarm->rot_weight > 0 || swarm->rollback_weight > 0;
     struct draw draw;
     prng_init(&draw.prng, seed ^ 0x6d6972726f72);
-    if (swarm->nodes_count > SIM_SMALL_NODES_MAX) return; /* each mirror has a map and files */
+    /* Real LMDB logs for a large cluster would need too much memory and too many files. */
+    if (swarm->nodes_count > SIM_SMALL_NODES_MAX) return;
     if (!has_tablets || changes_disks || !prng_chance(&draw.prng, MIRROR_PPM)) return;
     swarm->mirror_tail_bytes = PICK(&draw, 8192, 16384, 65536, 1048576);
     if (swarm->crash_at_point_ppm > 0) {

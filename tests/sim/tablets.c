@@ -13,7 +13,7 @@
 
 #include "trilith/node/placement_plan.h"
 
-#define TABLET_KEYS 2u /* neighbouring numbers: their keys have one tag */
+#define TABLET_KEYS 2u /* the number of consecutive keys that share a hash tag, and so a tablet */
 
 /* ---- keys ---- */
 
@@ -49,8 +49,9 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     struct command command;
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK);                          /* the model has already decoded it */
-    if (command.type == COMMAND_DELETE_RANGE) return; /* its bounds need not be keys of the group */
+    TL_ASSERT(err == TL_OK);
+    /* The bounds of a range need not be keys of this tablet. */
+    if (command.type == COMMAND_DELETE_RANGE) return;
     struct txn *txn = txn_of_command(&command);
     bool is_valid = command.key.count == 0 || is_of_group(command.key, group);
     if (command.type == COMMAND_GRANT) is_valid = group == command.by;
@@ -182,7 +183,8 @@ static bool is_zone_taken(const struct sim *sim, raft_group group, const struct 
     return sim->outages.has_changed_zones;
 }
 
-/* Invariant 103: every member of a tablet's shard is to hold it, unless its zone is crowded. */
+/* Checks that each tablet is assigned to every member of its shard, except members whose zone
+ * already has a replica (invariant 103). */
 void tablets_check_placement(struct sim *sim)
 {
     const struct placement *placement = sim->placement;
@@ -204,8 +206,8 @@ void tablets_check_placement(struct sim *sim)
     }
 }
 
-/* Describes a member's leftovers of unassigned tablets or earlier replicas. Returns NULL if there
- * are none. */
+/* Describes data that a member still has of replicas that it should have deleted. Returns NULL if
+ * there is none. */
 static const char *find_remains(const struct sim *sim, const struct sim_node *node,
                                 raft_group group)
 {
@@ -248,7 +250,6 @@ const char *tablets_find_unsettled(struct sim *sim, raft_group group, uint32_t *
 
 /* ---- reads that any node may carry out ---- */
 
-/* Some scans only count their rows. */
 void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t buffers[2][16],
                         struct fetch *out_fetch)
 {
@@ -275,10 +276,11 @@ void tablets_maybe_read_past(const struct sim *sim, const struct sim_node *node,
                              struct judgement *judgement, struct fetch *fetch)
 {
     const struct model *model = &sim->models[judgement->group];
-    uint64_t age = judgement->attempt / 4 % 32; /* in entries */
+    uint64_t age = judgement->attempt / 4 % 32; /* how many log entries the read goes back */
     if (judgement->attempt % 4 != 0 || model->steps_count <= age) return;
     if (node_formats(node->node) < FORMATS_READ_AT) return;
-    if (sim->has_probed) return; /* a probe must succeed, even if the history is short */
+    /* The final test requests must succeed, so they read no revision that may be compacted. */
+    if (sim->has_probed) return;
     judgement->is_past = fetch->is_at = true;
     judgement->applied = model->steps_count - age;
     judgement->floor = judgement->causal_token_us = 0;
@@ -310,7 +312,7 @@ void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err
     sim->result->counters.reads_of_past += judgement->is_past;
     if (err == TL_ERR_NOT_FOUND) {
         judgement->is_absent = !judgement->is_past;
-        judgement->keys_count = 1; /* a fetch reads only the first key */
+        judgement->keys_count = 1; /* node_fetch() reads only the first of the requested keys */
         return;
     }
     if (!judgement->is_past) judgement->applied = result->applied;

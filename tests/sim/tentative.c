@@ -26,7 +26,7 @@ void tentative_on_kept(struct sim *sim, const struct sim_node *node, uint64_t nu
     sim->result->counters.writes_kept++;
 }
 
-/* The node says that it has dropped an entry of its outbox. */
+/* Records that a node has dropped a tentative write, if its log message says so. */
 void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *text)
 {
     uint64_t number = 0;
@@ -37,10 +37,11 @@ void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *
     }
     sim->result->counters.writes_dropped++;
     struct attempt *attempt = find_kept(sim, node->store, number);
-    if (attempt != NULL) attempt->is_dropped = true; /* else it was never acknowledged */
+    /* An unknown write was never acknowledged to a client. */
+    if (attempt != NULL) attempt->is_dropped = true;
 }
 
-/* Whether the attempt's entry followed directly on that of the other. */
+/* Returns whether one tentative write was queued as the direct successor of the other. */
 static bool follows(const struct sim *sim, const struct attempt *attempt,
                     const struct attempt *other)
 {
@@ -57,7 +58,7 @@ static bool follows(const struct sim *sim, const struct attempt *attempt,
     return true;
 }
 
-/* Returns the attempt that last wrote the key before entry `index`, or NULL. */
+/* Returns the client request that last wrote the key before log entry `index`, or NULL. */
 static const struct attempt *find_old(const struct sim *sim, raft_group group, struct bytes key,
                                       raft_index index)
 {
@@ -70,7 +71,7 @@ void tentative_on_committed(struct sim *sim, raft_group group, const struct buf 
 {
     struct command command;
     enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK); /* the model has already decoded it */
+    TL_ASSERT(err == TL_OK);
     struct attempt *attempt = &sim->attempts[command.origin - 1];
     if (!attempt->is_causal) return;
     raft_index index = entry_index(entry);

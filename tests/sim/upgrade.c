@@ -1,6 +1,6 @@
-/* upgrade.c - in a cluster that was bootstrapped with older formats, the operator writes the mark
- * that allows the newest formats during the storm, as `trilith upgrade finish` does. The leaders of
- * the data groups then copy the mark. */
+/* upgrade.c - a simulated operator who raises the cluster's format version while faults are
+ * injected, as `trilith upgrade finish` does. The leader of each data group then copies the new
+ * version into its own log. */
 
 #include "sim_internal.h"
 

@@ -22,13 +22,16 @@
 #define STEP_MEAN_NS (150 * SIM_MS)
 #define MOVE_PPM 30000u /* the chance per step that a watcher closes its watch */
 #define SLOW_MEAN_NS (400 * SIM_MS)
-/* A replica counts as current for a second, and its watches end 3 s after it last was. */
+/* The time in which an isolated node must end its watches. A replica counts as up to date for a
+ * second, and its watches end 3 s later. */
 #define SILENT_NS (4500 * SIM_MS)
 #define CUT_OFF_NS (2500 * SIM_MS)
-/* A table keeps at least a quarter of this, less one segment of the history. */
+/* The size limit of a table's history of events. A table keeps at least a quarter of the limit,
+ * minus one segment. */
 #define KEPT_BYTES (8u << 20)
 #define TABLET_KEPT_BYTES (1u << 20)
-#define DELETIONS_KEPT_BYTES (1u << 20) /* the least that a group keeps of its deletions */
+/* The minimum size of the history of deleted keys that a group retains. */
+#define DELETIONS_KEPT_BYTES (1u << 20)
 #define SEGMENT_BYTES (128u << 10)
 
 enum pace { PACE_IN_CALLBACK, PACE_PROMPT, PACE_SLOW, PACES_COUNT };
@@ -36,7 +39,7 @@ enum pace { PACE_IN_CALLBACK, PACE_PROMPT, PACE_SLOW, PACES_COUNT };
 struct message {
     uint32_t place;
     struct buf *events;
-    uint64_t position; /* the result of node_watch_position() in the callback */
+    uint64_t position; /* the revision that the watch had reached when it delivered the message */
     struct message *next;
 };
 
@@ -47,16 +50,20 @@ struct watcher {
     uint8_t bounds[2][16];
     enum pace pace;
     bool has_range;
-    uint64_t positions[TABLETS_COUNT]; /* all events up to these were checked */
-    uint64_t goals[TABLETS_COUNT];     /* the revisions at the beginning of the REST stage */
-    struct sim_node *node;             /* the last watch's node, until its end was checked */
+    /* For each tablet, the revision up to which events were checked. */
+    uint64_t positions[TABLETS_COUNT];
+    /* Each tablet's revision when the cluster had recovered, which the watch must reach. */
+    uint64_t goals[TABLETS_COUNT];
+    /* The node that serves the watch; kept until the watch's end was checked. */
+    struct sim_node *node;
     uint64_t watches_count;
     bool is_open;
     bool is_resumed;
     bool is_opened_at_rest;
-    /* TL_OK if the watch runs, or has ended with its process. */
+    /* The error that ended the watch; TL_OK if the watch is running or its node has exited. */
     enum tl_err end;
-    uint64_t excused_ns; /* the last time at which its node needed no contact with a peer */
+    /* The last time at which the watch's node was allowed to be without peers. */
+    uint64_t excused_ns;
     uint64_t installs_count;
     uint64_t proofs_count;
     struct message *messages;
@@ -77,7 +84,8 @@ static void drop_messages(struct watcher *watcher)
     }
 }
 
-/* An altered entry gives other events, which any node may fetch from that disk's replica. */
+/* Returns whether any disk has an altered log entry. Watches on any node may then receive events
+ * that differ from the reference model. */
 static bool has_altered_disk(const struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
@@ -88,7 +96,7 @@ static bool has_altered_disk(const struct sim *sim)
 
 /* ---- the checks ---- */
 
-/* Returns the first event from *number on that the watcher selects, or NULL. */
+/* Returns the first event from position *number on whose key the client watches, or NULL. */
 static const struct model_event *next_selected(const struct watcher *watcher,
                                                const struct model *model, size_t *number)
 {
@@ -133,7 +141,7 @@ static void fail(const struct watcher *watcher, int invariant, uint32_t place, c
              watcher->positions[place], text, revision);
 }
 
-/* Invariant 94. */
+/* Checks that a watch's position never decreases and skips no event (invariant 94). */
 static void take_position(struct watcher *watcher, uint32_t place, uint64_t position)
 {
     if (position == watcher->positions[place]) return;
@@ -150,7 +158,8 @@ static void take_position(struct watcher *watcher, uint32_t place, uint64_t posi
     watcher->positions[place] = position;
 }
 
-/* Invariant 93. */
+/* Checks that a watch message has the expected events, in order and in whole revisions (invariant
+ * 93). */
 static void take_message(struct watcher *watcher, const struct message *message)
 {
     struct sim_counters *counters = &watcher->sim->result->counters;
@@ -177,8 +186,8 @@ static void take_message(struct watcher *watcher, const struct message *message)
     take_position(watcher, place, message->position);
 }
 
-/* Returns whether every replica that has the next revision must have its events, whether it has
- * applied them or has got them from its table or from a snapshot. */
+/* Returns whether the events after the watch's position are so recent that every replica which has
+ * reached them must still have them, even after a restart or a snapshot. */
 static bool is_kept_by_all(const struct watcher *watcher, uint32_t place)
 {
     const struct sim *sim = watcher->sim;
@@ -197,8 +206,8 @@ static bool is_kept_by_all(const struct watcher *watcher, uint32_t place)
     return bytes <= kept_bytes / 4 / sim->swarm.limits_divisor;
 }
 
-/* Returns whether the range has no events after the position, and every replica that has the next
- * revision must know all deletions since. */
+/* Returns whether every up-to-date replica can prove that the watched range has not changed since
+ * the watch's position, because it still knows all deletions since then. */
 static bool is_provable_by_all(const struct watcher *watcher, uint32_t place)
 {
     const struct model *model = model_of(watcher, place);
@@ -223,7 +232,8 @@ static bool is_kept_by_one(const struct watcher *watcher, uint32_t place)
     return false;
 }
 
-/* In a recovered cluster every replica is reachable, so one replica with the events is enough. */
+/* Returns whether a watch may fail because its events were compacted. In a recovered cluster that
+ * is not allowed while any replica has the events. */
 static bool may_be_compacted(const struct watcher *watcher)
 {
     if (watcher->sim->result->counters.items_damaged > 0) return true;
@@ -235,7 +245,7 @@ static bool may_be_compacted(const struct watcher *watcher)
     return false;
 }
 
-/* Invariant 95. */
+/* Checks that a watch has ended with a documented and justified error (invariant 95). */
 static void take_end(struct watcher *watcher)
 {
     struct sim *sim = watcher->sim;
@@ -277,7 +287,7 @@ static bool needs_peers(const struct watcher *watcher)
     return false;
 }
 
-/* Invariant 96. */
+/* Checks that a watch on an isolated node ends instead of stalling (invariant 96). */
 static void check_silence(struct watcher *watcher)
 {
     struct sim *sim = watcher->sim;
@@ -413,7 +423,8 @@ static void draw_range(struct watcher *watcher)
     filter->has_no_values = prng_chance(prng, 300000);
     uint32_t key = (uint32_t)prng_below(prng, sim->swarm.keys_count);
     filter->start = bytes_make(watcher->bounds[0], workload_key(sim, key, watcher->bounds[0]));
-    if (prng_chance(prng, 400000)) { /* the next possible key has an additional zero byte */
+    if (prng_chance(prng, 400000)) {
+        /* To watch a single key, end the range at that key plus a zero byte. */
         filter->end =
             bytes_make(watcher->bounds[1], workload_key(sim, key, watcher->bounds[1]) + 1);
         watch->first_group = tablets_group_of(sim, key);
@@ -451,7 +462,8 @@ static void open_watch(struct watcher *watcher, struct sim_node *node)
     if (!host_is_born(node) || node->paused_until_ns > sim->now_ns) return;
     if (sim->models[1].steps_count == 0 || has_altered_disk(sim)) return;
     if (!watcher->has_range) draw_range(watcher);
-    if (!watcher->has_range && watcher->is_opened_at_rest) { /* it was compacted there */
+    if (!watcher->has_range && watcher->is_opened_at_rest) {
+        /* The watch failed as compacted after the cluster had recovered. */
         memcpy(watcher->positions, watcher->goals, sizeof watcher->positions);
     }
     enum tl_err err = node_watch_open(node->node, &watcher->watch, watcher->positions);
@@ -483,7 +495,8 @@ static void push_step(struct watcher *watcher)
     sim_push(sim, sim->now_ns + delay_ns, &event);
 }
 
-/* A watcher leaves a node that is no longer wanted, because the run does not wait for that one. */
+/* Runs the next action of a watching client. The client leaves a node that is being removed,
+ * because the run does not wait for such a node to catch up. */
 static void step(struct watcher *watcher)
 {
     struct sim *sim = watcher->sim;
@@ -526,7 +539,8 @@ void watchers_deinit(struct sim *sim)
     free(sim->watchers);
 }
 
-/* Every second watcher begins anew, so that old positions are also tried in a healthy cluster. */
+/* Restarts every second watching client after the recovery, so that old revisions are also
+ * requested from a healthy cluster. */
 void watchers_begin_rest(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.watchers_count; i++) {

@@ -11,16 +11,18 @@
 
 #define CLIENT_DELAY_NS (300 * SIM_US)
 #define REPEAT_DELAY_NS (30 * SIM_MS)
-#define SESSION_OPS 256u /* operations of a client in one session */
+#define SESSION_OPS 256u /* the number of operations that a client sends in one session */
 #define ATTEMPTS_MAX 5u
-#define TXN_ITEMS_DRAWN_MAX 4u /* limit of each list of a transaction */
+/* The most conditions, or operations per branch, in a random transaction. */
+#define TXN_ITEMS_DRAWN_MAX 4u
 
-/* A request on its way to a node, then at it. */
+/* A client request that is travelling to a node or being executed there. */
 struct request {
     struct node_write write;
     struct node_read read;
-    struct node_fetch *fetch; /* a read that any node may execute; otherwise NULL */
-    uint8_t keys[2][16];      /* the keys that the read or the fetch refers to */
+    /* The state of a read that may be forwarded to another node, or NULL. */
+    struct node_fetch *fetch;
+    uint8_t keys[2][16]; /* storage for the keys of a read request */
     struct sim *sim;
     uint32_t client;
     uint32_t node;
@@ -31,27 +33,27 @@ struct request {
     bool may_grow;
     bool is_causal;
     uint64_t seen_us;
-    struct buf *entry;        /* until the node takes it */
-    uint64_t causal_token_us; /* the command's causal token */
+    struct buf *entry; /* the encoded write, owned until it is passed to the node */
+    uint64_t causal_token_us;
     struct judgement judgement;
-    struct request *next; /* next element of sim.requests */
+    struct request *next;
 };
 
-/* What the client gets. */
 struct reply {
     uint32_t client;
     uint64_t attempt;
-    enum tl_err err; /* TL_ERR_UNKNOWN also for a broken connection */
+    enum tl_err err; /* the request's outcome; TL_ERR_UNKNOWN if the connection broke */
     raft_index index;
     uint64_t time_us;
     uint64_t revision;
-    uint64_t lease; /* that was granted; 0: none */
+    uint64_t lease; /* the id of the lease that the request was granted, or 0 */
     bool is_tentative;
     raft_group group;
     uint32_t key;
 };
 
-/* The order of keys is that of their numbers, also with the tags that keep some in one tablet. */
+/* Returns the name of the key with this number. Names sort like their numbers, even with the hash
+ * tags that keep some keys in one tablet. */
 size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[16])
 {
     if (sim_is_sharded(sim)) {
@@ -118,7 +120,7 @@ static void draw_condition(struct sim *sim, struct command *command, uint32_t ke
     }
 }
 
-/* Every one is another's, and most are short. */
+/* Generates a value that no other write uses. Most values are short. */
 static size_t make_value(struct sim *sim, struct client *client)
 {
     int count = snprintf((char *)client->value, sizeof client->value, "<%u.%" PRIu64 ">",
@@ -136,11 +138,12 @@ static void draw_type(struct sim *sim, struct client *client, uint32_t key)
     struct command *command = &client->command;
     uint64_t dice = prng_below(&sim->work_random, 100);
     command->type = COMMAND_PUT;
-    /* A third of the keys are mostly counters, a third lists. */
+    /* A third of the keys mostly get increments, and another third mostly get appends. */
     if (dice < 60 && key % 3 == 1) command->type = COMMAND_INCR;
     if (dice < 60 && key % 3 == 2) command->type = COMMAND_APPEND;
     if (dice >= 60 && dice < 75) command->type = COMMAND_DELETE;
-    if (dice >= 97) command->type = COMMAND_INCR; /* on what may be no number */
+    /* Occasionally increment a key whose value may not be a number. */
+    if (dice >= 97) command->type = COMMAND_INCR;
     if (command->type == COMMAND_PUT || command->type == COMMAND_DELETE) {
         if (prng_chance(&sim->work_random, 300000)) draw_condition(sim, command, key);
     }
@@ -210,7 +213,8 @@ static void draw_timed(struct sim *sim, struct client *client, uint32_t key)
 {
     struct command *command = &client->command;
     uint64_t dice = prng_below(&sim->timed_random, 100);
-    /* A tablet gets few requests, so it needs more grants to have leases that they can use. */
+    /* Sharded runs grant leases more often, because each tablet needs its own leases and gets few
+     * requests. */
     if (sim_is_sharded(sim) && dice >= 50 && dice < 70) dice = 70;
     if (dice < 5) {
         draw_range(sim, client, key);
@@ -256,7 +260,7 @@ static struct txn_condition draw_txn_condition(struct sim *sim, const struct cli
     return condition;
 }
 
-/* Operations on neighbouring keys, each written at most once, with gets between. */
+/* Generates a transaction's random reads and writes of adjacent keys. No key is written twice. */
 static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_range range,
                          uint8_t keys[][16], struct txn_op *out_ops)
 {
@@ -266,7 +270,7 @@ static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_rang
         (uint32_t)prng_below(&sim->work_random, TL_MIN(keys_count, TXN_ITEMS_DRAWN_MAX) + 1);
     for (uint32_t i = 0; i < ops_count; i++) {
         uint32_t key = range.first + (first + i) % keys_count;
-        struct client drawn = *client; /* its value is the same text */
+        struct client drawn = *client;
         draw_type(sim, &drawn, key);
         if (prng_chance(&sim->work_random, 250000)) drawn.command.type = COMMAND_GET;
         struct txn_op *op = &out_ops[i];
@@ -281,7 +285,7 @@ static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_rang
     return ops_count;
 }
 
-/* Makes the transaction the client's command, and destroys it. */
+/* Encodes the transaction as the client's next command, and frees the transaction. */
 static void set_txn(struct sim *sim, struct client *client, struct txn *txn)
 {
     struct command *command = &client->command;
@@ -327,7 +331,7 @@ static bool is_across_tablets(const struct txn *txn)
     return __builtin_popcount(txn_tablets(txn)) > 1;
 }
 
-/* Draws a transaction with keys of several tablets. Some of them only read. */
+/* Generates a transaction with keys of several tablets. Some of them only read. */
 static void draw_cross_txn(struct sim *sim, struct client *client)
 {
     uint8_t keys[SIM_KEYS_MAX][16];
@@ -340,7 +344,8 @@ static void draw_cross_txn(struct sim *sim, struct client *client)
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             struct txn_op *op = &txn->ops[branch][i];
-            if (op->lease != 0) op->ttl_s = 1; /* a lease needs a transaction of one tablet */
+            /* Use a TTL instead, because a transaction across tablets cannot use leases. */
+            if (op->lease != 0) op->ttl_s = 1;
             op->lease = 0;
             if (is_read_only) *op = (struct txn_op){.type = COMMAND_GET, .key = op->key};
         }
@@ -359,23 +364,26 @@ static bool is_cross(const struct sim *sim, const struct command *command)
 
 /* ---- the extended commands of etcd's API ---- */
 
-/* These commands use leases, so only the seeds with timed writes have them. */
+/* Returns whether to generate an extended transaction. Such transactions use leases, so only runs
+ * with expiring keys have them. */
 static bool is_extended(struct sim *sim)
 {
     return sim->upgrade.is_marked && sim->swarm.timed_ppm > 0 && !sim_is_sharded(sim) &&
            prng_chance(&sim->timed_random, 600000);
 }
 
-/* What the levels of one transaction share. */
+/* The state that is shared while a transaction and its nested transactions are generated. */
 struct extended {
     struct sim *sim;
     struct prng *prng;
     struct bytes value;
-    struct bytes keys[SIM_KEYS_MAX + 1]; /* the last one is empty, as the end of an open range */
+    /* All key names, followed by an empty key that ends an unbounded range. */
+    struct bytes keys[SIM_KEYS_MAX + 1];
     uint8_t texts[SIM_KEYS_MAX][16];
 };
 
-/* Returns the end of a range from this key on. The range may be empty or reversed. */
+/* Returns a random end for a key range that begins at this key. The range may be empty or
+ * reversed. */
 static struct bytes draw_end(const struct extended *draw, uint32_t key)
 {
     uint64_t end = key + prng_below(draw->prng, 5);
@@ -505,7 +513,8 @@ static void draw_write(struct sim *sim, struct client *client)
     if (prng_chance(&sim->work_random, sim->swarm.future_token_ppm)) clocks_disturb(sim, command);
 }
 
-/* The causal families have no more than plain writes, and reads of one key. */
+/* Chooses whether the operation uses the older causal APIs, which support only plain writes and
+ * reads of one key. */
 static void draw_family(struct sim *sim, struct client *client)
 {
     client->is_causal = false;
@@ -578,7 +587,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
     request->attempt = client->attempt;
     request->is_read = client->is_read;
     request->is_causal = client->is_causal;
-    /* Most clients of these families send no metadata, at least at first. */
+    /* Only some requests of the causal APIs include the client's causal metadata. */
     if (client->is_causal && prng_chance(&sim->more_random, 300000)) {
         request->seen_us = client->seen_us;
     }
@@ -586,7 +595,8 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
     attempt->is_causal = client->is_causal;
     attempt->key = client->read_keys[0];
     attempt->node = node;
-    if (client->is_causal) attempt->may_resend = true; /* by the node, when it sends it later */
+    /* The node itself may resend a write that it has accepted without a quorum. */
+    if (client->is_causal) attempt->may_resend = true;
     struct judgement *judgement = &request->judgement;
     judgement->is_read = client->is_read;
     judgement->is_causal = client->is_causal;
@@ -653,7 +663,8 @@ void workload_probe(struct sim *sim, uint32_t node, bool is_read)
     struct client *client = &sim->clients[0];
     TL_ASSERT(!client->is_busy);
     begin_operation(sim, client, is_read, node);
-    client->attempts_count = ATTEMPTS_MAX; /* it has to succeed at once */
+    /* Disables retries, because the recovered cluster must serve the first try. */
+    client->attempts_count = ATTEMPTS_MAX;
 }
 
 /* ---- responses ---- */
@@ -767,7 +778,7 @@ static void read_now(struct request *request)
     if (!sim->swarm.reads_are_inline) oracle_observe(sim, node);
 }
 
-/* On the loop at once, or a little later as a loop of its own would. */
+/* Executes a read at once, or after a short delay that imitates another thread. */
 static void read_soon(struct request *request)
 {
     struct sim *sim = request->sim;
@@ -787,7 +798,8 @@ static void read_ready(struct node_read *read, enum tl_err err)
     struct request *request = read->context;
     unlink_request(request);
     if (err == TL_OK && !is_broken(request)) {
-        if (read->is_tentative) { /* what is here, however old */
+        if (read->is_tentative) {
+            /* Without a quorum, the read returns the local state, however stale. */
             request->judgement.floor = 0;
             memset(request->judgement.pending, 0, sizeof request->judgement.pending);
             request->sim->result->counters.reads_alone++;
@@ -872,7 +884,8 @@ static void fetch_done(struct node_fetch *fetch, enum tl_err err, const struct f
     finish(request, err, !is_broken(request));
 }
 
-/* What has no replica here is read elsewhere, and what has one may be asked for in the same way. */
+/* Returns whether a read goes through node_fetch(), which can forward it. That is required if the
+ * node has no replica of the key, and optional otherwise. */
 static bool is_fetched(struct sim *sim, const struct sim_node *node, const struct request *request)
 {
     if (!sim_is_sharded(sim)) return false;
@@ -904,13 +917,15 @@ static void on_request(struct sim *sim, struct request *request)
               request->client, request->node, request->is_read ? "read" : "write",
               (int)request->judgement.consistency);
     if (node->node == NULL) {
-        finish(request, TL_ERR_NO_LEADER, true); /* connection refused */
+        /* The node is not serving, so the client's connection is refused. */
+        finish(request, TL_ERR_NO_LEADER, true);
         return;
     }
     uint32_t formats = request->is_read ? 0 : entry_formats(request->entry);
     if (request->judgement.is_cross) formats = TL_MAX(formats, FORMATS_ATTEMPTS);
     if (formats > 0 && formats > node_formats(node->node)) {
-        finish(request, TL_ERR_STARTING, true); /* HTTP returns `not_enabled` */
+        /* The HTTP API would refuse this request with the error `not_enabled`. */
+        finish(request, TL_ERR_STARTING, true);
         return;
     }
     request->read.deadline_ns = host_node_time(node, sim->now_ns) + sim->swarm.request_timeout_ns;
@@ -930,7 +945,8 @@ static void on_reply(struct sim *sim, const struct reply *reply)
 {
     struct client *client = &sim->clients[reply->client];
     raft_index *acked = &sim->acked_index[reply->group];
-    if (!client->is_busy || client->attempt != reply->attempt) return; /* given up */
+    /* Ignore a response to a request that the client has abandoned. */
+    if (!client->is_busy || client->attempt != reply->attempt) return;
     if (client->is_waiting) return;
     if (reply->err == TL_OK) {
         client->responses_count++;
@@ -941,7 +957,8 @@ static void on_reply(struct sim *sim, const struct reply *reply)
         }
         bool is_fresh = !client->is_read || client->consistency == NODE_LINEARIZABLE;
         if (is_fresh) *acked = TL_MAX(*acked, reply->index);
-        /* The tablets' log times are not to be compared. */
+        /* The timestamps of different tablets are not comparable, so only unsharded runs track
+         * them. */
         if (!sim_is_sharded(sim))
             client->causal_token_us = TL_MAX(client->causal_token_us, reply->time_us);
         if (!client->is_read && reply->index != 0) sim->last_revision[reply->key] = reply->revision;
@@ -950,7 +967,8 @@ static void on_reply(struct sim *sim, const struct reply *reply)
         push_next(sim, client);
         return;
     }
-    /* What certainly did not happen may always be asked again, what may have only with a key. */
+    /* A request that was certainly not executed can always be retried. A write with an unknown
+     * outcome can be retried only with an Idempotency-Key. */
     bool may_repeat = state_of(reply->err) == ATTEMPT_DEFINITE || client->is_read ||
                       client->command.has_idempotency_key;
     if (may_repeat && client->attempts_count < ATTEMPTS_MAX &&
@@ -970,7 +988,7 @@ static void on_repeat(struct sim *sim, struct client *client, uint64_t attempt)
     send_request(sim, client, draw_node(sim));
 }
 
-/* Closes its connection: the server may notice. */
+/* Handles a client's timeout. The client closes its connection, which the node may detect. */
 static void on_give_up(struct sim *sim, struct client *client, uint64_t attempt)
 {
     if (!client->is_busy || client->attempt != attempt || client->is_waiting) return;

@@ -1,4 +1,4 @@
-/* leaders.c - see leaders.h. */
+/* leaders.c - finds the leaders of a sharded cluster's tablets for the load generator. */
 
 #include "leaders.h"
 
@@ -10,7 +10,7 @@
 
 #define TIMEOUT_MS 1000u
 
-/* Asks one node. Returns NULL if it sends no JSON. */
+/* Sends a request to one node. Returns the parsed response, or NULL if it is not JSON. */
 static json_t *ask(const char *endpoint, const struct trilith_credentials *credentials)
 {
     struct trilith_client *client = trilith_client_create(endpoint, TIMEOUT_MS);
@@ -64,7 +64,8 @@ bool leaders_check(const struct leaders *leaders, const char *address,
 {
     (void)snprintf(out_endpoint, LEADERS_ENDPOINT_BYTES, "%s%s",
                    leaders->uses_tls ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN, address);
-    if (strchr(address, ',') != NULL) return false; /* it would be a list of endpoints */
+    /* The client library would take an address with a comma for a list. */
+    if (strchr(address, ',') != NULL) return false;
     json_t *root = ask(out_endpoint, leaders->credentials);
     bool is_member = strcmp(text_of(root, "cluster_id"), leaders->cluster_id) == 0;
     json_decref(root);

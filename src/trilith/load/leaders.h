@@ -15,10 +15,12 @@
 #define LEADERS_ENDPOINT_BYTES 288u
 
 struct leaders {
-    const struct trilith_credentials *credentials; /* borrowed; may be NULL */
+    /* The borrowed credentials for requests to the cluster, or NULL. */
+    const struct trilith_credentials *credentials;
     bool uses_tls;
     char cluster_id[40];
-    char addresses[TABLETS_COUNT][LEADERS_ADDRESS_BYTES]; /* from tablet 1 on; "" if unknown */
+    /* The address of each tablet's leader, from tablet 1 on; empty if unknown. */
+    char addresses[TABLETS_COUNT][LEADERS_ADDRESS_BYTES];
 };
 
 /* Returns false if the load cannot be routed: the targets have no tablets or do not respond, or a

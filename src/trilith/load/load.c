@@ -43,11 +43,14 @@
 #define OTHER_FILES_MAX 24u
 #define SECOND_NS 1000000000ull
 #define WARMUP_NS SECOND_NS
-#define SILENCE_NS 10000000000ull /* a node responds within its --request-timeout, 5 s */
-#define ABORT_NS 30000000000ull   /* the time without any response that aborts the load */
+/* The time after which a silent connection is dropped; twice a node's default request timeout. */
+#define SILENCE_NS 10000000000ull
+#define ABORT_NS 30000000000ull /* the time without any response that aborts the load */
 #define SAMPLES_MAX (64u * 1024u * 1024u)
 #define FAILURES_MAX 100000u
-#define TRANSFER_BYTES_MAX 256u /* fits into REQUEST_HEAD_BYTES_MAX with the head */
+/* The size limit of a transaction's body, which must fit into REQUEST_HEAD_BYTES_MAX with the
+ * headers. */
+#define TRANSFER_BYTES_MAX 256u
 #define FORMAT_VERSION_SESSIONS 5u
 
 const struct load_family load_families[] = {
@@ -63,12 +66,13 @@ struct target {
     struct sockaddr_storage address;
     socklen_t address_bytes;
     bool uses_tls;
-    char host[256];          /* the certificate must be for this name or address */
-    char name[288];          /* as the user wrote it */
-    struct connection *idle; /* a stack; only with routing */
+    char host[256]; /* the name or address that the node's certificate must have */
+    char name[288]; /* the node's address as the user wrote it */
+    /* A stack of idle connections to the node, used when routing to leaders. */
+    struct connection *idle;
 };
 
-/* An address that the cluster has named. Leaders are kept from one load to the next. */
+/* The address of a leader that the cluster has reported. Later loads in this process reuse it. */
 struct leader {
     char address[LEADERS_ADDRESS_BYTES];
     enum { LEADER_UNCHECKED, LEADER_USABLE, LEADER_UNUSABLE } state;
@@ -76,10 +80,10 @@ struct leader {
 };
 
 struct connection {
-    int fd; /* -1 if an idle connection has been closed */
+    int fd; /* the socket; -1 if an idle connection has been closed */
     struct target *target;
     struct connection *next_idle;
-    uint32_t watched; /* events that epoll reports for it */
+    uint32_t watched; /* the epoll events that are registered for the socket */
     uint64_t sent_ns;
     size_t request_bytes;
     size_t request_sent;
@@ -89,9 +93,8 @@ struct connection {
     uint64_t idempotency_key; /* the number of the last write's key within the load */
     uint64_t sequence;        /* the last write's sequence number; 0 if its key was plain */
     raft_group tablet;        /* the key's tablet; only with routing */
-    /* NULL if the connection is idle. */
+    /* The buffer of the current request, or NULL if the connection is idle. */
     char *request;
-    /* NULL without TLS. */
     struct tls *tls;
     struct buf *records; /* the TLS records that are being sent, or NULL */
     size_t records_sent;
@@ -103,7 +106,7 @@ static struct {
     int epoll;
     struct prng prng;
     struct target targets[TARGETS_MAX];
-    /* NULL if no target uses TLS. */
+    /* The trusted certificate authorities, or NULL if no target uses TLS. */
     struct tls_trust *trust;
     char authorization[TOKEN_TEXT_BYTES + 32]; /* the Authorization header line, or "" */
     uint32_t targets_count;
@@ -111,13 +114,13 @@ static struct {
     uint64_t idempotency_keys_count;
     bool has_sessions; /* true if the last response to a write showed a cluster with sessions */
     bool is_routing;
-    struct leaders map; /* the map at the beginning of the load */
+    struct leaders map; /* the tablets' leaders at the beginning of the load */
     struct leader leaders[LEADERS_MAX];
     uint32_t leaders_count;
     struct leader *routes[TABLETS_COUNT]; /* the usable leader of each tablet from 1 on, or NULL */
     struct connection *connections;       /* an array of CONNECTIONS_MAX items */
     uint32_t connections_count;
-    uint32_t connections_max; /* derived from the limit of open files */
+    uint32_t connections_max; /* the connection limit, derived from the limit of open files */
     char *body;               /* the body of every put */
     size_t body_bytes;
     uint64_t start_ns;
@@ -155,7 +158,7 @@ static int resolve_target(struct target *target, const char *name)
     (void)snprintf(target->name, sizeof target->name, "%s", name);
     const char *host = name + strlen(client_scheme_of(name));
     const char *colon = strrchr(host, ':');
-    int brackets_count = host[0] == '[' && colon[-1] == ']' ? 1 : 0; /* an IPv6 address */
+    int brackets_count = host[0] == '[' && colon[-1] == ']' ? 1 : 0;
     (void)snprintf(target->host, sizeof target->host, "%.*s",
                    (int)(colon - host) - 2 * brackets_count, host + brackets_count);
     const struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM};
@@ -187,8 +190,8 @@ static void resolve_targets(void)
 
 /* ---- routing ---- */
 
-/* Returns NULL if the address is of no use. The load waits while an address is checked, so one that
- * has failed is not checked again. */
+/* Returns the leader at an address, or NULL if the address is unusable. Checking an address blocks
+ * the load, so a failed address is not checked again. */
 static struct leader *find_leader(const char *address)
 {
     uint32_t at = 0;
@@ -208,7 +211,7 @@ static struct leader *find_leader(const char *address)
     return leader->state == LEADER_USABLE ? leader : NULL;
 }
 
-/* A connection to the target has broken. If it is a leader, it is not used until it is named
+/* Stops routing to a leader whose connection has broken, until a response names that leader
  * again. */
 static void forget_leader(const struct target *target)
 {
@@ -222,7 +225,7 @@ static void forget_leader(const struct target *target)
 static void begin_routing(void)
 {
     const struct load_settings *settings = bench.settings;
-    /* A local read asks for the replica of the target. */
+    /* Local reads are not routed to leaders, because they ask for the target's own replica. */
     bench.is_routing = !settings->is_unrouted && settings->family->key != NULL &&
                        strstr(settings->query, "consistency=local") == NULL &&
                        leaders_read(settings->targets, settings->credentials, &bench.map);
@@ -431,7 +434,8 @@ static void watch(struct connection *c, uint32_t events, int operation)
 static void connect_start(struct connection *c);
 static void connect_again(struct connection *c);
 
-/* Ends the load. Another attempt would fail in the same way, and would be measured as work. */
+/* Ends the load after an authentication error. Retries would fail in the same way and distort the
+ * measurement. */
 static void deny(const struct connection *c, const char *what, const char *reason,
                  const char *advice)
 {
@@ -439,7 +443,7 @@ static void deny(const struct connection *c, const char *what, const char *reaso
                    c->target->name, what, reason, advice);
 }
 
-/* Sends what the session has produced, and the request as soon as the handshake is complete. */
+/* Sends pending TLS records, and the request as soon as the handshake is complete. */
 static void send_records(struct connection *c)
 {
     if (tls_state(c->tls) == TLS_ESTABLISHED && c->request_sent == 0) {
@@ -513,7 +517,8 @@ static void next_request(struct connection *c)
         return;
     }
     struct target *target = choose_target(c);
-    if (target != c->target && c->fd < 0) c->target = target; /* the connection's first request */
+    /* A connection that is not open yet can simply change its target. */
+    if (target != c->target && c->fd < 0) c->target = target;
     if (target != c->target) c = hand_over(c, target);
     if (c->fd < 0) connect_start(c);
     choose_idempotency_key(c);
@@ -529,9 +534,9 @@ static void connect_start(struct connection *c)
         err(1, "socket");
     }
     int on = 1;
-    /* A failure only costs speed. */
+    /* A failure to set TCP_NODELAY only costs speed. */
     (void)setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    /* epoll reports an error, and the request counts as failed then. */
+    /* If connect() fails, epoll reports the error, and the request then counts as failed. */
     (void)connect(c->fd, (const struct sockaddr *)&target->address, target->address_bytes);
     if (target->uses_tls) {
         c->tls = tls_connect(bench.trust, target->host);
@@ -554,7 +559,7 @@ static void connect_again(struct connection *c)
     c->target = target_after(c, 1);
     connect_start(c);
     memset(&c->response, 0, sizeof c->response);
-    write_request(c); /* sent when the socket is writable */
+    write_request(c);
 }
 
 static void note_denial(const struct connection *c)
@@ -583,7 +588,8 @@ static void note_leader(const struct connection *c)
     bench.routes[c->tablet - 1] = find_leader(address);
 }
 
-/* A node without sessions would take the next write of a session for a retry. */
+/* Records whether the cluster supports sessions. A node without them would mistake a session's next
+ * write for a retry. */
 static void note_sessions(struct connection *c)
 {
     if (!has_idempotency_key(c)) return;
@@ -616,14 +622,15 @@ static void count_response(struct connection *c)
     }
 }
 
-/* Reads status and length out of a complete head. */
+/* Parses the status and the content length from the complete headers of a response. */
 static void parse_head(struct response *response, const char *head_end)
 {
     response->status = 0;
     response->body_left = 0;
     response->leader_at = 0;
     response->has_sessions = false;
-    (void)sscanf(response->head, "HTTP/1.1 %d", &response->status); /* stays 0: counted as failed */
+    /* A malformed status line leaves the status 0, which counts as a failure. */
+    (void)sscanf(response->head, "HTTP/1.1 %d", &response->status);
     for (const char *line = response->head; line < head_end; line = strstr(line, "\r\n") + 2) {
         if (strncasecmp(line, "content-length:", 15) == 0) {
             response->body_left = strtoull(line + 15, NULL, 10);
@@ -753,7 +760,8 @@ static bool run(void)
     begin_connections();
     while (bench.busy_count > 0) {
         struct epoll_event events[256];
-        int count = epoll_wait(bench.epoll, events, 256, 1000); /* -1 after a signal */
+        /* epoll_wait() returns -1 after a signal. */
+        int count = epoll_wait(bench.epoll, events, 256, 1000);
         for (int i = 0; i < count; i++) {
             struct connection *c = events[i].data.ptr;
             if (!c->is_busy) {

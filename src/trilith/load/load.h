@@ -35,18 +35,20 @@ struct load_family {
     const char *path; /* the prefix of a key's path; ten digits follow */
     const char *value_begin;
     const char *value_end;
-    /* NULL for HTTP/1.1. */
+    /* The wire protocol of the API, or NULL for HTTP/1.1. */
     const struct protocol *protocol;
     const char *key; /* the part of `path` that belongs to the key; NULL if keys are not routed */
 };
-extern const struct load_family load_families[]; /* ends with a name that is NULL */
+/* The supported APIs; the last element has a NULL name. */
+extern const struct load_family load_families[];
 
 struct load_settings {
-    const char *targets; /* HOST:PORT,...: connections are spread over them */
+    /* The nodes to spread connections over, as HOST:PORT,... */
+    const char *targets;
     /* NULL, or the token and the CAs. Targets get TLS by the rules of trilith_client_create(). */
     const struct trilith_credentials *credentials;
     uint32_t connections_count;
-    uint32_t seconds; /* measured, after one second of warm-up */
+    uint32_t seconds; /* the duration of the measurement, after one second of warm-up */
     uint32_t keys_count;
     uint32_t value_bytes;
     enum load_mode mode;
@@ -54,9 +56,10 @@ struct load_settings {
     const struct load_family *family;
     bool is_once;      /* true to request each key in order until it succeeds, not random keys */
     bool is_unrouted;  /* true to send all requests to the targets, not to the leaders */
-    const char *query; /* appended to each path */
+    const char *query; /* the query string that is appended to each request's path */
     uint64_t seed;
-    const volatile sig_atomic_t *is_stopped; /* NULL, or becomes true when the load has to end */
+    /* A flag that a signal handler sets to end the load, or NULL. */
+    const volatile sig_atomic_t *is_stopped;
 };
 #define LOAD_SETTINGS_DEFAULT     \
     {.targets = "127.0.0.1:8081", \
@@ -79,12 +82,14 @@ struct load_result {
     uint32_t p50_us;
     uint32_t p99_us;
     uint32_t max_us;
-    char denial[TRILITH_MESSAGE_BYTES]; /* why the credentials have ended the load; otherwise "" */
+    /* The authentication error that ended the load, or an empty string. */
+    char denial[TRILITH_MESSAGE_BYTES];
 };
 
 /* Runs the load. Returns false if it was aborted because too many connections failed, or if the
  * result has a denial. Exits if memory or sockets run out, or a target cannot be resolved. */
 bool load_run(const struct load_settings *settings, struct load_result *out_result);
-void load_print_json(const struct load_result *result); /* prints one line */
+/* Prints the result as one line of JSON. */
+void load_print_json(const struct load_result *result);
 
 #endif

@@ -1,4 +1,4 @@
-/* protocol.c - see protocol.h. */
+/* protocol.c - encodes requests and parses responses of Redis and etcd for the load generator. */
 
 #include "protocol.h"
 
@@ -152,7 +152,8 @@ static char *write_headers(char *out, const char *path, bool is_first)
     *out++ = 0x04;       /* :path, not indexed */
     out = write_text(out, path);
     if (!is_first) {
-        memcpy(out, "\xc0\xbf\xbe", 3); /* the indexes of the three headers below */
+        /* The HPACK indexes of the three headers that the first request has added to the table. */
+        memcpy(out, "\xc0\xbf\xbe", 3);
         return out + 3;
     }
     *out++ = 0x41; /* :authority; this header and the next two are added to the table */
@@ -171,7 +172,8 @@ static size_t write_etcd(struct response *response, char *out_request, const cha
     char *out = is_first ? write_greeting(out_request) : write_owed(response, out_request);
     response->stream = is_first ? 1 : response->stream + 2;
     response->is_get = value == NULL;
-    response->status = 500; /* until data arrives, because errors have none */
+    /* A gRPC call counts as failed until data arrives, because errors have no data. */
+    response->status = 500;
     const char *path = value == NULL ? "/etcdserverpb.KV/Range" : "/etcdserverpb.KV/Put";
     char *headers = out + FRAME_HEADER_BYTES;
     char *end = write_headers(headers, path, is_first);
@@ -194,7 +196,7 @@ static size_t write_etcd(struct response *response, char *out_request, const cha
     size_t message_bytes = (size_t)(at - message);
     end = write_frame(end, GRPC_HEADER_BYTES + message_bytes, FRAME_DATA, FLAG_END_STREAM,
                       response->stream);
-    *end = 0; /* not compressed */
+    *end = 0; /* the gRPC message is not compressed */
     (void)write_u32(end + 1, (uint32_t)message_bytes);
     return (size_t)(at - out_request);
 }
@@ -210,7 +212,8 @@ static bool has_row(const char *message, size_t count)
 static bool take_frame(struct response *response)
 {
     const char *payload = response->head + FRAME_HEADER_BYTES;
-    size_t payload_bytes = response->head_bytes - FRAME_HEADER_BYTES; /* the part that was kept */
+    /* The size of the buffered part of the frame's payload. */
+    size_t payload_bytes = response->head_bytes - FRAME_HEADER_BYTES;
     unsigned flags = (unsigned char)response->head[4];
     switch ((enum frame_type)response->head[3]) {
     case FRAME_DATA:

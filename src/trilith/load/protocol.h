@@ -23,13 +23,12 @@ struct response {
      * absent key, and any other value for a failure. */
     int status;
     size_t head_bytes; /* the bytes used in `head` */
-    size_t body_left;  /* valid once the head is complete */
+    size_t body_left;  /* the bytes of the body that have not arrived; valid after the headers */
     size_t leader_at;  /* the offset of Trilith-Leader's value in `head`, or 0 */
     bool has_sessions; /* true if Trilith-Format-Version shows a cluster with sessions */
     bool is_head_done;
     char head[RESPONSE_HEAD_BYTES_MAX];
-    /* HTTP/2 */
-    uint32_t stream; /* the stream of the last request, or 0 */
+    uint32_t stream; /* the HTTP/2 stream of the last request, or 0 */
     bool is_get;
     bool owes_settings; /* true if the next request must acknowledge SETTINGS */
     bool owes_ping;
