@@ -672,7 +672,7 @@ static bool flush_row(void *context, struct bytes env_key, const struct memtable
  * because it may be the damaged key of another item. */
 static enum tl_err trim_history(const struct flush *flush, struct history_trim *trim)
 {
-    const uint8_t kind = (uint8_t)trim->tail->kind;
+    const uint8_t kind = (uint8_t)trim->delta->kind;
     const uint8_t next_kind = (uint8_t)(kind + 1);
     const struct table *table = flush->table;
     MDB_val key = val_of(bytes_make(&next_kind, 1));
