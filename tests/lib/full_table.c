@@ -1,4 +1,4 @@
-/* full_table.c - see full_table.h. The rows have the keys "r<number>". */
+/* full_table.c - fills test tables with rows whose keys are "r<number>". */
 
 #include "full_table.h"
 

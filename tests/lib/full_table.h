@@ -15,14 +15,15 @@
 struct full_table {
     uint32_t rows_count;
     uint32_t records_count;
-    size_t value_bytes; /* of every 100th row: ten times that */
-    raft_index index;   /* of the table */
-    uint64_t salt;      /* the values depend on it */
+    size_t value_bytes; /* the size of a value; every 100th row is ten times larger */
+    raft_index index;   /* the log index that the table has applied */
+    uint64_t salt;      /* a seed from which the values are derived */
 };
 
-/* Opens the table in an existing directory, and fills it through memtables when it is new. */
+/* Opens the table in an existing directory. A new table is filled with the given content. */
 struct table *full_table_open(const char *dir, const struct full_table *content);
-/* Fills an empty table, or replaces content with the same counts and a lower index. */
+/* Writes the content to a table. The table must be empty, or have the same numbers of rows and
+ * records at a lower log index. */
 void full_table_fill(struct table *table, const struct full_table *content);
 
 #endif

@@ -1,4 +1,4 @@
-/* key_files.c - see key_files.h. */
+/* key_files.c - writes temporary secret files and loads credentials from them. */
 
 #include "key_files.h"
 
@@ -15,7 +15,7 @@ static void write_secret(const struct key_files *files, const char *text)
 
 void key_files_open(struct key_files *files, const char *text)
 {
-    (void)umask(S_IRWXG | S_IRWXO); /* files that the group can write are refused */
+    (void)umask(S_IRWXG | S_IRWXO); /* A group-writable secret file would be refused. */
     tmpdir_create(files->dir);
     (void)snprintf(files->path, sizeof files->path, "%s/secret", files->dir);
     write_secret(files, text);

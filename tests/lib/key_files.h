@@ -11,7 +11,7 @@
 
 #define SECRET_A "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 #define SECRET_B "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb"
-/* These values were computed with Python's hmac module. */
+/* The expected values derived from the test secrets were computed with Python's hmac module. */
 #define SECRET_A_ID "b1603d4f0a05e772daa173b6664d0a3c"
 #define SECRET_A_ROOT "trl_b778d3b66bcdd6c70199bc180f762a68fa6e0de6a3b4ea4dbcc95d0436e2b1e6"
 #define KEY_FILES_HOST "node.example"

@@ -103,7 +103,7 @@ WRAP(mdb_cursor_put, (MDB_cursor * cursor, MDB_val *key, MDB_val *value, unsigne
      (cursor, key, value, flags))
 WRAP(mdb_cursor_del, (MDB_cursor * cursor, unsigned flags), (cursor, flags))
 
-/* A transaction is gone after a commit, whatever that returned. */
+/* Wraps mdb_txn_commit(). Like the real function, it frees the transaction even on failure. */
 int __real_mdb_txn_commit(MDB_txn *txn);
 int __wrap_mdb_txn_commit(MDB_txn *txn);
 int __wrap_mdb_txn_commit(MDB_txn *txn)
@@ -112,7 +112,8 @@ int __wrap_mdb_txn_commit(MDB_txn *txn)
         return __real_mdb_txn_commit(txn);
     }
     if (fault.when == LMDB_FAULT_COMMIT_TAKES_EFFECT) {
-        (void)__real_mdb_txn_commit(txn); /* the reply is the fault's */
+        /* The caller gets the injected error instead of this result. */
+        (void)__real_mdb_txn_commit(txn);
     } else {
         mdb_txn_abort(txn);
     }

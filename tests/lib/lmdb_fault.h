@@ -12,21 +12,20 @@
 
 enum lmdb_fault_when {
     LMDB_FAULT_WITHOUT_EFFECT,
-    /* A failing mdb_txn_commit() has reached the disk all the same. */
+    /* mdb_txn_commit() reports an error although the transaction has reached the disk. */
     LMDB_FAULT_COMMIT_TAKES_EFFECT,
 };
 
-/* The n-th call from now on (1: the next) returns `rc`; the others go through. */
+/* Makes the n-th LMDB call from now (1 is the next) return `rc`. Other calls are not affected. */
 void lmdb_fault_arm(uint32_t n, int rc, enum lmdb_fault_when when);
 
-/* Calls go through again. Returns whether the fault has fired. */
+/* Turns fault injection off, and returns whether a call was made to fail. */
 bool lmdb_fault_disarm(void);
 
-/* From now on every file system has no free block, as far as statvfs() says; or what it really has
- * again. */
+/* Sets whether statvfs() reports every file system as full. */
 void lmdb_fault_fill_file_systems(bool are_full);
 
-/* The function that was made to fail by the last fault; "" for none. */
+/* Returns the name of the function that was last made to fail, or "" if there is none. */
 const char *lmdb_fault_call(void);
 
 #endif

@@ -1,4 +1,4 @@
-/* log_entries.c - chains of entries. */
+/* log_entries.c - creates hash-chained log entries for tests. */
 
 #include "log_entries.h"
 

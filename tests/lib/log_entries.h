@@ -10,18 +10,18 @@
 
 #include "trilith/wire/entry.h"
 
-/* The end of a group's log. A copy of it continues the log from the same position. */
+/* The position at the end of a Raft group's log. Copy the struct to fork the log there. */
 struct log_chain {
     raft_group group;
     raft_index last_index;
-    raft_term term; /* of the entries to come */
+    raft_term term; /* the Raft term of the next entries */
     uint64_t time_us;
     struct hash128 hash;
 };
 
 struct log_chain log_chain_make(raft_group group, raft_term term);
 
-/* The next entry, the caller's. */
+/* Creates the next log entry of the chain. The caller must release the entry. */
 struct buf *log_chain_next(struct log_chain *chain, enum entry_type type, size_t payload_bytes);
 
 #endif

@@ -1,4 +1,4 @@
-/* net_names.c - see net_names.h. */
+/* net_names.c - a replacement for getaddrinfo() whose results the tests define. */
 
 #include "net_names.h"
 
@@ -29,7 +29,8 @@ static struct {
     struct name names[NAMES_MAX];
 } all = {.lock = PTHREAD_MUTEX_INITIALIZER, .changed = PTHREAD_COND_INITIALIZER};
 
-static char scripted[] = "scripted"; /* in ai_canonname: the list is one of ours */
+/* The value of ai_canonname that marks address lists allocated by this file. */
+static char scripted[] = "scripted";
 
 void names_reset(void)
 {
@@ -40,7 +41,7 @@ void names_reset(void)
     pthread_mutex_unlock(&all.lock);
 }
 
-/* Under the lock. NULL: not known. */
+/* Returns the record of a host name, or NULL if it is unknown. The caller holds the lock. */
 static struct name *find(const char *name)
 {
     for (uint32_t i = 0; i < all.names_count; i++) {
@@ -102,7 +103,7 @@ uint32_t names_count(const char *name)
     return count;
 }
 
-/* Waits as the name's look-up is to take; its addresses as they are then. */
+/* Waits for the host name's configured lookup delay, then copies its current addresses. */
 static void look_up(const char *name, char out_addresses[256])
 {
     out_addresses[0] = '\0';

@@ -10,17 +10,18 @@
 
 #define NAMES_ADDRESSES_MAX 16u
 
-/* Back to the beginning: no name is known, look-ups end at once. */
+/* Forgets all host names and lookup delays. */
 void names_reset(void);
-/* Literals in order, divided by spaces; "" : the name does not resolve. Eight names at most. */
+/* Makes a host name resolve to a space-separated list of IP addresses, or fail to resolve if the
+ * list is empty. At most eight names can be defined. */
 void names_set(const char *name, const char *addresses);
-/* Look-ups of these names take so long, from now on. */
+/* Makes future lookups of the host name take `ms` milliseconds. */
 void names_set_delay(const char *name, uint32_t ms);
-/* Look-ups of all names wait ... */
+/* Blocks host name lookups until names_release() is called. */
 void names_hold(void);
-/* ... until this. */
+/* Resumes the lookups that names_hold() has blocked. */
 void names_release(void);
-/* Look-ups begun, of this name. */
+/* Returns how many lookups of the host name have started. */
 uint32_t names_count(const char *name);
 
 #endif

@@ -1,4 +1,4 @@
-/* rows.c - see rows.h. Rows are encoded through row.h, as the state machine does. */
+/* rows.c - builds test rows in the same encoding as the state machine. */
 
 #include "rows.h"
 

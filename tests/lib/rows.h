@@ -8,17 +8,18 @@
 
 #include "trilith/store/memtable.h"
 
-/* Puts a row with this value; the env key starts with 'r'. */
+/* Puts a row with the value into the memtable. `env_key` must have the row prefix 'r'. */
 void rows_put(struct memtable *memtable, raft_index index, const char *env_key, struct bytes value);
 
-/* The same into space that was made by kv_table_put(). */
+/* rows_bytes() returns the encoded size of a row with the value, and rows_fill() encodes the row
+ * into a buffer of that size. */
 size_t rows_bytes(struct bytes value);
 void rows_fill(uint8_t *buffer, raft_index index, struct bytes value);
 
-/* The value within an encoded row that passes all its checks. Asserts that it does. */
+/* Asserts that an encoded row is valid, and returns its value. */
 struct bytes rows_value(struct bytes row);
 
-/* What a memtable is frozen with at `index`. */
+/* Returns a group state with which a test can freeze a memtable at log index `index`. */
 struct group_state rows_final(raft_index index);
 
 #endif

@@ -1,4 +1,4 @@
-/* sync_trace.c - the traced calls, and the model of the disk. */
+/* sync_trace.c - intercepts writes and flushes to track which data has reached the disk. */
 
 #include "sync_trace.h"
 
@@ -29,7 +29,7 @@
 enum page_state {
     PAGE_CLEAN,
     PAGE_DIRTY,
-    PAGE_LOST, /* clean for the kernel, and not on the disk */
+    PAGE_LOST, /* a page that the kernel considers clean but that is not on the disk */
 };
 
 struct file {
@@ -40,7 +40,7 @@ struct file {
 };
 
 struct name {
-    char path[PATH_MAX]; /* "": free */
+    char path[PATH_MAX]; /* empty if the slot is unused */
     dev_t dir_dev;
     ino_t dir_ino;
 };
@@ -56,7 +56,7 @@ static char unsynced[PATH_MAX + 64];
 static unsigned planted_flags;
 static bool has_failing_writeout;
 
-/* The function that would have been called but for this file. */
+/* Finds the library function that this file overrides. */
 #define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
 
 static bool is_lock(const char *path)
@@ -100,7 +100,7 @@ static bool has_unsynced_page(const struct file *file, uint32_t first)
     return false;
 }
 
-/* ---- files ---- */
+/* ---- tracking of file contents ---- */
 
 static struct file *file_of(const struct stat *status, const char *path)
 {
@@ -115,8 +115,8 @@ static struct file *file_of(const struct stat *status, const char *path)
     return file;
 }
 
-/* A file that is made may have the number of one that was deleted, perhaps by a call that does not
- * come by here. */
+/* Forgets any tracked file with the inode number of a new file. The number may have been reused
+ * after a deletion that was not intercepted. */
 static void forget_number(const struct stat *status)
 {
     for (uint32_t i = 0; i < files_count; i++) {
@@ -158,7 +158,7 @@ static void on_flush(int fd)
     }
 }
 
-/* ---- names ---- */
+/* ---- tracking of directory entries ---- */
 
 static void drop_name(const char *path)
 {
@@ -185,7 +185,7 @@ static void add_name(const char *path)
     (void)snprintf(names[i].path, sizeof names[i].path, "%s", path);
 }
 
-/* Its number may be given to another file. */
+/* Stops tracking a deleted file, because its inode number may be reused. */
 static void forget_file(const char *path)
 {
     struct file *file = find_file(path);
@@ -196,12 +196,13 @@ static void forget_file(const char *path)
     }
 }
 
-/* ---- what tests ask ---- */
+/* ---- functions for the tests ---- */
 
 const char *sync_trace_unsynced(void)
 {
     for (uint32_t i = 0; i < files_count; i++) {
-        if (files[i].path[0] == '\0' || is_lock(files[i].path)) continue; /* "": deleted */
+        /* A deleted file has an empty path. */
+        if (files[i].path[0] == '\0' || is_lock(files[i].path)) continue;
         for (uint32_t k = 0; k < PAGES_MAX; k++) {
             if (files[i].pages[k] == PAGE_CLEAN) continue;
             (void)snprintf(unsynced, sizeof unsynced, "page %u of %.4000s", k, files[i].path);
@@ -253,7 +254,7 @@ void sync_trace_plant(unsigned env_flags)
     planted_flags = env_flags;
 }
 
-/* ---- the calls ---- */
+/* ---- intercepted library calls ---- */
 
 int open(const char *path, int flags, ...)
 {

@@ -14,31 +14,32 @@
 
 #include <stdint.h>
 
-/* The first page or name that is not on the disk, lock files excepted: "page N of PATH" or "the
- * name PATH". NULL: all are. */
+/* Describes the first page or file name that a power cut would lose, as "page N of PATH" or "the
+ * name PATH". Returns NULL if everything except lock files is durable. */
 const char *sync_trace_unsynced(void);
 
-/* The first call in a wrong order: a meta page of a data.mdb was written before its other pages
- * were flushed, or a file was renamed before it was flushed. NULL: none. */
+/* Describes the first ordering error, or returns NULL if there was none. It is an error to write an
+ * LMDB meta page before the data pages are flushed, or to rename an unflushed file. */
 const char *sync_trace_violation(void);
 
-/* Calls on data.mdb files since the last clear, equal ones in a row as one: w pages written, f
- * flushed, m a meta page written, M the same through O_DSYNC. */
+/* Returns a letter for each call on a data.mdb file since sync_trace_clear(): w for a data write, f
+ * for a flush, m for a meta page write, and M for a meta page write with O_DSYNC. Consecutive equal
+ * letters are merged. */
 const char *sync_trace_calls(void);
 void sync_trace_clear(void);
 
-/* The state after a failed flush of this page: the page cache has the new page, marked as clean,
- * and the disk has the old one. Another flush does not write it. */
+/* Simulates a failed flush of a page: the disk keeps the old content, and the page cache marks the
+ * new content as clean, so that later flushes skip the page. */
 void sync_trace_lose_page(const char *path, uint32_t page);
 
-/* The state after a process was killed before it flushed the directory. */
+/* Marks a file name as not durable, as if a process had died before flushing the directory. */
 void sync_trace_lose_name(const char *path);
 
-/* The next sync_file_range() says EIO: write-back of a page of the file has failed before, and no
- * later flush through this descriptor says so. */
+/* Makes the next sync_file_range() fail with EIO, as after a failed write-back. Later flushes of
+ * the same descriptor do not report the error again. */
 void sync_trace_fail_writeout(void);
 
-/* From now on LMDB environments are opened with these flags too: a planted bug. */
+/* Adds flags to every LMDB environment opened from now on, to plant a durability bug. */
 void sync_trace_plant(unsigned env_flags);
 
 #endif

@@ -20,7 +20,7 @@ static struct {
     uint32_t calls_left;
     int error;
     uint32_t random_zeros_left;
-    uint32_t statfs_type; /* 0: the real one */
+    uint32_t statfs_type; /* the file system type that statfs() reports; 0 for the real type */
     const char *call;
     char trace[TRACE_BYTES_MAX];
 } fault = {.call = ""};
@@ -140,7 +140,7 @@ int __wrap_statfs(const char *path, struct statfs *status)
         return -1;
     }
     int rc = __real_statfs(path, status);
-    /* A signed word, of a number of 32 bits: the kernel extends some with their sign. */
+    /* Sign-extend the 32-bit file system type, as the kernel does for some file systems. */
     if (rc == 0 && fault.statfs_type != 0) status->f_type = (int32_t)fault.statfs_type;
     return rc;
 }

@@ -10,27 +10,27 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* The n-th call from now on (1: the next) fails with `error`, without effect. Starts a new trace.
- * n = 0: none fails. */
+/* Starts a new trace, and makes the n-th system call from now (1 is the next) fail with `error` and
+ * have no effect. If n is 0, no call fails. */
 void sys_fault_arm(uint32_t n, int error);
 
-/* From now on the first pwrite() writes only half of what it is given. Starts a new trace. */
+/* Starts a new trace of system calls, and makes the next pwrite() write only half of its data. */
 void sys_fault_arm_short_write(void);
 
 /* From now on getrandom() gives zeros `count` times, then the kernel's bytes. */
 void sys_fault_random_zeros(uint32_t count);
 
-/* From now on statfs() says that every file system is of this type (f_type); 0: of its own. */
+/* Makes statfs() report `type` for every file system. Zero restores the real types. */
 void sys_fault_statfs_type(uint32_t type);
 
-/* Calls go through again. Returns whether the fault has fired. */
+/* Turns fault injection off, and returns whether a call was made to fail. */
 bool sys_fault_disarm(void);
 
-/* The function that was made to fail by the last fault; "" for none. */
+/* Returns the name of the function that was last made to fail, or "" if there is none. */
 const char *sys_fault_call(void);
 
-/* The writing calls (pwrite, fsync, rename, mkdir, unlink) since the last arm, each followed by a
- * space. */
+/* Returns the names of the writing calls (pwrite, fsync, rename, mkdir, unlink) since a fault was
+ * last armed, each followed by a space. */
 const char *sys_fault_trace(void);
 
 #endif

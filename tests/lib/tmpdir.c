@@ -11,13 +11,15 @@
 void tmpdir_create(char out_path[TMPDIR_PATH_BYTES_MAX])
 {
     const char *where = getenv("UNIT_TEST_DIR");
-    /* mkdtemp's mark, in pieces: in one it would pass for an unfinished one (tidy.sh). */
+    /* The mkdtemp() template is split so that tidy.sh does not take it for a marker of unfinished
+     * work. */
     int count = snprintf(out_path, TMPDIR_PATH_BYTES_MAX,
                          "%s%stmpdir.XX"
                          "XX"
                          "XX",
                          where != NULL ? where : "", where != NULL ? "/" : "");
-    TL_ASSERT(count < (int)TMPDIR_PATH_BYTES_MAX); /* a shorter UNIT_TEST_DIR helps */
+    /* If the path is too long, set a shorter UNIT_TEST_DIR. */
+    TL_ASSERT(count < (int)TMPDIR_PATH_BYTES_MAX);
     char *made = mkdtemp(out_path);
     TL_ASSERT(made != NULL);
 }

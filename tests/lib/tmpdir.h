@@ -10,6 +10,6 @@
 #define TMPDIR_PATH_BYTES_MAX 64u
 
 void tmpdir_create(char out_path[TMPDIR_PATH_BYTES_MAX]);
-void tmpdir_destroy(const char *path); /* and everything in it */
+void tmpdir_destroy(const char *path); /* Removes the directory and its contents. */
 
 #endif

@@ -1,4 +1,4 @@
-/* address: valid and invalid addresses. */
+/* Tests that valid network addresses are accepted and invalid addresses are refused. */
 
 #include <criterion/criterion.h>
 

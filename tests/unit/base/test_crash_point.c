@@ -1,4 +1,4 @@
-/* crash_point: the contract of crash_point.h. */
+/* Tests of crash points, the named places at which a test can crash the process. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

@@ -1,4 +1,4 @@
-/* Durations with units. */
+/* Tests of durations that are written with a unit. */
 
 #include <criterion/criterion.h>
 

@@ -1,4 +1,4 @@
-/* The texts of faults. */
+/* Tests of the messages that describe faults. */
 
 #include <criterion/criterion.h>
 

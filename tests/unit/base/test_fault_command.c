@@ -1,4 +1,4 @@
-/* The commands of fault injection. */
+/* Tests of fault injection commands. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* histogram: quantiles are within a quarter, bounds rise. */
+/* Tests that histogram quantiles are accurate to 25% and that bucket bounds increase. */
 
 #include <criterion/criterion.h>
 

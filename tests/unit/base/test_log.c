@@ -1,4 +1,4 @@
-/* Event lines of a program that ends by an assertion. */
+/* Tests of the log lines that a program writes when an assertion fails. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -9,7 +9,7 @@
 
 #include "trilith/base/log.h"
 
-/* What a child that fails an assertion writes to its standard error. */
+/* Forks a child that fails an assertion, and captures its standard error. */
 static void die(bool is_json, char *out_text, size_t text_bytes)
 {
     int fds[2];

@@ -1,4 +1,4 @@
-/* Streams that are closed when a program starts. */
+/* Tests of a program that starts with its standard streams closed. */
 
 #include <criterion/criterion.h>
 #include <errno.h>
@@ -7,7 +7,7 @@
 
 #include "trilith/base/std_streams.h"
 
-/* In a child process, because Criterion itself uses the streams. */
+/* Runs `body` with closed standard streams, in a child process because Criterion needs them. */
 static int run_without_streams(int (*body)(void))
 {
     pid_t child = fork();

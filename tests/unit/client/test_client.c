@@ -1,4 +1,4 @@
-/* client: paths, verdicts, and retries with small test servers. */
+/* Tests of the C client's URL paths, result classification and retries, with scripted servers. */
 
 #include <arpa/inet.h>
 #include <criterion/criterion.h>
@@ -57,18 +57,20 @@ Test(client, refused_write_is_not_repeated_just_before_its_deadline)
     cr_assert(client_is_retry_too_late(300, 400));
 }
 
-/* A server that accepts one connection per response, in order. NULL: the response is lost,
- * and the connection is closed after the request. The server records the requests. */
+/* A scripted server that accepts one connection per response and records the requests. For a NULL
+ * response it closes the connection without responding. */
 #define RESPONSES_MAX 13u
 struct server {
     int listener;
     char endpoint[64];
     const char *responses[RESPONSES_MAX];
-    uint32_t responses_count; /* 0: accepts no connection, like a stopped process */
-    uint32_t delay_s;         /* before each response */
-    bool lingers;             /* a connection stays open until the client closes it */
+    /* If there are no responses, the server accepts no connection, like a stopped process. */
+    uint32_t responses_count;
+    uint32_t delay_s; /* the delay before each response */
+    bool lingers;     /* whether connections stay open until the client closes them */
     char requests[RESPONSES_MAX][4096];
-    uint32_t late_requests_count; /* number of further requests on lingering connections */
+    /* The number of requests that arrived on a connection after its response. */
+    uint32_t late_requests_count;
 };
 
 static const char ok_response[] = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nETag: \"7\"\r\n\r\nok";
@@ -314,7 +316,8 @@ Test(client, an_older_node_gets_and_returns_the_causal_token, .timeout = 600)
     trilith_client_destroy(client);
 }
 
-/* Puts to a node that refuses after a second for want of a quorum, and to one that is down. */
+/* Sends a put to a cluster in which one node is down and the other reports no_quorum after a
+ * second. */
 static uint32_t put_without_quorum(uint32_t timeout_ms, bool is_single_round)
 {
     static const char body[] = "{\"error\":{\"code\":\"no_quorum\",\"message\":\"no node replies\","
@@ -341,7 +344,8 @@ static uint32_t put_without_quorum(uint32_t timeout_ms, bool is_single_round)
     return attempts_count;
 }
 
-/* An attempt that cannot be waited for would make the write unknown. */
+/* The client must not start a retry that would outlast its timeout, because the outcome of the
+ * write would then be unknown. */
 Test(client, write_refused_for_want_of_a_quorum_is_not_executed, .timeout = 600)
 {
     cr_assert_eq(put_without_quorum(2500, false), 1);
@@ -352,7 +356,8 @@ Test(client, refusal_is_reported_when_every_endpoint_has_had_its_turn, .timeout 
     cr_assert_eq(put_without_quorum(8000, true), 2);
 }
 
-/* A lost write, and then no node that says what became of it; a lost read has done nothing. */
+/* If a response is lost and no node can be reached afterwards, a write has an unknown outcome. A
+ * read has no effect, so it is only reported as unavailable. */
 Test(client, lost_write_is_unknown_and_lost_read_unavailable, .timeout = 600)
 {
     for (int i = 0; i < 2; i++) {
@@ -372,7 +377,7 @@ Test(client, lost_write_is_unknown_and_lost_read_unavailable, .timeout = 600)
     }
 }
 
-/* The server would response a second one. */
+/* The server is ready to serve a retry, so a client that wrongly retried would succeed. */
 Test(client, request_of_a_single_attempt_is_not_repeated, .timeout = 600)
 {
     static struct server server = {.responses = {NULL, ok_response}, .responses_count = 2};
@@ -409,8 +414,8 @@ Test(client, node_that_accepts_and_never_responds_is_left_for_the_next, .timeout
     server_stop(&server, threads[1]);
 }
 
-/* Sends a request to nodes that take two seconds; the share of each is one second. Returns how many
- * nodes got it. */
+/* Sends a request to nodes that need two seconds to respond, with a timeout that allows one second
+ * per node. Returns how many nodes received the request. */
 static uint32_t ask_slow_node(bool count_only, uint32_t silence_s)
 {
     struct server slow = {.responses = {ok_response}, .responses_count = 1, .delay_s = 2};
@@ -510,7 +515,7 @@ Test(client, no_listener_is_unavailable_within_the_timeout, .timeout = 600)
     trilith_client_destroy(client);
 }
 
-/* ---- names ---- */
+/* ---- host name resolution ---- */
 
 static enum trilith_status get_from(const char *name, uint32_t timeout_ms, uint32_t lookup_s,
                                     struct trilith_response *out_response)
@@ -524,7 +529,7 @@ static enum trilith_status get_from(const char *name, uint32_t timeout_ms, uint3
     trilith_client_set_resolve_timeout(client, lookup_s);
     enum trilith_status status = trilith_get(client, "k", 1, NULL, out_response);
     trilith_client_destroy(client);
-    if (status != TRILITH_OK) { /* the server still waits for a request */
+    if (status != TRILITH_OK) { /* After a failure, the server thread still waits for a request. */
         client = trilith_client_create(server.endpoint, 3000);
         struct trilith_response response;
         cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK);
@@ -592,7 +597,8 @@ Test(client, endpoint_whose_name_is_slow_is_not_waited_for_when_another_is_known
     struct trilith_response response;
     cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK, "%s", response.message);
     trilith_response_clear(&response);
-    trilith_client_destroy(client); /* does not wait for the look-up either */
+    /* Destroying the client must not wait for the slow name lookup. */
+    trilith_client_destroy(client);
     server_stop(&server, thread);
 }
 
@@ -605,14 +611,15 @@ Test(client, endpoint_whose_name_is_slow_is_not_waited_for_when_another_is_known
 #define QUIET(position) "{\"position\":\"" position "\",\"events\":[]}\n"
 #define EVENT(position, op) "{\"position\":\"" position "\",\"events\":[{\"op\":\"" op "\"}]}\n"
 
-/* One or two servers, and a client of them. */
+/* A fixture of one or two scripted servers and their client. */
 struct scene {
     struct server servers[2];
     pthread_t threads[2];
     uint32_t count;
     struct trilith_client *client;
     struct trilith_response response;
-    char seen[256]; /* the positions of the lines; those with events have an asterisk */
+    /* The positions of the received watch lines, with an asterisk if a line had events. */
+    char seen[256];
 };
 
 static void scene_begin(struct scene *scene, uint32_t count, uint32_t timeout_ms)
@@ -637,7 +644,7 @@ static void expect_request(const struct server *server, uint32_t index, const ch
     cr_assert_not_null(strstr(server->requests[index], part), "%s", server->requests[index]);
 }
 
-/* The position 9 ends the watch. */
+/* Records the position of a line of the watch stream, and ends the watch at position 9. */
 static bool note_line(void *context, const struct trilith_watch_line *line)
 {
     struct scene *scene = context;
@@ -693,7 +700,8 @@ Test(client, watch_leaves_a_silent_node, .timeout = 600)
     cr_assert_str_eq(scene.seen, "1 9* ");
 }
 
-/* The first server lacks position 1, but gets another chance when the position has moved. */
+/* The first server has compacted position 1, but the client tries that server again once the watch
+ * has advanced. */
 Test(client, watch_is_compacted_only_if_every_endpoint_lacks_the_same_position, .timeout = 600)
 {
     static struct scene scene = {
@@ -791,7 +799,8 @@ Test(client, waiter_without_leases_checks_the_key_and_tries_after_a_delete, .tim
     "{\"key\":\"k~waiter~" lease "\",\"lease\":\"" lease "\",\"revision\":" revision "}"
 #define PAGE(items, next) RESPONSE("200", "{\"count\":1,\"items\":[" items "],\"next\":" next "}")
 
-/* The response to the entry's PUT is lost. The predecessor leaves before a new watch is open. */
+/* A client that waits for a lock loses the response to the PUT of its queue entry. The client ahead
+ * of it leaves the queue before a new watch is open. */
 Test(client, waiter_keeps_its_place_after_an_outage_and_after_compacted, .timeout = 600)
 {
     static struct scene scene = {
@@ -864,8 +873,8 @@ Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600
     HEAD(status) "Trilith-Format-Version: " version "\r\n\r\n" body
 #define NO_RECORD FORMAT("429", "5", ERROR("too_many_idempotency_keys"))
 
-/* Describes the keys of the requests: a letter for each different key, followed by the sequence
- * number if there is one, or a dash for no key. */
+/* Checks the idempotency keys that the server has received. `expected` has a letter for each
+ * distinct key, followed by any sequence number, or a dash for a request without a key. */
 static void expect_keys(const struct server *server, const char *expected)
 {
     char keys[RESPONSES_MAX][64];
@@ -896,7 +905,8 @@ static enum trilith_status increment(struct scene *scene, const char *key)
     return trilith_incr(scene->client, "k", 1, 1, &options, &scene->response);
 }
 
-/* Sends equal increments, which must succeed, and checks the keys of all attempts. */
+/* Sends identical increments, which must succeed, and checks the idempotency keys of all
+ * attempts. */
 static void check_increments(struct scene *scene, uint32_t count, const char *keys)
 {
     scene_begin(scene, 1, 60000);
@@ -1043,7 +1053,7 @@ static void free_cases(void)
 
 TestSuite(cases, .init = load_cases, .fini = free_cases, .timeout = 600);
 
-/* Returns a row of a table, or NULL after the last row. */
+/* Returns a test case from the named table of cases.json, or NULL after the last case. */
 static json_t *row_of(const char *table, size_t index)
 {
     json_t *row = json_array_get(json_object_get(cases, table), index);
@@ -1068,7 +1078,8 @@ static struct client_kv_key key_of(const json_t *row, const char *name)
     return key;
 }
 
-/* Returns the response as HTTP text, which lives as long as the cases, or NULL if it is lost. */
+/* Formats a test case's response as HTTP text, which is freed with the test cases. Returns NULL for
+ * a response that is to be lost. */
 static const char *format_response(json_t *response)
 {
     int status = (int)json_integer_value(json_object_get(response, "status"));
@@ -1079,7 +1090,8 @@ static const char *format_response(json_t *response)
         snprintf(headers + strlen(headers), sizeof headers - strlen(headers), "%s: %s\r\n",
                  json_object_iter_key(at), json_string_value(json_object_iter_value(at)));
     }
-    char *json = json_dumps(json_object_get(response, "body"), 0); /* NULL for a string */
+    /* json_dumps() returns NULL if the body is a plain string. */
+    char *json = json_dumps(json_object_get(response, "body"), 0);
     const char *body = json != NULL ? json : text_of(response, "body");
     json_t *http = json_sprintf(HEAD("%d") "%s\r\n%s", status, headers, body);
     free(json);

@@ -1,4 +1,4 @@
-/* credentials: token files, precedence, and schemes. */
+/* Tests of client credentials: token files, the precedence of settings, and URL schemes. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -14,7 +14,7 @@
 
 static char message[TRILITH_MESSAGE_BYTES];
 
-/* Returns the path of a file that lasts as long as the test. The next call replaces the text. */
+/* Creates an in-memory file with the content. Returns its path in a static buffer. */
 static const char *make_file(const char *content, size_t bytes)
 {
     static char path[64];

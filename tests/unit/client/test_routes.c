@@ -15,7 +15,7 @@ static void end(void)
 
 TestSuite(routes, .fini = end);
 
-/* Tablet 1 is at a:1, and tablet 2 at b:1. */
+/* Teaches the client that node a:1 leads tablet 1 and node b:1 leads tablet 2. */
 static void learn_both(void)
 {
     for (uint32_t i = 0; i < CLIENT_HOPS_MIN; i++) {

@@ -1,4 +1,4 @@
-/* fake_node.c - see fake_node.h. */
+/* fake_node.c - a scripted node for tests of the HTTP front end. */
 
 #include "fake_node.h"
 
@@ -122,7 +122,7 @@ void fake_shard(void)
     status->shards = 1u << 1 | 1u << 3;
     status->member_shards[0] = 1;
     status->member_shards[1] = 3;
-    status->groups_count = 1; /* group 0 */
+    status->groups_count = 1;
     for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
         fake.tablet_shards[group] = group % 2 == 1 ? 1 : 3;
         if (group % 2 == 1) status->groups[status->groups_count++] = group;
@@ -160,7 +160,7 @@ static bool is_in_range(struct bytes key, const struct fetch *fetch)
     return fetch->is_reverse ? order < 0 : order > 0;
 }
 
-/* Fills the result with what the group has of the range. */
+/* Fills a fetch result with the tablet's rows in the requested key range. */
 static struct buf *read_tablet(const struct fetch *fetch, struct fetch_result *result)
 {
     struct buf *rows = buf_create(FETCH_RESULT_BYTES_MAX);
@@ -205,7 +205,8 @@ static void response_fetch(struct node_fetch *fetch)
         err = TL_ERR_NOT_FOUND;
     }
     fetch->on_done(fetch, err, fetch_has_result(err) ? &result : NULL);
-    memset(rows->data, 0xee, rows->count); /* it was borrowed */
+    /* Overwrite the rows to detect any use after the callback. */
+    memset(rows->data, 0xee, rows->count);
     buf_release(rows);
 }
 
@@ -257,7 +258,7 @@ void fake_turn(void)
     query->on_done(query, fake.log_err);
 }
 
-/* ---- faults.h ---- */
+/* ---- fake implementation of faults.h ---- */
 
 enum fault_link fault_break_link(struct pump *pump, const char *name)
 {
@@ -318,7 +319,7 @@ bool node_is_disk_full(const struct node *node)
     return fake.is_disk_full;
 }
 
-/* ---- inquiries.h ---- */
+/* ---- fake implementation of inquiries.h ---- */
 
 void inquiries_set_handlers(struct pump *pump, const struct inquiry_handlers *handlers)
 {
@@ -336,7 +337,7 @@ void inquiries_send(struct pump *pump, raft_id member, const struct inquiry *inq
     fake.inquiries.on_end(fake.inquiries.context, id, fake.inquiry_end, fake.inquiry_reply);
 }
 
-/* ---- pump.h ---- */
+/* ---- fake implementation of pump.h ---- */
 
 struct node *pump_node(struct pump *pump)
 {
@@ -361,7 +362,7 @@ const struct pump_metrics *pump_get_metrics(const struct pump *pump)
     return &fake.pump_metrics;
 }
 
-/* ---- node.h ---- */
+/* ---- fake implementation of node.h ---- */
 
 static bool is_here(raft_group group)
 {
@@ -376,7 +377,8 @@ enum tl_err node_write(struct node *node, struct node_write *write)
     (void)node;
     buf_release(TL_TAKE(&fake.entry));
     if (fake.write_refusal != TL_OK) {
-        fake.entry = buf_acquire(write->entry); /* so that the test can check its references */
+        /* Keep the refused entry so that the test can check its reference count. */
+        fake.entry = buf_acquire(write->entry);
         return fake.write_refusal;
     }
     fake.entry = TL_TAKE(&write->entry);
@@ -544,7 +546,7 @@ enum tl_err node_change(struct node *node, struct node_change *change)
 void node_change_cancel(struct node *node, struct node_change *change)
 {
     (void)node;
-    TL_ASSERT(fake.changes == change); /* a test has one at a time */
+    TL_ASSERT(fake.changes == change); /* Tests run only one membership change at a time. */
     fake.changes = change->next;
     fake.changes_cancelled_count++;
 }
@@ -582,7 +584,8 @@ enum tl_err node_leader_transfer(struct node *node, struct node_leader_transfer 
 void node_leader_transfer_cancel(struct node *node, struct node_leader_transfer *transfer)
 {
     (void)node;
-    TL_ASSERT(fake.leader_transfers == transfer); /* a test has one at a time */
+    /* Tests run only one leadership transfer at a time. */
+    TL_ASSERT(fake.leader_transfers == transfer);
     fake.leader_transfers = transfer->next;
     fake.leader_transfers_cancelled_count++;
 }
@@ -620,7 +623,7 @@ raft_id node_tablet_leader(const struct node *node, raft_group tablet)
     return fake.tablets[tablet - 1].leader;
 }
 
-/* Each request adds 1 to a rate. */
+/* Counts a request by adding 1 to the tablet's read or write rate. */
 void node_count_request(struct node *node, raft_group tablet, bool is_write)
 {
     (void)node;
@@ -838,7 +841,7 @@ const struct node_metrics *node_get_metrics(const struct node *node)
     return &fake.metrics;
 }
 
-/* ---- view.h ---- */
+/* ---- fake implementation of view.h ---- */
 
 enum tl_err view_reader_create(struct views *views, struct view_reader **out_reader)
 {
@@ -864,7 +867,8 @@ enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
 void view_end(struct view_reader *reader)
 {
     (void)reader;
-    /* The row was borrowed until now, so a response that still needs it has to have a copy. */
+    /* Overwrite the row that the reader has borrowed, to detect responses that use it without a
+     * copy. */
     if (fake.lent != NULL) memset(fake.lent->data, 0xee, fake.lent->count);
     buf_release(TL_TAKE(&fake.lent));
 }
@@ -903,7 +907,7 @@ enum tl_err view_get_header(struct view_reader *reader, struct bytes env_key,
     return row != NULL ? row_decode(buf_bytes(row), true, out_header) : TL_ERR_NOT_FOUND;
 }
 
-/* The page cache of the fake node is never cold, so no prefetch is described. */
+/* Declines every prefetch, because the fake node has all its data in memory. */
 bool node_prefetch_begin(struct node *node, struct node_prefetch *request)
 {
     (void)node;
@@ -961,7 +965,7 @@ enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_re
     return TL_OK;
 }
 
-/* ---- scan.h ---- */
+/* ---- fake implementation of scan.h ---- */
 
 enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id, struct lease *out_lease,
                            struct tl_fault *out_fault)
@@ -989,7 +993,7 @@ bool scan_range_is_all(const struct scan_range *range)
     return range->prefix.count + range->start.count + range->end.count + range->after.count == 0;
 }
 
-/* The number of the first row after the key `after`. */
+/* Returns the index of the first scripted key after the key `range->after`. */
 static uint32_t scan_begin_at(const struct scan_range *range)
 {
     for (uint32_t i = 0; i < fake.scan_keys_count; i++) {

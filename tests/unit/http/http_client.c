@@ -1,4 +1,4 @@
-/* http_client.c - see http_client.h. */
+/* http_client.c - a raw HTTP test client that runs in the server's thread. */
 
 #include "http_client.h"
 
@@ -15,7 +15,8 @@
 #include "src/http/protocol/protocol.h"
 
 #define WAIT_MS 3000u
-#define CLOSE_WAIT_MS 6000u /* the request timeout, a second, and a slow machine */
+/* How long the server may take to close: the request timeout plus a margin for slow machines. */
+#define CLOSE_WAIT_MS 6000u
 
 struct http_server *server;
 static uv_loop_t loop;
@@ -123,7 +124,8 @@ static h2o_mem_pool_t direct_pool;
 
 struct exchange *server_begin_exchange(const char *method, const char *target, const char *body)
 {
-    /* The exchange ends before it responds, so it never calls the protocol. */
+    /* The protocol callbacks can stay unset, because the test ends the request before a response is
+     * sent. */
     static const struct http_protocol protocol;
     static struct exchange exchange;
     static struct http_remote remote;
@@ -161,7 +163,7 @@ void client_send(int fd, const void *data, size_t count)
     const char *at = data;
     for (uint32_t i = 0; count > 0 && i < WAIT_MS; i++) {
         ssize_t sent = send(fd, at, count, MSG_DONTWAIT | MSG_NOSIGNAL);
-        if (sent < 0 && errno != EAGAIN) return; /* the server has refused the rest */
+        if (sent < 0 && errno != EAGAIN) return; /* The server has closed the connection. */
         if (sent > 0) {
             at += sent;
             count -= (size_t)sent;
@@ -170,7 +172,8 @@ void client_send(int fd, const void *data, size_t count)
     }
 }
 
-/* Receives until `count` bytes are there. Returns what is there. */
+/* Receives until the buffer holds `count` bytes, the connection ends or the wait times out. Returns
+ * the number of bytes in the buffer. */
 static size_t receive_until(int fd, char *data, size_t have, size_t count)
 {
     for (uint32_t i = 0; have < count && i < WAIT_MS; i++) {
@@ -218,7 +221,7 @@ struct response *client_receive(int fd, bool has_body)
         end = strstr(response.text, "\r\n\r\n");
     }
     response.head_bytes = have;
-    response.text[have - 2] = '\0'; /* the blank line ends the head */
+    response.text[have - 2] = '\0'; /* Terminate the headers at the blank line. */
     cr_assert_eq(sscanf(response.text, "HTTP/1.1 %d", &response.status), 1, "%s", response.text);
     const char *length = header(&response, "content-length");
     if (length == NULL || !has_body) return &response;

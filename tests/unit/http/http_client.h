@@ -23,26 +23,28 @@ struct response {
     int status;
     size_t head_bytes;
     size_t body_bytes;
-    char text[RESPONSE_BYTES_MAX]; /* head and body, each followed by a NUL */
+    char text[RESPONSE_BYTES_MAX]; /* the response's headers and body, each followed by a NUL */
 };
 
 extern struct http_server *server;
 
-/* Fixtures: a server over the fake node, on a port of its own. */
+/* Starts an HTTP server for the fake node on a free port. */
 void server_begin(void);
-void server_begin_with_faults(void);       /* as with --enable-fault-injection */
-void server_begin_with_string_lists(void); /* as with --list-format string */
-void server_begin_secured(const struct credentials *credentials); /* with --allow-plain-http */
+void server_begin_with_faults(void); /* Starts the test server as with --enable-fault-injection. */
+/* Starts the test server as with --list-format string. */
+void server_begin_with_string_lists(void);
+/* Starts the test server with credentials and --allow-plain-http. */
+void server_begin_secured(const struct credentials *credentials);
 void server_end(void);
-/* Turns loop and node a little. */
+/* Runs the event loop briefly, and lets the fake node complete pending requests. */
 void server_turn(void);
-/* Calls http_server_close() and runs the loop until the server is closed. False: not within six
- * seconds. */
+/* Closes the HTTP server and runs the event loop until it is closed. Returns false if that takes
+ * more than six seconds. */
 bool server_close(void);
-/* For a test that closes by itself: server_end() need not. */
+/* Tells server_end() that the test has already closed the server. */
 void server_set_closed(void);
 struct uv_loop_s *server_loop(void);
-/* The request that goes on next, of those that have paused; NULL: none has. */
+/* Returns the paused request that the server will resume next, or NULL if none is paused. */
 struct exchange *server_paused(void);
 
 /* Serves a request without a connection. The node must hold the request, and the test ends it with
@@ -52,29 +54,32 @@ void server_end_exchange(struct exchange *exchange);
 
 int client_connect(void);
 void client_send(int fd, const void *data, size_t count);
-/* The next response; static, until the next call. Fails the test after three seconds. */
+/* Returns the next response in a static buffer. Fails the test if none arrives in three seconds. */
 struct response *client_receive(int fd, bool has_body);
-/* Turns until `count` bytes are there, for three seconds at most; returns how many are. */
+/* Runs the server until `count` bytes are received or three seconds have passed. Returns the number
+ * of bytes received. */
 size_t client_receive_bytes(int fd, void *data, size_t count);
-/* Whether the server has closed the connection, within a second. */
+/* Returns whether the server closes the connection within a second. */
 bool client_sees_end(int fd);
 
-/* One request on a connection of its own. headers: lines with \r\n, or "". body may be NULL. */
+/* Sends a request on a new connection and returns the response. Each line of `headers` ends with
+ * \r\n. `body` may be NULL. */
 struct response *request(const char *method, const char *target, const char *headers,
                          const char *body);
 
-/* The header's value in a static buffer; NULL when it is not there. */
+/* Returns the value of a response header in a static buffer, or NULL if the header is missing. */
 const char *header(const struct response *response, const char *name);
 const char *body_of(const struct response *response);
 
-/* The body of a response with this status, as JSON; the caller's. */
+/* Checks the response's status and returns its parsed JSON body, which the caller must release. */
 json_t *json_of(const struct response *response, int status);
-/* Expects an error of /v1 with this code, and the outcome that follows from the status. */
+/* Asserts that the response is a /v1 error with the given status and code, and that its "outcome"
+ * field matches the status. */
 void expect_failure(const struct response *response, int status, const char *code);
-/* An integer member of a JSON object. */
+/* Returns an integer member of a JSON object. */
 long long number(const json_t *object, const char *name);
-/* One request without a body when that is NULL. Expects that its response is JSON and exactly this.
- */
+/* Sends a request, and asserts that the response has the given status and exactly the JSON text
+ * `expected`. `body` may be NULL. */
 struct response *expect_json(const char *method, const char *target, const char *body, int status,
                              const char *expected);
 /* Expects that the node got no request. */

@@ -1,4 +1,4 @@
-/* The encodings of etcd's messages, and the sorter of rows. */
+/* Tests of the encodings of etcd messages and of the sorting of result rows. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>
@@ -89,7 +89,8 @@ Test(etcd_message, deep_nesting_does_not_exhaust_the_stack)
     for (int i = 0; i < 50000; i++) text_add_string(&json, "{\"success\":[{\"request_txn\":");
     cr_assert_null(decode(ENCODING_JSON, text_bytes(&json)));
 
-    /* Each level is a tag, and a length of four bytes. The fields 2 and 4 take turns. */
+    /* Each nesting level of the protobuf message is a tag and a four-byte length. The field numbers
+     * alternate between 2 and 4. */
     const size_t bytes = 500000;
     uint8_t *packed = h2o_mem_alloc_pool(&pool, bytes);
     for (size_t at = 0; at < bytes; at += 5) {

@@ -1,4 +1,5 @@
-/* HTTP/2 where a test needs the fake node or the exchange; tests/system/http2.py has the rest. */
+/* HTTP/2 tests that need the fake node or server internals. The other HTTP/2 tests are in
+ * tests/system/http2.py. */
 
 #include <criterion/criterion.h>
 #include <netinet/tcp.h>
@@ -13,7 +14,7 @@
 TestSuite(http2, .init = server_begin, .fini = server_end, .timeout = 600);
 
 static const char preface[] = NGHTTP2_CLIENT_MAGIC "\0\0\0\4\0\0\0\0\0";
-/* GET http://t/v1/kv/k in HPACK. */
+/* The HPACK-encoded headers of the request GET http://t/v1/kv/k. */
 static const char get_fields[] = "\x82\x86\x04\x08/v1/kv/k\x01\x01t";
 
 struct test_frame {
@@ -22,7 +23,7 @@ struct test_frame {
     size_t bytes;
 };
 
-/* The kernel would otherwise hold back the second of two small writes. */
+/* Connects with TCP_NODELAY, so that the kernel does not delay the second of two small writes. */
 static int connect_without_delay(void)
 {
     int fd = client_connect();

@@ -3,7 +3,8 @@
 #include <criterion/criterion.h>
 #include <malloc.h>
 
-/* The file is included, so that sanitizer builds test the free lists too. */
+/* The allocator's source is compiled here with its free lists enabled, so that sanitizer builds
+ * test them too. */
 #undef TL_SMALL_MAPS
 #include "src/http/protocol/http2_memory.c"
 

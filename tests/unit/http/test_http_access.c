@@ -1,4 +1,4 @@
-/* access: what each route needs, the stored tokens, and requests of browsers. */
+/* Tests of access control: the rights that routes require, stored tokens, and browser requests. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -12,8 +12,8 @@
 
 #define DIGITS "00000000000000000000000000000000000000000000000000000000000000"
 
-/* Each caller has the rights of those before it, and more, except that READER and WRITER lack
- * those of SAVER. */
+/* The kinds of callers, in order of increasing rights. As an exception, READER and WRITER lack the
+ * backup right of SAVER. */
 enum caller { NOBODY, ANY_TOKEN, SAVER, READER, WRITER, ADMIN, CALLERS_COUNT };
 static const char *const needs[] = {"nothing", "any token", "`backup`",
                                     "`read`",  "`write`",   "`admin`"};
@@ -115,7 +115,8 @@ static bool is_denial(const struct response *response)
     return true;
 }
 
-/* Returns what the request needs, or "405" if the route does not have the method. */
+/* Sends the request as every kind of caller and returns the access right that it requires, or "405"
+ * if the route does not support the method. */
 static const char *probe(const char *method, const char *target, const char *headers,
                          const char *body)
 {
@@ -170,7 +171,9 @@ Test(http_access, every_route_needs_what_the_document_says)
     cr_assert_not_null(file);
     cr_assert_lt(fread(document, 1, sizeof document, file), sizeof document);
     cr_assert_eq(fclose(file), 0);
-    fake.write_err = TL_ERR_NO_QUORUM; /* one result does not fit all kinds of writes */
+    /* Writes are made to fail, because no single scripted result is valid for all kinds of
+     * writes. */
+    fake.write_err = TL_ERR_NO_QUORUM;
     const char *path;
     for (size_t i = 0; (path = router_path_at(i)) != NULL; i++) {
         char row[256];
@@ -190,7 +193,8 @@ Test(http_access, every_call_of_etcd_needs_what_the_document_says)
         {"/v3/kv/deleterange", key, "`write`"},
         {"/v3/kv/txn", "{\"compare\":[{\"key\":\"aw==\"}]}", "`read`"},
         {"/v3/kv/txn", "{\"failure\":[{\"request_put\":{\"key\":\"aw==\"}}]}", "`write`"},
-        {"/v3/kv/compaction", "{}", "`admin`"}, /* no other token has all keys */
+        /* Compaction needs access to all keys, which only the admin token has in this test. */
+        {"/v3/kv/compaction", "{}", "`admin`"},
         {"/v3/lease/grant", "{}", "`write`"},
         {"/v3/lease/revoke", "{\"ID\":1}", "`write`"},
         {"/v3/lease/timetolive", "{\"ID\":1}", "`write`"},
@@ -386,7 +390,8 @@ Test(http_browser, a_page_of_another_origin_cannot_tell_whether_a_key_exists)
     cr_assert_eq(request("GET", "/ui/", foreign[0], NULL)->status, 200);
 }
 
-/* Further headers may follow the host. */
+/* Returns the status of a GET with the given Host header. `host` may end with further header
+ * lines. */
 static int status_for_host(const char *path, const char *host)
 {
     char head[256];

@@ -1,4 +1,4 @@
-/* test_http_causal.c - times and values in the forms of /key-value-store and /kvs. */
+/* Tests of how /key-value-store and /kvs represent times and values. */
 
 #include <criterion/criterion.h>
 
@@ -24,7 +24,8 @@ Test(http_causal, times_are_digits)
     }
 }
 
-/* Both forms of a value; NULL for one that is not there. */
+/* Checks how a stored value is rendered as JSON and as text. NULL means that the value has no such
+ * rendering. */
 static void expect_value(const char *content_type, struct bytes value, const char *as_json,
                          const char *as_text)
 {

@@ -1,4 +1,5 @@
-/* Cluster events: the ring keeps rare kinds, and a merge has one event for each occurrence. */
+/* Tests that the ring buffer of cluster events keeps rare kinds of events, and that merging removes
+ * duplicates. */
 
 #include <criterion/criterion.h>
 

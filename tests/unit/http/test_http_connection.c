@@ -15,7 +15,7 @@ TestSuite(http_connection, .init = server_begin, .fini = server_end);
 
 static char zeros[MIB];
 
-/* A request whose body stops before its end. Returns the connection. */
+/* Sends a PUT with an incomplete body, and returns the connection. */
 static int stall(const char *target, const char *headers, size_t sent_bytes)
 {
     char head[256];
@@ -42,7 +42,7 @@ static void assert_overloaded(int fd)
     (void)close(fd);
 }
 
-/* As if its client had been waited for since long ago. */
+/* Makes the server believe that it has waited a long time for this connection's client. */
 static void make_slow(struct connection *connection)
 {
     connection->waiting_since_ms = 0;
@@ -96,7 +96,8 @@ Test(http_connection, an_upload_that_has_stalled_gives_way_to_a_new_one)
     close_all(fds, UPLOADS_MAX);
 }
 
-/* It is the node that is waited for, not the client. */
+/* A request that waits for the node is not evicted to free memory, because its client is not
+ * slow. */
 Test(http_connection, a_request_that_the_node_has_not_completed_does_not_give_way)
 {
     const char *text = "POST /v1/txn HTTP/1.1\r\nHost: t\r\nContent-Length: 100002\r\n\r\n{}";
@@ -116,7 +117,7 @@ Test(http_connection, a_request_that_the_node_has_not_completed_does_not_give_wa
     (void)close(fd);
 }
 
-/* h2o responses 100 and begins to read again. */
+/* For an upload with "Expect: 100-continue", h2o sends status 100 and then resumes reading. */
 Test(http_connection, uploads_that_have_asked_before_are_counted_too)
 {
     int fds[UPLOADS_MAX];
@@ -141,11 +142,11 @@ Test(http_connection, a_body_that_the_resource_does_not_take_is_not_read_to_its_
     cr_assert_eq(response->status, 413, "%s", response->text);
 }
 
-/* ---- responses that are not taken ---- */
+/* ---- responses that the client does not read ---- */
 
-#define VALUE_BYTES 200000u /* a response that client_receive() has space for */
+#define VALUE_BYTES 200000u /* a value size that fits into the test client's response buffer */
 
-/* Asks for more than the sockets hold, and reads nothing. */
+/* Requests more data than the socket buffers hold, and returns the connection without reading. */
 static int ask_and_not_read(void)
 {
     const char *get = "GET /v1/kv/k HTTP/1.1\r\nHost: t\r\n\r\n";
@@ -177,7 +178,7 @@ Test(http_connection, a_response_that_is_not_taken_counts_and_gives_way, .timeou
     (void)close(fd);
 }
 
-/* A HEAD reads and checks as much as a GET, and sends nothing of it. */
+/* A HEAD request reads and verifies the whole value as a GET does, but does not send the value. */
 Test(http_connection, a_turn_reads_one_large_value)
 {
     int fds[8];
@@ -203,7 +204,8 @@ Test(http_connection, a_turn_reads_one_large_value)
 Test(http_connection, requests_that_were_sent_ahead_take_a_share_of_a_turn_and_let_others_pass)
 {
     enum { AHEAD_COUNT = 4 * HTTP_TURN_BYTES / HTTP_AHEAD_BYTES };
-    static int fds[AHEAD_COUNT + 1]; /* the last one sends a single request */
+    /* The last connection sends a single request instead of a pipeline. */
+    static int fds[AHEAD_COUNT + 1];
     server->options.connections_max = TL_COUNT_OF(fds);
     fake_set_row("k", "", bytes_of("1"), 5);
     const char *gets =
@@ -217,7 +219,7 @@ Test(http_connection, requests_that_were_sent_ahead_take_a_share_of_a_turn_and_l
     cr_assert_eq(fake.lent_count, 0);
     fake.is_held = false;
     char byte;
-    server_turn(); /* the reads become ready */
+    server_turn(); /* The fake node completes the pending reads in this iteration. */
     server_turn();
     cr_assert_eq(recv(fds[AHEAD_COUNT], &byte, 1, MSG_DONTWAIT), 1);
     cr_assert_lt(fake.lent_count, AHEAD_COUNT);
@@ -244,7 +246,8 @@ Test(http_connection, requests_that_a_client_has_sent_ahead_end_with_it)
     cr_assert_eq(server->connections_count, 0);
 }
 
-/* The response is sent already, and h2o continues with what the client sent after the request. */
+/* A request is aborted after its response has been sent, while h2o goes on to the client's next
+ * bytes. */
 Test(http_connection, one_that_is_aborted_while_its_response_leaves_ends_once)
 {
     const char *put = "PUT /v1/kv/a HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\n\r\n1";
@@ -269,7 +272,7 @@ Test(http_connection, one_that_is_aborted_while_its_response_leaves_ends_once)
 Test(http_connection, a_page_needs_memory_for_what_it_has)
 {
     char key[KEY_BYTES_MAX];
-    memset(key, '"', sizeof key); /* two bytes each in JSON */
+    memset(key, '"', sizeof key); /* Each quotation mark takes two bytes in JSON. */
     const uint32_t keys_max = TL_COUNT_OF(fake.scan_keys);
     for (uint32_t i = 0; i < keys_max; i++) fake.scan_keys[i] = bytes_make(key, sizeof key);
     server->options.held_bytes_max = HTTP_SMALL_BYTES;
@@ -291,7 +294,8 @@ static struct bytes control_bytes(void)
     return bytes_of(value);
 }
 
-/* The request must be refused if its encoded value does not fit, and served if it just fits. */
+/* Checks that a request is refused if its encoded value exceeds the server's memory limit, and is
+ * served if the value just fits. */
 static void expect_limit_by_encoded_size(const char *method, const char *target, const char *body)
 {
     server->options.held_bytes_max = ENCODED_BYTES;
@@ -332,7 +336,8 @@ Test(http_connection, a_page_that_cannot_be_merged_cancels_its_other_fetches)
     cr_assert_eq(server->exchanges_waiting_count, 0);
 }
 
-/* Makes the node return the control bytes for a get, after the result of a put if has_put. */
+/* Scripts a transaction result in which a get returns a value of control characters. If has_put is
+ * set, the result of a put comes first. */
 static struct buf *script_results(bool has_put)
 {
     struct buf *results = buf_create(2 * CONTROL_BYTES);
@@ -405,7 +410,7 @@ Test(http_connection, metrics_are_served_beyond_the_limit_but_not_without_a_limi
     cr_assert_eq(response->status, 200);
     cr_assert_gt(response->body_bytes, HTTP_SMALL_BYTES);
     for (int i = 0; i < 1000 && server->connections_count > 0; i++) server_turn();
-    server->held_bytes += 8 * MIB; /* as if other clients held it */
+    server->held_bytes += 8 * MIB; /* Simulate memory that other clients occupy. */
     expect_failure(request("GET", "/metrics", "", NULL), 429, "overloaded");
     server->held_bytes -= 8 * MIB;
 }

@@ -1,4 +1,4 @@
-/* Every error and outcome has the status, code and outcome that the API names. */
+/* Tests that each internal error maps to the documented HTTP status, error code and outcome. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

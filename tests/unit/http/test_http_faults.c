@@ -154,7 +154,7 @@ static const char *first_member(json_t *object)
     return json_object_iter_key(json_object_iter(object));
 }
 
-/* Under both names. */
+/* Fetches a /v1/debug document under both its long and its short name. */
 static json_t *print(const char *name, const char *short_name)
 {
     char path[64];

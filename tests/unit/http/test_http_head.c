@@ -35,7 +35,7 @@ Test(http_head, usual_heads_pass)
 {
     static const char *const good[] = {
         PUT HOST "\r\n",
-        "\r\n" PUT HOST "\r\n", /* an empty line before the request */
+        "\r\n" PUT HOST "\r\n", /* An empty line may precede the request line. */
         PUT "host: t\r\ncontent-length: 5\r\nX: \r\n\r\nhello\nworld",
         PUT HOST "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
         "GET / HTTP/1.0\r\n\r\n",
@@ -80,7 +80,8 @@ Test(http_head, a_head_of_more_than_64_kib_is_refused)
     cr_assert_eq(refusal_of(head), message_of(REFUSAL_HEAD_LARGE));
 }
 
-/* Parts of heads in any order, in memory that ends with them. */
+/* Checks random sequences of header fragments. Each buffer has the exact size of its input, so that
+ * sanitizers detect reads past the end. */
 Test(http_head, any_bytes_are_judged)
 {
     static const char *const parts[] = {"\r\n", "\n", "\r", " ", ":", "0", PUT, HOST, ONE, "X: a"};
@@ -101,18 +102,19 @@ Test(http_head, any_bytes_are_judged)
         memcpy(exact, text, count);
         struct head head;
         const struct failure *failure = head_check(bytes_make(exact, count), &head);
-        (void)LLVMFuzzerTestOneInput(exact, count); /* always 0; aborts when it objects */
+        /* The fuzz target aborts if it finds a bug, and otherwise returns 0. */
+        (void)LLVMFuzzerTestOneInput(exact, count);
         passed_count += failure == NULL && head.bytes > 0;
         free(exact);
     }
     cr_assert_gt(passed_count, 0);
 }
 
-/* ---- chunks ---- */
+/* ---- chunked request bodies ---- */
 
 static const struct {
     const char *body;
-    int state; /* after it */
+    int state;
 } bodies[] = {
     {"0\r\n\r\n", CHUNKS_END},
     {"5\r\nhello\r\n0\r\n\r\n", CHUNKS_END},
@@ -136,7 +138,7 @@ static const struct {
     {"10000000000000005\r\nhello\r\n0\r\n\r\n", CHUNKS_WRONG},
 };
 
-/* However the network divides them. */
+/* A chunked body must be parsed in the same way however it is split into packets. */
 Test(http_head, chunks_are_read_in_one_way_only)
 {
     for (size_t i = 0; i < TL_COUNT_OF(bodies); i++) {
@@ -150,7 +152,7 @@ Test(http_head, chunks_are_read_in_one_way_only)
     }
 }
 
-/* ---- on a server ---- */
+/* ---- tests with a running server ---- */
 
 TestSuite(http_head_served, .init = server_begin, .fini = server_end);
 
@@ -168,7 +170,7 @@ Test(http_head_served, an_ambiguous_request_is_refused_and_the_connection_closed
     cr_assert_eq(fake.writes_count, 0, "a refused request was executed");
 }
 
-/* Alone, and after a valid request. */
+/* Malformed chunks are refused both in a connection's first request and after a valid request. */
 Test(http_head_served, a_body_of_malformed_chunks_is_refused_before_it_is_executed)
 {
     char text[512];
@@ -189,7 +191,7 @@ Test(http_head_served, a_body_of_malformed_chunks_is_refused_before_it_is_execut
     cr_assert_eq(fake.writes_count, 0, "a refused request was executed");
 }
 
-/* Byte by byte, with another one after it. */
+/* Sends a chunked request byte by byte, followed by a second request. */
 Test(http_head_served, good_chunks_are_served_however_they_arrive)
 {
     const char *text =
@@ -208,8 +210,8 @@ Test(http_head_served, good_chunks_are_served_however_they_arrive)
     }
 }
 
-/* More than the sockets hold: the client is still sending when the server has refused, because of
- * the head, or of the part of the body that has arrived. */
+/* The request is larger than the socket buffers, so the client is still sending when the server
+ * refuses the headers or the partial body. */
 Test(http_head_served, a_client_that_still_sends_reads_why_it_was_refused)
 {
     static const char *const heads[] = {
@@ -229,7 +231,7 @@ Test(http_head_served, a_client_that_still_sends_reads_why_it_was_refused)
     }
 }
 
-/* ---- blanks after values ---- */
+/* ---- whitespace after header values ---- */
 
 TestSuite(http_head_blanks, .init = server_begin, .fini = server_end);
 

@@ -102,8 +102,8 @@ Test(http_json, nesting_has_a_limit)
     cr_assert_not(json_is_valid(bytes_make(text, sizeof text)));
 }
 
-/* Texts of random pieces of JSON, mostly invalid, are compared with the result of jansson. Numbers
- * and names that jansson refuses because of their meaning do not occur. */
+/* The JSON validator must agree with jansson on random, mostly invalid texts. The texts avoid
+ * well-formed numbers and names that jansson cannot represent. */
 Test(http_json, judges_as_jansson_does)
 {
     static const char *const pieces[] = {"{",  "}",    "[",  "]", ",",       ":",     "\"a\"", "1",

@@ -21,7 +21,8 @@ static void assert_same_string(struct json_string string, const char *expected,
     free(bytes);
 }
 
-/* Recursion over what the test itself has made, DEPTH_MAX deep. */
+/* Asserts that the reader's next JSON value equals `expected`. The recursion is bounded because the
+ * test's documents are at most DEPTH_MAX deep. */
 static void assert_same_value(struct json_reader *reader, const json_t *expected)
 {
     switch (json_reader_kind(reader)) {

@@ -1,4 +1,4 @@
-/* /key-value-store/{key} and /key-value-store-shard: statuses and bodies byte for byte. */
+/* Tests of the exact statuses and bodies of /key-value-store/{key} and /key-value-store-shard. */
 
 #include <criterion/criterion.h>
 #include <unistd.h>
@@ -249,7 +249,7 @@ Test(http_key_value_store, of_one_name_the_last_field_counts)
     cr_assert(bytes_equal(fake.command.value, bytes_of("\"}\\\"{\"")));
 }
 
-/* A value of `count` bytes in a body. */
+/* Returns a JSON request body whose value takes `count` bytes, including the quotes. */
 static const char *body_with(size_t count)
 {
     static char body[TEST_VALUE_BYTES_MAX * 2];
@@ -492,7 +492,7 @@ Test(http_key_value_store, wrong_methods_of_shard_requests)
     cr_assert_str_eq(header(response, "Allow"), "PUT");
 }
 
-/* ---- the older dialect ---- */
+/* ---- the older variant of the API ---- */
 
 TestSuite(http_string_lists, .init = server_begin_with_string_lists, .fini = server_end);
 
@@ -511,7 +511,7 @@ Test(http_string_lists, lists_and_shard_ids_are_strings)
                 "\"version\":\"1500\",\"causal-metadata\":\"1500\",\"shard-id\":\"1\"}");
 }
 
-/* ---- without a quorum ---- */
+/* ---- requests to a node without a quorum ---- */
 
 Test(http_key_value_store, kept_write_says_so)
 {
@@ -560,7 +560,7 @@ Test(http_key_value_store, read_without_a_quorum_shows_what_is_kept)
 Test(http_key_value_store, a_tentative_write_is_seen_when_the_row_is_fetched)
 {
     fake_shard();
-    fake.status.groups_count = 1; /* the tablets have moved to other nodes */
+    fake.status.groups_count = 1; /* Simulate that all tablets have moved to other nodes. */
     struct outbox_entry kept = {
         .time_us = 2000,
         .command = {.type = COMMAND_PUT,

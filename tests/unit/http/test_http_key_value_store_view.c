@@ -44,7 +44,8 @@ Test(http_view, the_view_holds_the_running_members_in_order)
     expect_view("two.test:8082,three.test:8083");
 }
 
-/* The store of an emptied disk is a separate member until it replaces the old one. */
+/* A node that restarts with an empty disk is a second member at the same address until it replaces
+ * its old membership. */
 Test(http_view, an_address_that_is_taken_over_keeps_its_place)
 {
     fake.status.members[3] = fake.status.members[1];
@@ -71,7 +72,7 @@ Test(http_view, a_node_is_added)
     cr_assert_str_eq(fake.seen_change.peer_address, "five.test:99");
 }
 
-/* A member that was down and is up again counts like a new one. */
+/* Adding a member that is down is treated like adding a new member. */
 Test(http_view, a_member_is_added_when_it_is_down_and_not_when_it_is_up)
 {
     const char *two = "{\"socket-address\": \"two.test:8082\"}";

@@ -1,4 +1,4 @@
-/* /keys/{key}: the statuses and texts of the list family, in their order. */
+/* Tests of the list API /keys/{key}: its statuses, its messages and the order of its checks. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

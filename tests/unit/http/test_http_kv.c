@@ -73,7 +73,8 @@ Test(http_kv, put_hands_everything_to_the_node)
     cr_assert_not(command->value_is_json);
 }
 
-/* A proxy may remove them: the same request would be another one. */
+/* Whitespace around header values must not affect a request's identity, because a proxy may remove
+ * the whitespace. */
 Test(http_kv, blanks_around_header_values_do_not_count)
 {
     (void)request(
@@ -267,7 +268,7 @@ Test(http_kv, value_without_a_type_is_an_octet_stream)
                      "application/octet-stream");
 }
 
-/* Older versions have stored any bytes as a type. */
+/* Older versions did not validate content types, so a stored type may contain any bytes. */
 Test(http_kv, a_stored_type_that_would_be_another_header_is_not_sent)
 {
     static const char *const types[] = {"text/plain\r\nSet-Cookie: a=b", "text/caf\xe9"};
@@ -427,7 +428,7 @@ Test(http_kv, full_table_of_idempotency_records_gives_retry_after)
 struct client {
     int fd;
     size_t count;
-    char *text; /* what has come */
+    char *text;
 };
 
 static uint8_t large[LARGE_BYTES];
@@ -440,7 +441,7 @@ static void set_large_row(void)
     fake_set_row("large", "", bytes_make(large, sizeof large), 5);
 }
 
-/* Without a turn of the loop. */
+/* Connects and sends the request text without running the server's event loop. */
 static struct client client_begin(const char *text)
 {
     struct client client = {.fd = client_connect(), .text = malloc(LARGE_RESPONSE_BYTES_MAX)};
@@ -462,7 +463,7 @@ static void client_end(struct client *client)
     free(client->text);
 }
 
-/* All that has come since; returns how much. */
+/* Reads all bytes that are available on the client's socket, and returns their number. */
 static size_t client_take(struct client *client)
 {
     size_t before = client->count;
@@ -489,7 +490,8 @@ Test(http_kv, large_values_are_given_to_the_sockets_in_shares_of_a_turn)
     struct client other = client_begin("GET /v1/kv/other HTTP/1.1\r\nHost: t\r\n\r\n");
     size_t all = 0;
     size_t most = 0;
-    size_t all_at_other = 0; /* when the other one was served */
+    /* The bytes of large values received by the time the competing request was served. */
+    size_t all_at_other = 0;
     for (uint32_t i = 0; i < 2000 && all < CLIENTS_COUNT * LARGE_BYTES; i++) {
         server_turn();
         size_t given = 0;
@@ -498,7 +500,8 @@ Test(http_kv, large_values_are_given_to_the_sockets_in_shares_of_a_turn)
         most = TL_MAX(most, given);
         if (client_take(&other) > 0) all_at_other = all;
     }
-    /* A share, a piece that begins within it, and the heads. */
+    /* One loop iteration may send its byte budget, one more piece of a value, and the response
+     * headers. */
     cr_assert_leq(most, HTTP_TURN_BYTES + HTTP_PIECE_BYTES + CLIENTS_COUNT * 512, "%zu", most);
     cr_assert_gt(other.count, 0);
     cr_assert_lt(all_at_other, 2 * LARGE_BYTES, "%zu", all_at_other);
@@ -520,11 +523,11 @@ Test(http_kv, a_small_value_does_not_wait_for_large_ones_that_are_on_their_way)
     size_t all = 0;
     for (int i = 0; i < 1000 && client_take(&other) == 0; i++) {
         for (uint32_t j = 0; j < CLIENTS_COUNT; j++) all += client_take(&clients[j]);
-        if (i == 0) all = 0; /* was there before */
+        if (i == 0) all = 0; /* Do not count bytes that were sent before the small request. */
         server_turn();
     }
     cr_assert_gt(other.count, 0);
-    /* The shares of the turn in which the request arrived, and of the next one. */
+    /* The small response may wait for the byte budgets of two loop iterations at most. */
     cr_assert_leq(all, 2 * (HTTP_TURN_BYTES + HTTP_PIECE_BYTES), "%zu", all);
     for (uint32_t i = 0; i < CLIENTS_COUNT; i++) client_end(&clients[i]);
     client_end(&other);

@@ -1,4 +1,5 @@
-/* /kvs and /kvs/…: statuses and bodies byte for byte, and nothing hostile reaches the node. */
+/* Tests of the exact statuses and bodies of /kvs, and that malicious input does not reach the
+ * node. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -110,7 +111,7 @@ Test(http_kvs, repeated_put_has_the_time_of_the_original)
 static const char key_characters[] =
     "key holds other characters than letters, digits and underscores";
 
-/* In the order of the checks: an error in an earlier column hides those in later ones. */
+/* If a request has several errors, the response reports the error that is checked first. */
 Test(http_kvs, errors_come_in_their_order)
 {
     static const struct {
@@ -151,7 +152,7 @@ Test(http_kvs, errors_come_in_their_order)
     cr_assert_eq(server->counters.requests[FAMILY_KVS][METHOD_PUT][400 - STATUS_MIN], 9);
 }
 
-/* `prefix`, followed by `count` times `unit`. */
+/* Returns a newly allocated string of `prefix` followed by `count` copies of `unit`. */
 static char *repeat(const char *prefix, const char *unit, size_t count)
 {
     size_t unit_count = strlen(unit);
@@ -196,7 +197,8 @@ Test(http_kvs, values_have_1536_kib_at_most_however_they_are_escaped)
         expect_repeated("key=k&value=", units[i], KVS_VALUE_BYTES_MAX + 1, 400,
                         ERROR_OF("value too long"));
     }
-    /* Pieces end within characters, and within escapes. */
+    /* The value is decoded in pieces, whose boundaries fall inside characters and percent
+     * escapes. */
     expect_repeated("key=k&value=x", "%F0%9F%98%80", 100000, 201, created);
     cr_assert_eq(fake.command.value.count, 400001);
     cr_assert(utf8_is_valid(fake.command.value));
@@ -229,7 +231,8 @@ Test(http_kvs, huge_numbers_of_fields_are_refused)
     expect_untouched();
 }
 
-/* The HTTP parser lets through what a value of /kvs may need. */
+/* The HTTP parser accepts the large bodies that /kvs needs, but the other APIs must still enforce
+ * their lower limit. */
 Test(http_kvs, other_families_take_no_larger_bodies_for_it)
 {
     char *body = repeat("", "v", server->body_bytes_max + 1);

@@ -1,4 +1,4 @@
-/* Leadership transfers by HTTP. */
+/* Tests of the HTTP endpoint that transfers leadership. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>
@@ -122,7 +122,7 @@ Test(http_leader, a_response_during_the_shutdown_closes_the_connection)
     bool is_closed = false;
     http_server_close(server, set_true, &is_closed);
     server_turn();
-    fake.leader_transfer_refusal = TL_ERR_STOPPING; /* the node drains */
+    fake.leader_transfer_refusal = TL_ERR_STOPPING; /* Simulate a node that is shutting down. */
     client_send(fd, post, strlen(post));
     struct response *response = client_receive(fd, true);
     cr_assert_eq(response->status, 503);

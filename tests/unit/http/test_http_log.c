@@ -1,4 +1,4 @@
-/* /v1/log: blocks, their bounds, and the check of the chain. */
+/* Tests of /v1/log: the returned log entries, their limits, and hash chain verification. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>

@@ -1,4 +1,4 @@
-/* Changes of the membership over HTTP. */
+/* Tests of the HTTP endpoints that change the cluster's membership. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>
@@ -133,7 +133,7 @@ Test(http_members, other_methods_are_not_allowed)
     cr_assert_str_eq(header(response, "Allow"), "PUT, DELETE");
 }
 
-/* ---- another number of shards ---- */
+/* ---- changing the number of shards ---- */
 
 Test(http_members, resharding_is_accepted_or_awaited)
 {

@@ -1,4 +1,5 @@
-/* merge.h against a sorted list of all rows: pages of any size, in any order of tablets. */
+/* Tests that merging the scan pages of tablets gives the same rows as a sorted list, for any page
+ * size and order of arrival. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -20,8 +21,8 @@ struct model {
     uint64_t seed;
     bool is_reverse;
     uint32_t count;
-    struct model_row rows[ROWS_MAX]; /* in the range's order */
-    uint32_t given[TABLETS_COUNT];   /* rows of each that have been merged */
+    struct model_row rows[ROWS_MAX]; /* all rows, in scan order */
+    uint32_t given[TABLETS_COUNT];   /* the number of rows merged from each tablet */
 };
 
 static int compare(const void *a, const void *b)
@@ -59,7 +60,7 @@ static void write_row(struct buf *rows, const struct model_row *row)
     fetch_row_write(rows, bytes_of(row->key), bytes_make(encoded, row_bytes(&header)));
 }
 
-/* The next rows of a tablet; true: there are no more. */
+/* Fills `page` with the next rows of a tablet. Returns true if the tablet has no more rows. */
 static bool next_page(struct model *model, uint32_t source, uint32_t rows_max, struct buf *page)
 {
     uint32_t seen = 0;
@@ -77,7 +78,7 @@ static bool next_page(struct model *model, uint32_t source, uint32_t rows_max, s
     return true;
 }
 
-/* How many rows the page has at the end, by the rules of a scan. */
+/* Returns how many rows the merged page should have, given its limits on rows and bytes. */
 static uint32_t wanted_count(const struct model *model, const struct merge *merge)
 {
     size_t bytes = 0;
@@ -90,7 +91,7 @@ static uint32_t wanted_count(const struct model *model, const struct merge *merg
     return count;
 }
 
-/* The first `count` rows are those of the model. */
+/* Asserts that the first `count` merged rows equal those of the reference model. */
 static void expect_rows(const struct model *model, const struct merge *merge, uint32_t count)
 {
     struct reader reader = reader_make(merge->rows);
@@ -151,7 +152,7 @@ Test(http_merge, a_page_is_the_beginning_of_all_rows)
     for (uint64_t seed = 1; seed <= SEEDS_COUNT; seed++) run(seed);
 }
 
-/* Rows that did not fit are dropped. Rows after them that arrive later must not replace them. */
+/* Once a row is dropped because the page is full, no row that sorts after it may enter the page. */
 Test(http_merge, nothing_follows_a_row_that_was_dropped)
 {
     static const struct model_row rows[] = {

@@ -1,4 +1,5 @@
-/* overview: the rings, the cache, hostile and silent peers, and the sentences of events. */
+/* Tests of the cluster overview: ring buffers, caching, malicious and silent peers, and event
+ * messages. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>
@@ -91,7 +92,7 @@ Test(http_overview, a_silent_member_is_asked_only_once)
     cr_assert_eq(fake.inquiries_count, PEERS_COUNT);
 }
 
-/* Makes the cluster as large as it may be. The added members are up. */
+/* Adds running members until the fake cluster has its maximum size. */
 static void enlarge(void)
 {
     struct node_status *status = &fake.status;

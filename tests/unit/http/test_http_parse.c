@@ -60,7 +60,7 @@ Test(http_parse, query_refuses_unknown_repeated_and_badly_escaped_parameters)
     }
 }
 
-/* All of it, `step` bytes at a time. */
+/* Decodes a whole form value, `step` bytes at a time. Returns false if the value is malformed. */
 static bool decode_form_value(struct bytes raw, size_t step, uint8_t *buffer, size_t *out_count)
 {
     struct form_value value = {.raw = raw, .data = buffer};
@@ -208,7 +208,7 @@ Test(http_parse, utf8_is_strict)
     }
 }
 
-/* The definition, a byte at a time: the code point is put together and judged. */
+/* Validates UTF-8 by decoding each code point, as a simple reference for the real validator. */
 static bool is_utf8_by_definition(const uint8_t *bytes, size_t count)
 {
     static const uint32_t least[] = {0, 0x80, 0x800, 0x10000};
@@ -252,7 +252,7 @@ Test(http_parse, utf8_is_judged_the_same_at_every_offset)
     }
 }
 
-/* Well-formed sequences between runs of ASCII, and sometimes one byte that is another. */
+/* The test strings mix ASCII with valid UTF-8 sequences, and sometimes have one byte changed. */
 Test(http_parse, utf8_of_random_strings_is_judged_as_defined)
 {
     static const char *const sequences[] = {"\xc2\x80",        "\xdf\xbf",     "\xe0\xa0\x80",

@@ -61,7 +61,8 @@ Test(http_round_trip, key_value_store_accepts_the_deepest_value_that_it_returns)
     cr_assert_eq(request("PUT", "/key-value-store/k", "", body)->status, 201);
 }
 
-/* The state machine does not recognize JSON after a leading blank, and would append bytes to it. */
+/* A transaction must trim its content types. With a leading blank, the state machine would not
+ * recognize the JSON type and would append raw bytes to the value. */
 Test(http_round_trip, a_transaction_stores_a_content_type_as_a_header_would)
 {
     struct txn *txn;

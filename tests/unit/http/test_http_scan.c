@@ -8,7 +8,7 @@
 
 TestSuite(http_scan, .init = server_begin, .fini = server_end, .timeout = 600);
 
-/* The first `count` letters. */
+/* Makes scans return the first `count` letters of the alphabet as keys. */
 static void set_keys(uint32_t count)
 {
     static const char *const texts[] = {"a", "b", "c", "d", "e"};
@@ -16,7 +16,7 @@ static void set_keys(uint32_t count)
     for (uint32_t i = 0; i < count; i++) fake.scan_keys[i] = bytes_of(texts[i]);
 }
 
-/* A row each turn, of more than can be counted. */
+/* Makes scans endless, with one row per iteration of the event loop. */
 static void set_endless(void)
 {
     set_keys(1);
@@ -90,8 +90,7 @@ Test(http_scan, parameters_reach_the_scan)
 {
     (void)get("/v1/kv?prefix=a%2Fb&start=a+c&end=%ff&after=a%2Bd&limit=1000&reverse=true");
     const struct scan_page *page = &fake.seen_page;
-    /* The ranges were in the request's memory, which h2o keeps for the next one of the connection.
-     */
+    /* The scan's key bounds point into the memory of the finished request, which h2o reuses. */
     cr_assert_eq(page->range.prefix.count, 3);
     cr_assert_eq(page->range.start.count, 3);
     cr_assert_eq(page->range.end.count, 1);
@@ -146,7 +145,8 @@ Test(http_scan, a_client_that_goes_ends_its_count)
     client_send(fd, head, sizeof head - 1);
     while (fake.scans_count < 3) server_turn();
     close(fd);
-    /* The kernel says so after a while where the machine is busy; the timeout ends it at last. */
+    /* On a busy machine the server may notice the disconnection late. The request timeout ends the
+     * scan at the latest. */
     uint32_t scans_count;
     int rounds_count = 0;
     do {

@@ -401,7 +401,8 @@ Test(http_server, log_lines_that_are_dropped_are_counted)
 {
     int ends[2];
     cr_assert_eq(pipe2(ends, O_NONBLOCK), 0);
-    while (write(ends[1], "x", 1) == 1) continue; /* nothing reads them */
+    /* Fill the pipe so that log lines cannot be written. */
+    while (write(ends[1], "x", 1) == 1) continue;
     log_redirect(ends[1], NULL);
     for (int i = 0; i < 3; i++) log_event(LOG_LEVEL_INFO, "tick", NULL);
     log_redirect(STDERR_FILENO, NULL);
@@ -481,12 +482,13 @@ Test(http_server, what_http_cannot_parse_is_counted)
         "\1\2\3\r\n\r\n",
         "GET /livez HTTP/3.0\r\n\r\n",
         "GET /livez HTTP/1.1\r\nno colon\r\n\r\n",
-        "GET /livez HTTP/1.1\r\nHost: t\r\n\r\n\1\2\3\r\n\r\n", /* after a valid one */
+        /* A malformed request after a valid request. */
+        "GET /livez HTTP/1.1\r\nHost: t\r\n\r\n\1\2\3\r\n\r\n",
         "PUT /v1/kv/k HTTP/1.1\r\nContent-Length: -1\r\n\r\n",
         "PUT /v1/kv/k HTTP/1.1\r\nTransfer-Encoding: gzip\r\n\r\n",
         "PUT /v1/kv/k HTTP/1.1\r\nContent-Length: 1\r\nExpect: tea\r\n\r\nx",
     };
-    (void)close(client_connect()); /* says nothing: no request */
+    (void)close(client_connect()); /* A connection that sends nothing is not a malformed request. */
     for (size_t i = 0; i < TL_COUNT_OF(texts); i++) {
         send_unreadable(texts[i]);
         cr_assert_eq(metric("trilith_http_bad_requests_total"), (double)(i + 1), "%s", texts[i]);
@@ -513,7 +515,8 @@ Test(http_server, connections_over_the_limit_are_closed_and_counted)
     cr_assert_eq(metric("trilith_http_connections_refused_total"), 1);
 }
 
-/* The server's end of the connection, found by its peer's port: it is in the same process. */
+/* Returns the server's descriptor for a client's connection. The server runs in this process, so
+ * its socket can be found by the client's port. */
 static int server_end_of(int client)
 {
     struct sockaddr_in own;
@@ -543,11 +546,11 @@ Test(http_server, client_that_does_not_take_its_response_is_not_kept)
     (void)close(fd);
 }
 
-/* ---- reading ---- */
+/* ---- reading from sockets ---- */
 
 static uint32_t registrations_count;
 
-/* In place of libc's, for libuv. */
+/* Replaces the C library's epoll_ctl() to count how often libuv registers a descriptor. */
 int epoll_ctl(int epoll, int operation, int fd, struct epoll_event *event)
 {
     if (operation == EPOLL_CTL_ADD) registrations_count++;
@@ -584,14 +587,15 @@ Test(http_server, what_comes_before_the_response_stays_in_the_socket)
     int fd = client_connect();
     send_and_hold(fd);
     static const char get[] = "GET /livez HTTP/1.1\r\nHost: t\r\n\r\n";
-    const uint32_t gets_count = 200; /* more than h2o's buffer has space for */
+    const uint32_t gets_count = 200; /* more requests than fit into h2o's input buffer */
     for (uint32_t i = 0; i < gets_count; i++) client_send(fd, get, strlen(get));
     const int sent_bytes = (int)(gets_count * strlen(get));
     int unread_bytes = 0;
     for (int i = 0; i < 3000 && unread_bytes < sent_bytes; i++) {
         server_turn();
         cr_assert_eq(ioctl(server_end_of(fd), FIONREAD, &unread_bytes), 0);
-        if (unread_bytes < sent_bytes) (void)usleep(1000); /* Nagle's algorithm */
+        /* Nagle's algorithm may delay the last bytes. */
+        if (unread_bytes < sent_bytes) (void)usleep(1000);
     }
     cr_assert_eq(unread_bytes, sent_bytes);
     fake.is_held = false;
@@ -648,17 +652,18 @@ Test(http_server, upgrade_to_http2_is_ignored)
 Test(http_server, connections_without_a_request_are_counted)
 {
     send_unreadable("GET * HTTP/2.0\r\n\r\n");
-    (void)close(client_connect()); /* silent */
+    (void)close(client_connect()); /* This connection sends no request and is counted. */
     for (int i = 0; i < 100; i++) server_turn();
-    (void)request("GET", "/livez", "", NULL); /* has one */
+    /* This connection sends a request and is not counted. */
+    (void)request("GET", "/livez", "", NULL);
     for (int i = 0; i < 100; i++) server_turn();
     cr_assert_eq(metric("trilith_http_connections_without_request_total"), 2);
 }
 
 /* ---- requests that end before their response ---- */
 
-/* h2o reads nothing from a connection whose request waits for the node, so no client can end such a
- * request. But h2o may free its memory at any time nevertheless. */
+/* A client cannot end a request that waits for the node, because h2o does not read from its
+ * connection. However, h2o itself may free the request at any time. */
 Test(http_server, request_that_is_disposed_of_is_cancelled_at_the_node)
 {
     static const struct {

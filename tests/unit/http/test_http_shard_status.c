@@ -10,7 +10,7 @@ TestSuite(http_shard_status, .init = server_begin, .fini = server_end, .timeout 
 
 static json_t *root;
 
-/* Borrowed until the next call. */
+/* Fetches a JSON document, which stays valid until the next call. */
 static json_t *document(const char *target)
 {
     json_decref(root);
@@ -18,7 +18,7 @@ static json_t *document(const char *target)
     return root;
 }
 
-/* The member `name` is what the text says. */
+/* Asserts that the object's member `name`, written as compact JSON, equals `expected`. */
 static void expect(const json_t *object, const char *name, const char *expected)
 {
     const json_t *value = json_object_get(object, name);
@@ -84,7 +84,7 @@ Test(http_shard_status, each_shard_has_its_members_leaders_and_sizes)
     expect(shard(1), "members", "[\"two.test:8082\"]");
     expect(shard(1), "leaders", "[{\"address\":\"two.test:8082\",\"tablets\":12}]");
     expect(shard(1), "tablets", "[2,4,6,8,10,12,14,16,18,20,22,24]");
-    expect(shard(1), "keys", "156"); /* as many as the number of the tablet, in each */
+    expect(shard(1), "keys", "156"); /* In the fake cluster, tablet n has n keys. */
     expect(shard(1), "bytes", "49152");
     expect(shard(0), "keys", "144");
     expect_metric("\ntrilith_shard 1\n");
@@ -97,7 +97,7 @@ Test(http_shard_status, each_shard_has_its_members_leaders_and_sizes)
 Test(http_shard_status, a_member_of_another_shard_with_a_replica_is_a_guest)
 {
     fake_shard();
-    struct node_tablet_status *tablet = &fake.tablets[3]; /* of group 4, in shard 3 */
+    struct node_tablet_status *tablet = &fake.tablets[3]; /* tablet 4, which belongs to shard 3 */
     tablet->replicas[tablet->replicas_count++] = store_id_raft(&fake.status.members[0].store_id);
     tablet->replicas[tablet->replicas_count++] = store_id_raft(&fake.status.members[2].store_id);
     expect(shard(1), "guests", "[\"one.test:8081\",\"three.test:8083\"]");
@@ -115,7 +115,8 @@ Test(http_shard_status, what_a_tablet_lacks_its_shard_names)
     expect(shard(1), "without_quorum", "[2]");
     expect(shard(1), "can_lose", "-1");
     expect(shard(0), "can_lose", "1");
-    expect(document("/v1/cluster"), "can_lose", "-1"); /* no replica of it is here */
+    /* The cluster's fault tolerance includes tablets without a replica on this node. */
+    expect(document("/v1/cluster"), "can_lose", "-1");
     expect_metric("\ntrilith_can_lose -1\n");
     expect_metric("\ntrilith_shard_can_lose{shard=\"3\"} -1\n");
     expect_metric("\ntrilith_shard_tablets_without_quorum{shard=\"3\"} 1\n");
@@ -125,7 +126,7 @@ Test(http_shard_status, what_a_tablet_lacks_its_shard_names)
 Test(http_shard_status, a_tablet_elsewhere_can_lose_what_its_leader_reports)
 {
     fake_shard();
-    for (uint32_t at = 1; at < TABLETS_COUNT; at += 2) { /* shard 3 */
+    for (uint32_t at = 1; at < TABLETS_COUNT; at += 2) { /* Visit the tablets of shard 3. */
         struct node_tablet_status *tablet = &fake.tablets[at];
         for (uint32_t i = 0; i < 3; i++) {
             tablet->replicas[i] = store_id_raft(&fake.status.members[i].store_id);
@@ -133,13 +134,15 @@ Test(http_shard_status, a_tablet_elsewhere_can_lose_what_its_leader_reports)
         tablet->replicas_count = 3;
         tablet->can_lose = 1;
     }
-    fake.status.member_is_connected[2] = false; /* from here, but the leader hears it */
+    /* The third member is disconnected from this node, but not from the tablets' leader. */
+    fake.status.member_is_connected[2] = false;
     expect(shard(1), "can_lose", "1");
     fake.tablets[5].can_lose = 0;
     expect(shard(1), "can_lose", "0");
     fake.tablets[5].can_lose = 1;
     fake.status.member_space_lack[2] = TL_ERR_NO_SPACE;
-    expect(shard(1), "can_lose", "0"); /* it would not store what is new */
+    /* A member with a full disk does not add to fault tolerance. */
+    expect(shard(1), "can_lose", "0");
 }
 
 Test(http_shard_status, a_shard_says_what_is_still_to_be_filled)
@@ -148,7 +151,7 @@ Test(http_shard_status, a_shard_says_what_is_still_to_be_filled)
     expect(shard(0), "replicas_to_fill", "0");
     fake_shard();
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) fake.tablets[i].is_settled = true;
-    fake.tablets[1].filling_count = 2; /* of shard 3 */
+    fake.tablets[1].filling_count = 2; /* Tablet 2 belongs to shard 3. */
     fake.tablets[3].filling_count = 1;
     fake.tablets[3].is_settled = false;
     fake.status.is_placement_applied = true;
@@ -201,7 +204,8 @@ Test(http_shard_status, each_tablet_has_its_leader_and_counts_each_request_once)
     (void)request("PUT", "/v1/kv/stone", "", "v");
     (void)request("GET", "/v1/kv/stone", "", NULL);
     (void)request("PUT", "/v1/kv/stone", "", "w");
-    fake.write_err = TL_ERR_NO_LEADER; /* a refused write does not count */
+    /* A refused write is not counted in the tablet's write rate. */
+    fake.write_err = TL_ERR_NO_LEADER;
     (void)request("POST", "/v1/txn", "", "{\"then\":[{\"op\":\"delete\",\"key\":\"{stone}1\"}]}");
     (void)request("GET", "/v1/kv/a/b?consistency=local", "", NULL);
     expect(tablet_at(10), "tablet", "10");
@@ -228,7 +232,7 @@ Test(http_shard_status, a_cluster_without_shards_has_no_tablets)
     cr_assert_str_eq(leader_of("PUT", "/v1/kv/stone", "v"), "");
 }
 
-/* "stone" is in tablet 10, which is elsewhere, and "a/b" in tablet 7. */
+/* The key "stone" is in tablet 10, on another node. The key "a/b" is in tablet 7. */
 Test(http_shard_status, a_response_names_the_leader_if_that_is_another_node)
 {
     fake_shard();

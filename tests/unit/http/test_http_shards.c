@@ -1,6 +1,5 @@
-/* All API families with a sharded cluster. This node has the odd tablets, other nodes the even
- * ones.
- */
+/* Tests of all HTTP APIs in a sharded cluster. The local node has the odd-numbered tablets, and
+ * other nodes have the even-numbered tablets. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -11,7 +10,7 @@
 #include "src/http/protocol/protocol.h"
 
 #define SHARD "/key-value-store-shard/"
-#define TAGGED "{t}" /* what a key with it begins with is in one tablet */
+#define TAGGED "{t}" /* a hash tag; all keys with this prefix are in the same tablet */
 
 static void begin(void)
 {
@@ -42,7 +41,8 @@ static void expect(const char *method, const char *target, const char *body, int
     cr_assert_str_eq(body_of(response), expected, "%s %s: %s", method, target, body_of(response));
 }
 
-/* A key of a tablet that has a replica here, or of one that has none. */
+/* Returns a key whose tablet is on the local node if is_here is set, and on another node
+ * otherwise. */
 static const char *key_of(bool is_here)
 {
     static char key[16];
@@ -172,9 +172,8 @@ Test(http_shards, a_local_read_is_fetched_where_there_is_no_replica)
     cr_assert_null(header(response, "Trilith-Applied"), "nothing was read here");
 }
 
-/* The bytes of responses in a turn of the loop are limited. Fetched rows beyond the limit are not
- * lost.
- */
+/* The server limits the response bytes per loop iteration. Rows fetched beyond that limit must
+ * still be served. */
 Test(http_shards, large_rows_that_arrive_together_are_all_served)
 {
     static char value[100001];
@@ -268,7 +267,8 @@ static void add_rows(uint32_t count, const char *prefix)
     }
 }
 
-/* Walks all pages; every row comes once, in order. Returns how many pages there were. */
+/* Reads all pages of a scan, and checks that every row appears once and in order. Returns the
+ * number of pages. */
 static uint32_t walk(const char *query, uint32_t rows_count, const char *prefix, bool is_reverse)
 {
     char after[64] = "";
@@ -338,7 +338,7 @@ Test(http_shards, a_tablet_with_all_rows_is_asked_twice)
     cr_assert_eq(walk("limit=300&reverse=1", 1200, TAGGED, true), 4);
 }
 
-/* A tablet ends its page at its limit of time or bytes. */
+/* A tablet may return fewer rows than requested when its scan reaches a time or size limit. */
 Test(http_shards, short_pages_of_tablets_make_short_pages)
 {
     add_rows(300, "k");
@@ -351,7 +351,8 @@ struct scan_case {
     const char *prefix;
     uint32_t rows_count;
     uint32_t value_bytes;
-    uint32_t large_interval; /* every so many rows one has 100,000 bytes instead; 0 if none */
+    /* The interval between rows with a value of 100,000 bytes; 0 for no such rows. */
+    uint32_t large_interval;
     uint32_t limit;
 };
 
@@ -450,7 +451,8 @@ Test(http_shards, a_page_may_be_of_one_tablet)
 {
     add_rows(100, "k");
     fake_add_row("binary", "v", 2);
-    uint32_t counts[2] = {0}; /* of tablets elsewhere, and here */
+    /* The counts for remote tablets (index 0) and local tablets (index 1). */
+    uint32_t counts[2] = {0};
     for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
         char target[64];
         (void)snprintf(target, sizeof target, "/v1/kv?limit=1000&content_types=1&group=%u",
@@ -474,7 +476,7 @@ Test(http_shards, a_page_may_be_of_one_tablet)
     cr_assert_eq(get("/v1/kv?group=0")->status, 404);
 }
 
-/* It may be all that is left of the tablet. */
+/* A local scan of a tablet must use this node's replica, which may be the only surviving copy. */
 Test(http_shards, a_local_page_of_one_tablet_is_read_here_where_it_has_a_replica)
 {
     fake.scan_keys[fake.scan_keys_count++] = bytes_of("a");
@@ -577,7 +579,7 @@ Test(http_shards, shards_as_they_are)
     }
 }
 
-/* The store of an emptied disk takes an address over. */
+/* Two members share an address while a node that has lost its disk replaces its old membership. */
 Test(http_shards, an_address_is_listed_once)
 {
     memcpy(fake.status.members[2].address, "two.test:8082", sizeof "two.test:8082");
@@ -675,7 +677,7 @@ Test(http_shards_as_strings, ids_are_joined)
 
 /* ---- status ---- */
 
-/* Its groups are those that have a replica here, and 1 need not be one of them. */
+/* A node reports the Raft groups of which it has replicas, and these need not include group 1. */
 Test(http_shards, a_node_describes_the_tablets_that_it_has)
 {
     static const char *const targets[] = {"/v1/status",           "/v1/cluster", "/admin/status",

@@ -1,4 +1,4 @@
-/* Responses are formatted exactly as documented, with any initial capacity. */
+/* Tests that response text is formatted as documented, whatever the buffer's initial capacity. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -57,7 +57,7 @@ Test(http_text, json_strings_are_escaped)
     assert_text(&text, "a\\\"b\\\\c\\u000a\\u0000\\u001f\xc3\xa9/");
 }
 
-/* The rules, a byte at a time. */
+/* Compares the JSON escaping of the bytes with a simple byte-by-byte implementation. */
 static void assert_json(struct bytes bytes)
 {
     char expected[6 * 64];

@@ -12,7 +12,7 @@
 #include "trilith/base/prng.h"
 #include "trilith/wire/txn.h"
 
-static struct txn *txn; /* as the node got it */
+static struct txn *txn; /* the transaction that the fake node has received */
 static struct buf *results;
 
 static void setup(void)
@@ -140,7 +140,8 @@ Test(http_txn, conditions_that_fail_are_no_error_and_show_the_other_branch)
     add_result(&(struct txn_result){.status = KV_FOUND,
                                     .revision = 4,
                                     .version = 2,
-                                    .content_type = bytes_of("text/caf\xe9"), /* not shown */
+                                    /* The response omits this invalid content type. */
+                                    .content_type = bytes_of("text/caf\xe9"),
                                     .value = bytes_of("\xff")});
     add_result(&(struct txn_result){.status = KV_NOT_FOUND});
     struct response *response =
@@ -288,7 +289,8 @@ Test(http_txn, lists_have_their_limit)
     }
 }
 
-/* A transaction with one put of `value_bytes`, followed by blanks up to a length of `bytes`. */
+/* Posts a transaction that puts a value of `value_bytes`, with the body padded to `bytes` with
+ * spaces. */
 static struct response *post_large(size_t value_bytes, size_t bytes)
 {
     static const char head[] = "{\"then\":[{\"op\":\"put\",\"key\":\"a\",\"value\":\"";
@@ -334,14 +336,16 @@ Test(http_txn, results_that_are_not_those_of_the_operations_are_no_outcome)
     cr_assert_eq(post("{}")->status, 504);
 }
 
-/* ---- large responses, which are made in slices ---- */
+/* ---- large responses, which are built over several loop iterations ---- */
 
-#define LARGE_BYTES (3000001u) /* neither a whole number of pieces nor of base64 */
+/* A value size that is a multiple of neither the encoder's piece size nor base64's three bytes. */
+#define LARGE_BYTES (3000001u)
 #define GET_THREE                                                               \
     "{\"then\":[{\"op\":\"get\",\"key\":\"a\"},{\"op\":\"get\",\"key\":\"b\"}," \
     "{\"op\":\"get\",\"key\":\"c\"}]}"
 
-/* Escapes and sequences of several bytes, at every distance from the borders of pieces. */
+/* Returns a large text in which escaped and multibyte characters occur at every offset from the
+ * boundaries of the encoder's pieces. */
 static struct bytes large_text(void)
 {
     static const char *const parts[] = {
@@ -410,7 +414,8 @@ static void add_large_results(void)
     add_result(&(struct txn_result){.status = KV_NOT_FOUND});
 }
 
-/* Turns until the response is being made. */
+/* Sends a request, and runs the server until it pauses in building the response. Returns the
+ * connection. */
 static int begin_large(const void *data, size_t count)
 {
     int fd = client_connect();
@@ -478,7 +483,8 @@ Test(http_txn, large_results_are_exact_while_others_are_served)
 {
     add_large_results();
     int fd = post_large_results();
-    memset(results->data, 0xee, results->count); /* were borrowed */
+    /* Overwrite the node's results to check that the server has copied them. */
+    memset(results->data, 0xee, results->count);
     assert_other_is_served_meanwhile();
     assert_large_response(fd);
     (void)close(fd);

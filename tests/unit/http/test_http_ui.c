@@ -35,7 +35,7 @@ Test(http_ui, root_is_text_for_programs_and_leads_browsers_to_the_dashboard)
 static const struct {
     const char *target;
     const char *content_type;
-    const char *text; /* a part of it */
+    const char *text; /* a string that the served file must contain */
 } files[] = {
     {"/ui/", "text/html; charset=utf-8", "<script type=\"module\" src=\"app.js\">"},
     {"/ui/style.css", "text/css; charset=utf-8", "prefers-color-scheme: dark"},
@@ -58,12 +58,14 @@ Test(http_ui, each_file_has_its_media_type_and_is_protected)
     expect_untouched();
 }
 
-/* The policy forbids scripts and styles in the page, and what it refers to has to be there. */
+/* The dashboard's content security policy forbids inline scripts and styles, and every file that
+ * the page refers to must exist. */
 Test(http_ui, page_loads_only_files_of_the_dashboard)
 {
     static char page[RESPONSE_BYTES_MAX];
     (void)snprintf(page, sizeof page, "%s", body_of(request("GET", "/ui/", "", NULL)));
-    regex_t forbidden; /* styles and handlers in the page, and addresses of other sites */
+    /* A pattern for inline styles, inline event handlers and URLs of other sites. */
+    regex_t forbidden;
     cr_assert_eq(regcomp(&forbidden, "<style| (style|on[a-z]+)=|//", REG_EXTENDED | REG_NOSUB), 0);
     cr_assert_eq(regexec(&forbidden, page, 0, NULL, 0), REG_NOMATCH);
     regfree(&forbidden);

@@ -1,4 +1,4 @@
-/* The requests for watches, expiring keys, leases and deletions of ranges. */
+/* Tests of the HTTP requests for watches, expiring keys, leases and range deletions. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* kv_fixture.c - the state machine's fixture and its table. */
+/* kv_fixture.c - a test fixture that runs the state machine on an in-memory table. */
 
 #include "kv_fixture.h"
 
@@ -11,7 +11,7 @@
 
 #define ITEMS_MAX 4096u
 #define BORROWS_MAX 4096u
-#define CHANGES_MAX 4096u /* of one entry */
+#define CHANGES_MAX 4096u /* the maximum number of keys that one log entry may change */
 #define SPOILT 0xdd
 
 struct item {
@@ -20,20 +20,21 @@ struct item {
 };
 
 struct kv_table {
-    struct item items[ITEMS_MAX]; /* in key order */
+    struct item items[ITEMS_MAX]; /* the table's items, sorted by key */
     size_t items_count;
-    struct item borrows[BORROWS_MAX]; /* what lookups gave out since begin */
+    /* The items that lookups have returned since kv_table_begin(). */
+    struct item borrows[BORROWS_MAX];
     size_t borrows_count;
-    struct buf *changed_keys[CHANGES_MAX]; /* by the entry being applied */
+    struct buf *changed_keys[CHANGES_MAX]; /* the keys that the current log entry has changed */
     size_t changed_count;
     bool is_begun;
     raft_index published;
     uint32_t fail_get_in;
 };
 
-/* ---- kv_table.h ---- */
+/* ---- in-memory implementation of kv_table.h ---- */
 
-/* The first item whose key is not below `key`. */
+/* Returns the index of the first item whose key is not less than `key`. */
 static size_t lower_bound(const struct kv_table *table, struct bytes key)
 {
     size_t at = 0;
@@ -103,7 +104,7 @@ enum tl_err kv_table_walk(struct kv_table *table, struct bytes start, view_on_it
     return TL_OK;
 }
 
-/* What every change does first: the key is marked as changed. */
+/* Checks that the current log entry may change the key, and records the key as changed. */
 static void begin_change(struct kv_table *table, raft_index index, struct bytes env_key)
 {
     cr_assert(table->is_begun);
@@ -132,7 +133,8 @@ uint8_t *kv_table_put(struct kv_table *table, raft_index index, struct bytes env
     }
     buf_release(table->items[at].value);
     struct buf *value = buf_create(value_bytes);
-    memset(value->data, SPOILT, value_bytes); /* a byte that is not filled shows */
+    /* Fill the value with a pattern to reveal bytes that the caller leaves unwritten. */
+    memset(value->data, SPOILT, value_bytes);
     value->count = (uint32_t)value_bytes;
     table->items[at].value = value;
     return value->data;
@@ -218,7 +220,8 @@ void kv_fixture_deinit(struct kv_fixture *fixture)
     fixture->table = NULL;
 }
 
-/* They are borrowed from the state, or from the table until kv_table_end(). */
+/* Copies a transaction's results into the fixture, because the originals may become invalid at
+ * kv_table_end(). */
 static void keep_results(struct kv_fixture *fixture, struct kv_result *result)
 {
     buf_release(fixture->results);

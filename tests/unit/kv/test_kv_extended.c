@@ -1,4 +1,4 @@
-/* The extended commands, which etcd's API uses. */
+/* Tests of the state machine's extended commands, which the etcd API uses. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -10,7 +10,7 @@
 static struct kv_fixture fixture;
 static struct txn *txn;
 
-/* Returns `txn`, and replaces it by an empty one. */
+/* Returns the transaction that the test has built, and starts an empty transaction. */
 static struct txn *take_txn(void)
 {
     struct txn *taken = txn;
@@ -63,7 +63,7 @@ static struct txn_op *add(enum txn_branch branch, enum command_type type, const 
     return op;
 }
 
-/* Returns the encoding of `txn`, and empties `txn`. */
+/* Encodes the transaction that the test has built, and starts an empty transaction. */
 static struct buf *take_encoded(void)
 {
     struct buf *encoded = txn_encode(txn);
@@ -148,7 +148,8 @@ Test(kv_extended, every_key_of_a_range_must_satisfy_a_comparison)
     put("c", "m", 0);
     put("d", "gone", 0);
     (void)run((struct command){.type = COMMAND_DELETE, .key = bytes_of("d")});
-    (void)grant(7); /* The items of a lease follow the rows. */
+    /* Lease items are stored after the rows, and an open-ended range must not include them. */
+    (void)grant(7);
     cr_assert_str_eq(holding(TXN_IF_VERSION, "a-", 0, ""), ">!");
     cr_assert_str_eq(holding(TXN_IF_VERSION, "a-", 1, ""), "");
     cr_assert_str_eq(holding(TXN_IF_VERSION, "a-b", 1, ""), "=");
@@ -195,7 +196,8 @@ Test(kv_extended, comparisons_examine_a_limited_number_of_rows_and_ranges)
     cr_assert(may_compare(TXN_IF_VERSION, TXN_GREATER, "k0001", 1));
     cr_assert_not(may_compare(TXN_IF_VERSION, TXN_GREATER, "k", 1));
     cr_assert_not(may_compare(TXN_IF_VERSION, TXN_GREATER, "k0500", 2));
-    cr_assert(may_compare(TXN_IF_VERSION, TXN_EQUAL, "k", 1)); /* The first key decides. */
+    /* The comparison fails at the first key, so no further rows are examined. */
+    cr_assert(may_compare(TXN_IF_VERSION, TXN_EQUAL, "k", 1));
     cr_assert(may_compare(TXN_IF_VERSION, TXN_EQUAL, "z", TXN_COMPARED_RANGES_MAX));
     cr_assert_not(may_compare(TXN_IF_VERSION, TXN_EQUAL, "z", TXN_COMPARED_RANGES_MAX + 1));
 }
@@ -261,7 +263,7 @@ Test(kv_extended, a_transaction_that_would_delete_too_many_keys_has_no_effect)
     cr_assert_eq(kv_fake_count(fixture.table, ENV_KEY_ROW), 1);
 }
 
-/* Makes `txn` the first operation of a branch of a new `txn`. */
+/* Wraps the test's transaction in a new transaction, as the first operation of the given branch. */
 static void nest(enum txn_branch branch)
 {
     struct txn *inner = take_txn();

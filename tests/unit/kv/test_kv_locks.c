@@ -5,7 +5,8 @@
 #include "kv_fixture.h"
 #include "trilith/wire/formats.h"
 
-#define SECOND_US UINT64_C(1015625) /* a second of a TTL, with the allowance for fast clocks */
+/* One second of a TTL in microseconds, including the allowance for fast clocks. */
+#define SECOND_US UINT64_C(1015625)
 #define OP(kind, name, ...) ((struct txn_op){.type = (kind), .key = bytes_of(name), __VA_ARGS__})
 #define GET(name) OP(COMMAND_GET, name, .by = 0)
 #define INCR(name) OP(COMMAND_INCR, name, .by = 1)
@@ -33,7 +34,7 @@ static void end(void)
 
 TestSuite(kv_locks, .init = begin, .fini = end);
 
-/* Forgets everything that is not in the table. */
+/* Simulates a restart by discarding the state machine's volatile state. */
 static void restart(void)
 {
     const struct group_state group = fixture.state.group;
@@ -78,7 +79,8 @@ static enum kv_status run_alone(struct txn_op op)
     return result.status;
 }
 
-/* Runs a step of the attempt that has started at start_us. `op` is its part, or NULL. */
+/* Applies one step of the cross-tablet transaction that started at start_us. `op` is this tablet's
+ * operation, or NULL. */
 static struct kv_result run_step(struct command command, uint64_t start_us,
                                  struct attempt_step step, const struct txn_op *op)
 {
@@ -111,7 +113,8 @@ static enum kv_status finish(uint64_t start_us, enum attempt_outcome outcome)
     return finish_at(start_us, outcome, 0);
 }
 
-/* Decides with the home's operation at position 1 of the branch. */
+/* Applies the decision of a cross-tablet transaction. `op` is the deciding tablet's own operation,
+ * at position 1 of the branch. */
 static struct kv_result decide_with(uint64_t start_us, struct txn_op op, struct verdict verdict,
                                     uint64_t idempotency_key)
 {
@@ -136,7 +139,7 @@ static struct kv_result resolve(uint64_t start_us)
                     (struct attempt_step){.home = 0}, NULL);
 }
 
-/* ---- a participant ---- */
+/* ---- a tablet that takes part in a cross-tablet transaction ---- */
 
 Test(kv_locks, a_part_is_executed_by_its_first_committing_finish)
 {
@@ -271,7 +274,7 @@ Test(kv_locks, a_ttl_counts_from_the_finish)
     cr_assert_eq(tick(13), 1);
 }
 
-/* ---- the home ---- */
+/* ---- the home tablet, which decides a cross-tablet transaction ---- */
 
 Test(kv_locks, a_commit_record_lasts_until_it_is_forgotten)
 {
@@ -320,7 +323,7 @@ Test(kv_locks, the_first_failing_operation_of_any_tablet_is_reported)
     cr_assert(!exists("a") && fixture.state.group.commits_count == 0);
 }
 
-/* ---- holds ---- */
+/* ---- holding a tablet for a checkpoint ---- */
 
 Test(kv_locks, a_held_tablet_only_finishes_until_the_release_with_its_id)
 {

@@ -31,18 +31,19 @@ struct model_row {
     uint64_t version;
 };
 
-/* A transaction that was asked for; kept to the end, for repeats. */
+/* A generated transaction, kept until the end of the run so that it can be sent again. */
 struct model_txn {
-    struct txn *txn; /* borrows static texts and `compared` */
+    struct txn *txn; /* the transaction, which points into static strings and `compared` */
     char compared[2][MODEL_VALUE_BYTES_MAX];
-    struct buf *body;    /* encoded: what a command's value points to */
-    struct buf *results; /* what was expected of it when it was carried out; NULL: nothing yet */
+    struct buf *body; /* the encoded transaction, used as a command's value */
+    /* The results that the model predicted, or NULL before the transaction is executed. */
+    struct buf *results;
     struct model_txn *next;
 };
 
 struct model_record {
     uint64_t key;
-    struct command command; /* borrows static texts */
+    struct command command; /* the recorded command, which points into static strings */
     uint64_t time_us;
     struct kv_result result;
 };
@@ -64,7 +65,7 @@ static const char *const values[] = {
     "cat", "",        "null", "9223372036854775800"};
 static const char *const elements[] = {"\"c\"", "\"]\"", "7"};
 
-/* The number of each outcome in all runs, because a run without outcomes proves nothing. */
+/* How often each outcome has occurred, to check that the random commands cover the outcomes. */
 static uint64_t seen_count[KV_STATUS_LAST + 1];
 static uint64_t else_count;
 static uint64_t results_dropped_count;
@@ -73,7 +74,7 @@ static uint64_t evicted_count;
 
 /* ---- the model ---- */
 
-/* The value as a JSON array; NULL: it is none, or its content type is another. */
+/* Parses the row's value as a JSON array. Returns NULL if it is plain text or not an array. */
 static json_t *as_array(const struct model_row *row)
 {
     if (strcmp(row->content_type, "text/plain") == 0) {
@@ -97,7 +98,7 @@ static bool are_all_strings(const json_t *array)
     return true;
 }
 
-/* The array with `element` appended, as text. */
+/* Appends `element` to the JSON array, and writes the array as text to out_value. */
 static enum kv_status extend_array(const char *element, json_t *array,
                                    char out_value[MODEL_VALUE_BYTES_MAX])
 {
@@ -173,7 +174,7 @@ static enum kv_status model_increment(const struct model_row *row, const struct 
     return row->is_there ? KV_REPLACED : KV_CREATED;
 }
 
-/* Makes the new row of a command that is no delete; *out_row starts as the old one. */
+/* Computes the row that a write other than a delete produces. *out_row must hold the old row. */
 static enum kv_status model_value(const struct model_row *row, const struct command *command,
                                   struct model_row *out_row, int64_t *out_number)
 {
@@ -243,7 +244,7 @@ static struct kv_result model_request(struct model *model, size_t key_at,
     return result;
 }
 
-/* ---- transactions: every operation against the rows as they were ---- */
+/* ---- transactions, whose operations all read the state before the transaction ---- */
 
 static size_t key_index(struct bytes key)
 {
@@ -267,7 +268,8 @@ static bool model_txn_condition(const struct model *model, const struct txn_cond
     }
 }
 
-/* Executes one operation on `after`; it reads the rows of `before`. */
+/* Executes one operation of a transaction, reading the model `before` and writing the model
+ * `after`. */
 static struct txn_result model_txn_op(const struct model *before, struct model *after,
                                       const struct command *command, const struct txn_op *op)
 {
@@ -484,7 +486,8 @@ static struct txn_condition random_condition(struct prng *prng, const struct mod
     return condition;
 }
 
-/* Operations on `count` keys in a random order, so that none is written twice; gets in between. */
+/* Generates a transaction branch of random writes and gets on `count` keys. No key is written
+ * twice. */
 static uint32_t random_branch(struct prng *prng, const struct model *model, uint32_t count,
                               struct txn_op *out_ops)
 {
@@ -511,7 +514,7 @@ static uint32_t random_branch(struct prng *prng, const struct model *model, uint
     return ops_count;
 }
 
-/* Makes the command a transaction. */
+/* Turns the command into a random transaction. */
 static void make_txn(struct prng *prng, struct model *model, struct command *command)
 {
     struct model_txn *txn = calloc(1, sizeof *txn);
@@ -549,7 +552,7 @@ static void free_txns(struct model *model)
     }
 }
 
-/* Gives the command an idempotency key, or makes it the repeat of a recent one. */
+/* Gives the command a new idempotency key, or replaces it with a retry of a recent command. */
 static void add_key(struct prng *prng, const struct model *model, struct command *command,
                     size_t *key_at)
 {
@@ -585,7 +588,7 @@ static void restart(struct kv_fixture *fixture)
     kv_state_init(&fixture->state, &state);
 }
 
-/* Pointers differ. */
+/* Compares two results field by field, because equal results may have different pointers. */
 static bool is_same_result(const struct kv_result *a, const struct kv_result *b)
 {
     return a->status == b->status && a->flags == b->flags && a->revision == b->revision &&

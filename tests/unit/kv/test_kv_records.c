@@ -1,4 +1,5 @@
-/* kv_records: a keyed request takes effect at most once, and its record is evicted when allowed. */
+/* Tests that a request with an idempotency key takes effect at most once, and of when its stored
+ * result may be evicted. */
 
 #include <criterion/criterion.h>
 
@@ -28,7 +29,7 @@ static struct hash128 key_hash(uint64_t n)
     return (struct hash128){n, ~n};
 }
 
-/* A put of "v" under a row key of its own. */
+/* Returns a put of "v" whose row key and idempotency key are derived from `n`. */
 static struct command keyed(uint64_t n, uint32_t records_max)
 {
     static uint8_t rows[256][2];
@@ -124,7 +125,8 @@ Test(kv_records, refusals_are_recorded_too)
     const enum kv_status expected[] = {KV_NOT_FOUND, KV_CONDITION_FAILED, KV_TOO_LARGE};
     for (size_t i = 0; i < TL_COUNT_OF(commands); i++) {
         cr_assert_eq(kv_fixture_do(&fixture, &commands[i]).status, expected[i]);
-        /* Now the same request would succeed; its repeat must not. */
+        /* Change the row so that the refused request would now succeed. A retry must still be
+         * refused. */
         struct command put = commands[i];
         put.type = COMMAND_PUT;
         put.condition = CONDITION_NONE;
@@ -186,7 +188,8 @@ Test(kv_records, records_older_than_five_minutes_go_at_most_four_an_entry)
 Test(kv_records, a_record_of_exactly_five_minutes_stays)
 {
     do_keyed(1, 0);
-    fixture.time_us += RECORD_KEEP_US - 1; /* one has passed */
+    /* Applying the entry has already advanced the time by 1 microsecond. */
+    fixture.time_us += RECORD_KEEP_US - 1;
     do_keyed(2, 0);
     cr_assert_eq(records_count(), 2);
     do_keyed(3, 0);
@@ -231,7 +234,8 @@ Test(kv_records, when_full_of_younger_ones_a_keyed_request_is_refused_and_change
     cr_assert_eq(do_keyed(3, 2).status, KV_CREATED, "a refusal is not recorded");
 }
 
-/* Retry-After is computed from this. */
+/* A refusal reports the time until an idempotency record can be evicted. The Retry-After header is
+ * computed from that time. */
 Test(kv_records, a_refusal_gives_exactly_how_far_log_time_has_to_rise)
 {
     do_keyed(1, 2);
@@ -372,7 +376,8 @@ Test(kv_records, a_session_is_never_evicted_within_a_minute_of_a_write_that_move
     cr_assert_eq(do_in_session(100, 1, 1).status, KV_TOO_MANY_RECORDS);
 }
 
-/* The outbox concludes from records_first that a record may have been evicted. */
+/* Skipping empty slots of the eviction queue must not advance records_first, because the outbox
+ * takes an advance to mean that an idempotency record may have been evicted. */
 Test(kv_records, holes_alone_do_not_advance_the_queue)
 {
     enable_sessions();
@@ -440,7 +445,7 @@ static void assert_fails(uint64_t n, enum tl_err expected)
     cr_assert_eq(fixture.state.fault_reason != NULL, expected == TL_ERR_CORRUPT);
 }
 
-/* One record, old enough to be evicted by the next request. */
+/* Creates an idempotency record that is old enough to be evicted by the next request. */
 static void make_old_record(void)
 {
     do_keyed(1, 0);

@@ -20,7 +20,7 @@ static void teardown(void)
 
 TestSuite(kv_state, .init = setup, .fini = teardown);
 
-/* A command on "k"; the fields a test is not about have values of their own. */
+/* Returns a command for the key "k", with distinctive values in the remaining fields. */
 static struct command command_of(enum command_type type, const char *content_type,
                                  const char *value)
 {
@@ -343,7 +343,8 @@ Test(kv_state, append_up_to_the_limit_and_no_further)
     struct command list = command_of(COMMAND_LIST_APPEND, "", "\"abc\"");
     list.key = bytes_of("list");
     list.value_bytes_max = 12;
-    cr_assert_eq(kv_fixture_do(&fixture, &list).status, KV_CREATED); /* ["abc"]: 7 */
+    /* The stored list ["abc"] takes 7 bytes. */
+    cr_assert_eq(kv_fixture_do(&fixture, &list).status, KV_CREATED);
     cr_assert_eq(kv_fixture_do(&fixture, &list).status, KV_TOO_LARGE);
     list.value_bytes_max = 13;
     cr_assert_eq(kv_fixture_do(&fixture, &list).status, KV_REPLACED);
@@ -522,7 +523,7 @@ Test(kv_state, increment_that_would_overflow_changes_nothing)
 
 /* ---- damage ---- */
 
-/* The command fails with `expected`, and the state is as before. */
+/* Asserts that applying the entry fails with `expected` and leaves the state unchanged. */
 static void assert_fails(struct buf *entry, enum tl_err expected)
 {
     struct group_state before = fixture.state.group;

@@ -8,7 +8,7 @@
 #include "trilith/wire/txn.h"
 
 static struct kv_fixture fixture;
-static struct txn *txn; /* of the test */
+static struct txn *txn; /* the transaction that the current test builds */
 
 static void reset_txn(void)
 {
@@ -38,7 +38,7 @@ static void put(const char *key, const char *value)
                                     .key = bytes_of(key),
                                     .content_type = bytes_of("text/plain"),
                                     .value = bytes_of(value)};
-    (void)kv_fixture_do(&fixture, &command); /* only that the key is there */
+    (void)kv_fixture_do(&fixture, &command);
 }
 
 static struct txn_op *add(enum txn_branch branch, enum command_type type, const char *key,
@@ -243,13 +243,13 @@ Test(kv_txn, an_operation_that_does_not_go_leaves_nothing_of_the_others)
     cr_assert_eq(run_keyed(0, 13).status, KV_TXN);
 }
 
-/* A value of two mebibytes, and `count` gets of it. */
+/* Stores a value of 2 MiB, and runs a transaction that gets the value `count` times. */
 static struct kv_result get_large_value(uint32_t count)
 {
     uint8_t *value = calloc(1, VALUE_BYTES_MAX);
     const struct command command = {
         .type = COMMAND_PUT, .key = bytes_of("l"), .value = bytes_make(value, VALUE_BYTES_MAX)};
-    (void)kv_fixture_do(&fixture, &command); /* only that the key is there */
+    (void)kv_fixture_do(&fixture, &command);
     free(value);
     for (uint32_t i = 0; i < count; i++) add(TXN_THEN, COMMAND_GET, "l", "");
     return run();
@@ -279,7 +279,7 @@ Test(kv_txn, what_would_write_more_fails_as_a_whole)
         const struct command command = {.type = COMMAND_PUT,
                                         .key = bytes_of(keys[i]),
                                         .value = bytes_make(value, VALUE_BYTES_MAX - 1)};
-        (void)kv_fixture_do(&fixture, &command); /* only that the key is there */
+        (void)kv_fixture_do(&fixture, &command);
         add(TXN_THEN, COMMAND_APPEND, keys[i], "x");
     }
     free(value);
@@ -355,7 +355,7 @@ Test(kv_txn, a_failing_lookup_at_any_place_ends_it)
     cr_assert(succeeds());
 }
 
-/* As on every replica but the one that was asked. */
+/* Applies the test's transaction as a replica does when no local client waits for the result. */
 static enum tl_err apply_unawaited(struct kv_fixture *replica, uint64_t idempotency_key)
 {
     struct buf *body = txn_encode(txn);
@@ -376,7 +376,7 @@ Test(kv_txn, where_no_request_waits_nothing_is_read_that_only_its_response_needs
     cr_assert_eq(result.results.count, 2 * (TXN_RESULT_HEAD_BYTES + VALUE_BYTES_MAX));
     cr_assert_gt(fixture.state.cost_bytes, 2 * result.results.count);
     struct buf *row = kv_fake_find(fixture.table, bytes_of("rl"));
-    row->data[row->count - 1] ^= 1; /* reading it would end the process */
+    row->data[row->count - 1] ^= 1; /* Corrupt the row, so that any read of it would be fatal. */
     cr_assert_eq(apply_unawaited(&fixture, 0), TL_OK);
     cr_assert_lt(fixture.state.cost_bytes, 4 * KV_ROW_COST_BYTES);
     cr_assert_eq(apply_unawaited(&fixture, 7), TL_ERR_CORRUPT, "a record holds the results");

@@ -1,4 +1,4 @@
-/* net_world.c - see net_world.h. */
+/* net_world.c - fake nodes and stores on a real event loop, for tests of the network layer. */
 
 #include "net_world.h"
 
@@ -97,7 +97,7 @@ uint32_t world_commit_ops(uint32_t i)
     return ops;
 }
 
-/* Reports for every op a base at the number of its group. */
+/* Fakes a log commit. Each operation reports its group number as the base index of the log. */
 enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32_t ops_count,
                              struct tl_fault *out_fault)
 {
@@ -308,7 +308,8 @@ void node_on_peer_down(struct node *node, raft_id peer, enum peer_class class, b
     leave(node);
 }
 
-/* The reply is the question with a prefix; "no" counts as garbage. */
+/* Replies to a bootstrap request with a prefix and the request's payload. The payload "no" is
+ * treated as malformed. */
 struct buf *node_on_bootstrap(struct node *node, struct bytes payload)
 {
     enter(node);
@@ -368,7 +369,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     out_status->store_id = node->store_id;
 }
 
-/* ---- the world ---- */
+/* ---- setting up and running the test network ---- */
 
 void world_init(void)
 {
@@ -463,11 +464,13 @@ void world_set_peers(struct pump *pump, uint8_t cluster, const uint8_t *numbers,
     struct store_id cluster_id = world_id(cluster);
     struct node *node = pump_node(pump);
     node->io.set_peers(node->io.context, &cluster_id, members, count);
-    memset(members, 0xee, sizeof members); /* borrowed for the call only */
+    /* Overwrite the member list to check that set_peers() has copied it. */
+    memset(members, 0xee, sizeof members);
     pump_wake(pump);
 }
 
-/* Stops the loop, which would otherwise wait in its poll for an event. */
+/* Stops the event loop when a wait times out, because the loop would otherwise block in its
+ * poll. */
 static void on_guard(uv_timer_t *timer)
 {
     *(bool *)timer->data = true;
@@ -486,7 +489,8 @@ bool world_run(bool (*is_done)(void *context), void *context, uint32_t timeout_m
         (void)uv_run(&world_loop, UV_RUN_ONCE);
     }
     uv_close((uv_handle_t *)&guard, NULL);
-    (void)uv_run(&world_loop, UV_RUN_NOWAIT); /* it leaves the loop before this frame ends */
+    /* Finish closing the timer before its stack memory goes out of scope. */
+    (void)uv_run(&world_loop, UV_RUN_NOWAIT);
     return is_done(context);
 }
 
