@@ -316,8 +316,7 @@ Test(client, an_older_node_gets_and_returns_the_causal_token, .timeout = 600)
     trilith_client_destroy(client);
 }
 
-/* Sends a put to a cluster in which one node is down and the other reports no_quorum after a
- * second. */
+/* Sends a put to two nodes: one is down, and the other reports no_quorum after a second. */
 static uint32_t put_without_quorum(uint32_t timeout_ms, bool is_single_round)
 {
     static const char body[] = "{\"error\":{\"code\":\"no_quorum\",\"message\":\"no node replies\","
@@ -700,8 +699,7 @@ Test(client, watch_leaves_a_silent_node, .timeout = 600)
     cr_assert_str_eq(scene.seen, "1 9* ");
 }
 
-/* The first server has compacted position 1, but the client tries that server again once the watch
- * has advanced. */
+/* A server that has compacted position 1 is tried again once the watch has advanced. */
 Test(client, watch_is_compacted_only_if_every_endpoint_lacks_the_same_position, .timeout = 600)
 {
     static struct scene scene = {
@@ -905,8 +903,7 @@ static enum trilith_status increment(struct scene *scene, const char *key)
     return trilith_incr(scene->client, "k", 1, 1, &options, &scene->response);
 }
 
-/* Sends identical increments, which must succeed, and checks the idempotency keys of all
- * attempts. */
+/* Sends identical increments, which must succeed, and checks their idempotency keys. */
 static void check_increments(struct scene *scene, uint32_t count, const char *keys)
 {
     scene_begin(scene, 1, 60000);

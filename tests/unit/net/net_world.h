@@ -17,28 +17,31 @@ struct node {
     struct node_io io;
     struct store_id store_id;
     char peer_address[32];
-    /* Set by the test. */
-    void (*on_turn)(struct node *node); /* NULL: nothing */
-    bool is_drain_slow;                 /* drained only when the test says so */
-    bool speaks_first; /* sends an urgent frame as soon as a raft connection is up */
+    /* The test sets the following fields to script the node. */
+    void (*on_turn)(struct node *node); /* an optional callback for each event loop turn */
+    bool is_drain_slow;                 /* whether draining lasts until the test sets is_drained */
+    /* Whether the node sends an urgent frame as soon as a Raft connection is up. */
+    bool speaks_first;
     enum tl_err frame_reply;
-    bool is_misled; /* replies to its bootstrap questions are of no use to it */
-    /* Counted. */
+    bool is_misled; /* whether the node rejects all bootstrap replies as useless */
+    /* The following fields record the calls that the node has received. */
     uint32_t turns_count;
-    uint64_t turn_ns; /* when the last one was */
+    uint64_t turn_ns; /* the time of the last call of node_turn() */
     bool is_handing_over;
-    bool is_handed_over; /* set by the test */
+    bool is_handed_over; /* set by the test to finish the leadership handover */
     bool is_draining;
     bool is_drained;
-    bool is_inside; /* a call of the node is under way, so no other may begin */
+    bool is_inside; /* whether a node function is running; detects reentrant calls */
     uint32_t up_counts[PEER_CLASSES_COUNT];
-    uint32_t features[PEER_CLASSES_COUNT];    /* of the last connection */
-    uint32_t down_counts[PEER_CLASSES_COUNT]; /* is_refused false */
+    /* The features announced on the latest connection of each class. */
+    uint32_t features[PEER_CLASSES_COUNT];
+    /* Lost connections by class, excluding refused connections. */
+    uint32_t down_counts[PEER_CLASSES_COUNT];
     uint32_t refused_counts[PEER_CLASSES_COUNT];
     uint32_t frames_count;
-    uint64_t frame_sizes[WORLD_EVENTS_MAX]; /* of the payloads of the first ones, in order */
+    uint64_t frame_sizes[WORLD_EVENTS_MAX]; /* the payload sizes of the first frames received */
     uint64_t frames_bytes;
-    uint64_t frames_hash; /* of payloads, in order */
+    uint64_t frames_hash; /* a running hash of all received payloads */
     raft_id frame_from;
     raft_id partial_from;
     uint32_t partials_count;
@@ -46,7 +49,7 @@ struct node {
     uint32_t bootstrap_replies_count;
     uint32_t bootstrap_refusals_count;
     char bootstrap_reply[64];
-    /* Serves to jobs, in order. */
+    /* The following fields record completed disk jobs, in order of completion. */
     uint32_t logs_done_count;
     struct node_log_batch *logs_done[WORLD_EVENTS_MAX];
     enum tl_err log_errs[WORLD_EVENTS_MAX];
@@ -65,52 +68,56 @@ struct prefetch {
     pthread_barrier_t *barrier;
 };
 
-/* The real one is the node's own; this one counts how often it was carried out. */
+/* A fake snapshot job that counts how often it was executed. */
 struct node_snapshot_job {
     uint32_t runs_count;
-    bool is_short; /* uses no store */
+    bool is_short; /* whether the job finishes without using the fake storage */
 };
 
-/* The stores of all nodes; guarded by a lock inside. */
-void world_stores_hold(void);    /* the next commit, flush or read waits ... */
-void world_stores_release(void); /* ... until this */
-void world_stores_fail(enum tl_err err, const char *reason); /* from now on */
+/* The following functions control the fake storage that all nodes share. They are thread-safe. */
+void world_stores_hold(void); /* Blocks commits, flushes and reads until world_stores_release(). */
+void world_stores_release(void); /* Resumes the blocked storage operations. */
+/* Makes all further storage operations fail with the given error. */
+void world_stores_fail(enum tl_err err, const char *reason);
 uint32_t world_commits_count(void);
-void world_wait_commits(uint32_t count); /* begun; without running the loop */
-uint32_t world_commit_ops(uint32_t i);   /* ops of commit i */
+/* Waits until `count` log commits have begun, without running the event loop. */
+void world_wait_commits(uint32_t count);
+uint32_t world_commit_ops(uint32_t i); /* Returns the number of operations in log commit `i`. */
 
 extern uv_loop_t world_loop;
-extern const struct credentials *world_credentials; /* of the pumps that are opened next */
+/* The credentials that world_open() gives to new nodes. */
+extern const struct credentials *world_credentials;
 void world_init(void);
-void world_fini(void); /* every pump was closed; no handle is left */
+void world_fini(void); /* Checks that all nodes are closed and no libuv handle is left. */
 
 uint16_t world_free_port(void);
-/* Two different ids, a < b. */
+/* Returns the store id of test node `number`. Larger numbers give larger ids. */
 struct store_id world_id(uint8_t number);
 
-/* Opens a pump whose node has id world_id(number). Port 0: a free one; returns it. */
+/* Starts a test node with the id world_id(number). If *port is 0, a free port is chosen and stored
+ * there. */
 struct pump *world_open(uint8_t number, uint16_t *port);
-/* The same, listening at another host than 127.0.0.1. */
+/* Starts a test node as world_open() does, but listens on `listen_host` instead of 127.0.0.1. */
 struct pump *world_open_at(uint8_t number, const char *listen_host, uint16_t *port);
-/* Stops, waits, destroys. */
+/* Stops a test node, waits until it has stopped, and frees it. */
 void world_close(struct pump *pump);
-/* Tells the pumps of each other's peers: members (number, port). */
+/* Tells a test node its cluster's members, given as parallel arrays of node numbers and ports. */
 void world_set_peers(struct pump *pump, uint8_t cluster, const uint8_t *numbers,
                      const uint16_t *ports, uint32_t count);
 
-/* Runs the loop until the condition holds; false: it did not within timeout_ms. The test itself
- * does not wake the loop before that, so that a missing wake-up of the pump is detected. */
+/* Runs the event loop until is_done() holds, and returns false on a timeout. The function does not
+ * wake the loop in between, so a missing wake-up in the code under test is detected. */
 bool world_run(bool (*is_done)(void *context), void *context, uint32_t timeout_ms);
 void world_run_for(uint32_t ms);
 
-/* A sealed frame of FRAME_RAFT with a pseudo-random payload. */
+/* Returns a valid FRAME_RAFT frame with a pseudo-random payload. */
 struct buf *world_frame(size_t payload_bytes, uint64_t seed);
 
-/* A listening socket that is no pump's; accept() does not wait. */
+/* Returns a nonblocking listening socket, with which a test can act as a peer. */
 int world_listen(uint16_t *out_port);
-/* A plain blocking socket to a port of this machine, like that of an unknown node. */
+/* Returns a blocking socket that is connected to a local port. */
 int world_connect(uint16_t port);
-/* With a receive buffer of its own; 0: the kernel's default. */
+/* Connects to a local port with the given receive buffer size, or the kernel's default for 0. */
 int world_connect_with(uint16_t port, int receive_bytes);
 void world_write(int fd, struct bytes bytes);
 /* Runs the loop until `count` bytes have been read. */

@@ -1,4 +1,4 @@
-/* The queue, the time limits and the choice of victims among strangers (admission.h). */
+/* Tests of the admission of unauthenticated connections: queueing, time limits and eviction. */
 
 #include <arpa/inet.h>
 #include <criterion/criterion.h>
@@ -13,7 +13,7 @@
 static struct admission admission;
 static struct admission_entry entries[ENTRIES_COUNT];
 
-/* Adds the entry of a connection that comes from 127.0.0.`host`. */
+/* Registers a connection from 127.0.0.`host` with admission control. */
 static void add_from(struct admission_entry *entry, uint32_t host)
 {
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr = {htonl(0x7f000000u + host)}};
@@ -21,7 +21,8 @@ static void add_from(struct admission_entry *entry, uint32_t host)
     int fd = socket(AF_INET, SOCK_STREAM, 0);
     cr_assert_eq(bind(fd, (struct sockaddr *)&address, bytes), 0);
     cr_assert_eq(getsockname(fd, (struct sockaddr *)&address, &bytes), 0);
-    cr_assert_eq(connect(fd, (struct sockaddr *)&address, bytes), 0); /* connects to itself */
+    /* The socket connects to itself to get a peer address. */
+    cr_assert_eq(connect(fd, (struct sockaddr *)&address, bytes), 0);
     uv_loop_t loop;
     uv_tcp_t tcp;
     cr_assert(uv_loop_init(&loop) == 0 && uv_tcp_init(&loop, &tcp) == 0);
@@ -31,7 +32,7 @@ static void add_from(struct admission_entry *entry, uint32_t host)
     cr_assert(uv_run(&loop, UV_RUN_DEFAULT) == 0 && uv_loop_close(&loop) == 0);
 }
 
-/* Entries 0 and 4 come from one address, and entries 1 to 3 from another. */
+/* Registers connections 0 and 4 from one IP address, and connections 1 to 3 from another. */
 static void add_entries(void)
 {
     for (uint32_t i = 0; i < ENTRIES_COUNT; i++) add_from(&entries[i], i % 4 == 0 ? 1 : 2);
@@ -78,7 +79,8 @@ Test(admission, the_kinds_of_one_address_take_turns)
     cr_assert_eq(admission_dequeue(&admission), &entries[3]);
 }
 
-/* Runs turns of 2 ms, in which one entry takes all the time that it gets. Returns that time. */
+/* Simulates loop iterations of 2 ms in which one connection uses its whole time allowance. Returns
+ * the total time used. */
 static uint64_t run_turns(uint64_t from_ns, uint64_t to_ns)
 {
     uint64_t used_ns = 0;

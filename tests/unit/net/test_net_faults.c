@@ -9,7 +9,7 @@
 #include "trilith/net/inquiries.h"
 #include "trilith/wire/genesis.h"
 
-/* Two pumps; "low" has the smaller store id and connects. */
+/* The two test nodes. `low` has the smaller store id, so it opens the connections. */
 static struct pump *low;
 static struct pump *high;
 static uint16_t ports[2];
@@ -102,7 +102,7 @@ static bool has_connected(void *context)
 
 static void expect_nothing_passes(void)
 {
-    send_all(); /* a network that drops packets says nothing */
+    send_all(); /* Sending succeeds, because a broken link drops packets silently. */
     cr_assert(world_run(are_down, NULL, 20000), "connections are given up in the end");
     cr_assert_eq(pump_node(low)->frames_count, 0);
     cr_assert_eq(pump_node(high)->frames_count, 0);
@@ -182,7 +182,8 @@ Test(net_faults, bootstrap_question_over_a_broken_link_is_not_heard)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(1);
     cr_assert_eq(fault_break_link(high, name_of(ports[0])), FAULT_LINK_CHANGED);
-    ask_with("127.0.0.1:1"); /* of another node */
+    /* This request carries the address of a node whose link is not broken. */
+    ask_with("127.0.0.1:1");
     cr_assert(world_run(has_reply, NULL, 5000));
     cr_assert_eq(pump_node(high)->bootstraps_count, 1);
     pump_node(low)->bootstrap_replies_count = 0;
@@ -219,7 +220,8 @@ Test(net_faults, nodes_are_named_by_address_or_port)
     cr_assert_eq(fault_break_link(low, name_of(ports[1])), FAULT_LINK_UNCHANGED);
     cr_assert_eq(fault_broken_links(low, &members), 1);
     cr_assert_str_eq(members[0].peer_address, name_of(ports[1]));
-    world_set_peers(low, 9, three, all, 1); /* removed, and can still be fixed */
+    /* A broken link can still be fixed after its peer has left the cluster. */
+    world_set_peers(low, 9, three, all, 1);
     cr_assert_eq(fault_fix_link(low, port), FAULT_LINK_CHANGED);
     cr_assert_eq(fault_fix_link(low, port), FAULT_LINK_UNKNOWN);
     cr_assert_eq(fault_break_link(low, name_of(ports[0])), FAULT_LINK_UNKNOWN, "is itself");
@@ -263,7 +265,7 @@ Test(net_faults, log_commits_take_longer_until_the_fault_ends)
     fault_slow_disk(low, FAULT_SLOW_DISK_MS_MAX);
     pump_node(low)->io.log_commit(pump_node(low)->io.context, &batches[0]);
     world_wait_commits(2);
-    fault_slow_disk(low, 0); /* also the one that is under way */
+    fault_slow_disk(low, 0); /* Ending the fault also ends the delay of the running commit. */
     commit(&batches[1], 3);
     cr_assert_eq(commits->count, 3);
     cr_assert_lt(commits->max_us, FAULT_SLOW_DISK_MS_MAX * 1000);
@@ -286,7 +288,7 @@ Test(net_faults, loop_stands_still_once)
 /* ---- inquiries ---- */
 
 static struct {
-    size_t reply_bytes; /* is the size of the next reply, and later that of the received one */
+    size_t reply_bytes; /* the size of the reply to send, and afterwards of the reply received */
     bool has_ended;
     enum inquiry_end end;
 } inquired;

@@ -8,9 +8,9 @@
 #include "trilith/base/log.h"
 #include "trilith/net/log_relay.h"
 
-#define LINES_COUNT 5000u /* more than two pipes hold */
+#define LINES_COUNT 5000u /* more log lines than fit into two pipe buffers */
 
-/* Reads whole lines of the event until `count` of them have come. */
+/* Reads `count` log lines and checks that each line is complete. */
 static void read_lines(int fd, uint64_t count)
 {
     FILE *stream = fdopen(fd, "r");

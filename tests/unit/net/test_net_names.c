@@ -13,11 +13,11 @@
 #include "trilith/net/listener.h"
 
 #define PEER "peer.test"
-#define SLOW_MS 1500u    /* more than the hello's second */
-#define DEAD "127.0.0.9" /* nothing listens there */
+#define SLOW_MS 1500u    /* a lookup delay above the handshake timeout of one second */
+#define DEAD "127.0.0.9" /* an address at which nothing listens by default */
 #define FULL_SOCKETS 4u
 
-static struct pump *low; /* connects */
+static struct pump *low; /* the node that opens the connections */
 static struct pump *high;
 static uint16_t ports[2];
 static int full_sockets[FULL_SOCKETS + 1];
@@ -46,7 +46,7 @@ TestSuite(net_names, .init = setup, .fini = teardown, .timeout = 600);
 /* These tests need the address ::1; see main.c. */
 TestSuite(net_ipv6, .init = setup, .fini = teardown, .timeout = 600);
 
-/* Makes the two pumps peers of each other; `high` is found by its name. */
+/* Makes the two test nodes peers, so that `low` must resolve a host name to reach `high`. */
 static void introduce(void)
 {
     static const uint8_t numbers[2] = {1, 2};
@@ -80,7 +80,7 @@ static void join(void)
     cr_assert(world_run(is_up, NULL, 3000), "not connected");
 }
 
-/* Cuts the raft connection. */
+/* Breaks the Raft connection by making the receiver reject a frame. */
 static void cut(void)
 {
     struct node *node = pump_node(low);
@@ -95,7 +95,8 @@ static void cut(void)
     while (pump_node(low)->down_counts[PEER_CLASS_RAFT] == 0) world_run_for(1);
 }
 
-/* Drops what comes to this address and the peer's port: its queue of connections is full. */
+/* Makes connection attempts to the peer's port at this IP address hang, by filling a listener's
+ * backlog. */
 static void make_black_hole(const char *literal)
 {
     struct sockaddr_in where = {.sin_family = AF_INET, .sin_port = htons(ports[1])};
@@ -136,7 +137,7 @@ Test(net_names, lost_connection_does_not_wait_for_a_look_up)
 {
     names_set(PEER, "127.0.0.1");
     join();
-    world_run_for(1100); /* the reply is no longer fresh */
+    world_run_for(1100); /* Let the cached lookup result expire. */
     names_hold();
     cut();
     cr_assert(world_run(is_up, NULL, 500), "the addresses are known");
@@ -212,7 +213,7 @@ Test(net_names, stop_does_not_wait_for_a_look_up)
     world_close(TL_TAKE(&low));
     cr_assert_lt(uv_hrtime() / 1000000 - begin_ms, 1000);
     names_release();
-    world_run_for(50); /* its reply comes to no resolver */
+    world_run_for(50); /* The name lookup finishes after its resolver has been closed. */
 }
 
 /* ---- several addresses ---- */
@@ -250,13 +251,13 @@ Test(net_names, address_that_worked_is_tried_first)
     names_set(PEER, DEAD " 127.0.0.1");
     join();
     uint64_t connects_count = pump_get_metrics(low)->connects_count;
-    world_run_for(1100); /* settled; and the name is looked up again */
+    world_run_for(1100); /* Let the connection become stable and the cached lookup result expire. */
     cut();
     cr_assert(world_run(is_up, NULL, 500));
     cr_assert_eq(pump_get_metrics(low)->connects_count, connects_count + 1);
 }
 
-/* Another node has the first address. */
+/* The first address of the peer's host name belongs to a different node. */
 Test(net_names, address_of_another_node_is_passed_over)
 {
     struct pump *other = world_open_at(3, DEAD, &ports[1]);
@@ -360,7 +361,8 @@ static bool has_replies(void *context)
     return pump_node(low)->bootstrap_replies_count == *(uint32_t *)context;
 }
 
-/* A service's name leads to this node itself first, or to one that has no cluster either. */
+/* A service name may first resolve to the asking node or to another node without a cluster. The
+ * next address must then be tried. */
 Test(net_names, reply_of_no_use_has_the_next_address_asked)
 {
     struct pump *other = world_open_at(3, DEAD, &ports[1]);
@@ -376,8 +378,8 @@ Test(net_names, reply_of_no_use_has_the_next_address_asked)
     cr_assert_eq(pump_node(high)->bootstraps_count, 1);
 }
 
-/* In front of the C library's: a socket gets the port that it connects to, as may happen at any
- * port of the ephemeral range. */
+/* Whether connect() gives a socket its destination port as the source port. The kernel can do that
+ * by chance for any ephemeral port. */
 static bool is_given_its_target;
 int connect(int fd, __CONST_SOCKADDR_ARG to, socklen_t bytes)
 {
@@ -389,7 +391,7 @@ int connect(int fd, __CONST_SOCKADDR_ARG to, socklen_t bytes)
 
 Test(net_names, connection_to_itself_is_none_and_leaves_the_port_to_its_owner)
 {
-    world_close(TL_TAKE(&high)); /* nothing listens there now */
+    world_close(TL_TAKE(&high)); /* Leave the peer's port without a listener. */
     names_set(PEER, "127.0.0.1");
     is_given_its_target = true;
     ask("say");
@@ -417,7 +419,7 @@ Test(net_names, endpoints_are_bounded)
     pump_wake(low);
     world_run_for(500);
     cr_assert_eq(node->bootstrap_refusals_count, 200, "each gets a reply");
-    ask("say"); /* of a name that is not known */
+    ask("say"); /* This bootstrap request goes to an unknown host name. */
     world_run_for(100);
     names_set(PEER, "127.0.0.1");
     ask("say");
@@ -473,7 +475,7 @@ Test(net_names, address_in_use_fails_and_leaves_nothing_open)
 {
     struct listen_sockets sockets;
     struct tl_fault fault = {.group = 0};
-    names_set("own.test", "127.0.0.3 127.0.0.1"); /* the second is that of `low` */
+    names_set("own.test", "127.0.0.3 127.0.0.1"); /* The port is already in use at 127.0.0.1. */
     cr_assert_eq(listen_sockets_open("own.test", ports[0], &sockets, &fault), TL_ERR_IN_USE);
     cr_assert_neq(strstr(fault.reason, "in use"), NULL, "%s", fault.reason);
     cr_assert_not(can_connect(AF_INET, "127.0.0.3", ports[0]));
@@ -510,7 +512,7 @@ Test(net_ipv6, bound_addresses_are_logged_as_they_are)
     cr_assert_str_eq(text, expected);
 }
 
-/* Whether a node of this address would be out of reach for a member of that one. */
+/* Returns whether a node that listens at `own` is unreachable for a member at `other`. */
 static bool misses(const char *own, const char *other)
 {
     struct member members[2] = {{.store_id = world_id(1)}, {.store_id = world_id(2)}};
@@ -521,7 +523,8 @@ static bool misses(const char *own, const char *other)
 
 Test(net_names, own_name_that_is_loopback_here_alone_misses_members_elsewhere)
 {
-    names_set("own.test", "127.0.1.1"); /* as Debian has it in /etc/hosts */
+    /* Debian's /etc/hosts maps the host name to this address. */
+    names_set("own.test", "127.0.1.1");
     names_set("near.test", "127.0.0.1 ::1");
     names_set("far.test", "192.0.2.7");
     cr_assert(misses("own.test:80", "far.test:80"));

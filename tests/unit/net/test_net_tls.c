@@ -1,11 +1,12 @@
-/* TLS between peers: frames of any size, other secrets, and connections that are replaced. */
+/* Tests of TLS between peers: frame sizes, mismatched secrets, and the replacement of
+ * connections. */
 
 #include <criterion/criterion.h>
 
 #include "net_world.h"
 #include "tests/lib/key_files.h"
 
-/* Pump 0 has the smaller store id and connects. */
+/* The two test nodes. Node 0 has the smaller store id, so it opens the connections. */
 static struct pump *pumps[2];
 static struct key_files files[2];
 static uint32_t sent_counts[2];
@@ -121,7 +122,8 @@ Test(net_tls, a_node_with_a_secret_never_falls_back_to_plaintext)
     expect_refused();
 }
 
-/* Both sides have megabytes queued when the successor comes up, and keep sending. */
+/* A change of the secret replaces the TLS connection while both peers have megabytes queued and
+ * keep sending. */
 Test(net_tls, a_new_first_line_loses_and_reorders_no_frame)
 {
     static const char *const texts[] = {SECRET_A "\nopen\n" SECRET_B, SECRET_B "\nopen\n" SECRET_A,

@@ -12,7 +12,7 @@
 #include "src/net/net_internal.h"
 #include "trilith/wire/frame_parts.h"
 
-/* Two pumps; "low" has the smaller store id and connects. */
+/* The two test nodes. `low` has the smaller store id, so it opens the connections. */
 static struct pump *low;
 static struct pump *high;
 static uint16_t ports[2];
@@ -84,7 +84,7 @@ static bool has_refused(void *context)
     return pump_get_metrics(wanted->pump)->connections_refused_count >= wanted->count;
 }
 
-/* The other side has closed: no byte, or a reset. */
+/* Returns whether the peer has closed or reset the connection. */
 static bool is_closed(int fd)
 {
     char byte;
@@ -133,7 +133,7 @@ Test(net_transport, host_names_are_resolved)
 Test(net_transport, removed_member_is_disconnected_and_notified)
 {
     join();
-    world_set_peers(low, 9, numbers, ports, 1); /* itself alone */
+    world_set_peers(low, 9, numbers, ports, 1);
     world_run_for(100);
     cr_assert_eq(pump_node(low)->down_counts[PEER_CLASS_RAFT], 1);
     cr_assert_eq(pump_node(high)->down_counts[PEER_CLASS_RAFT], 1);
@@ -202,7 +202,7 @@ Test(net_transport, send_fails_when_not_connected)
     cr_assert_eq(pump_get_metrics(low)->frames_dropped_count, 2);
 }
 
-/* The loop does not run here, so nothing leaves. */
+/* The event loop does not run, so the frames accumulate in the send queue. */
 Test(net_transport, queue_of_a_connection_is_bounded)
 {
     join();
@@ -376,7 +376,7 @@ static void say_hello(int fd, uint8_t cluster, uint8_t from, uint8_t to, enum pe
     write_hello(fd, &hello);
 }
 
-/* The hello of the pump, which is the first frame on this connection. */
+/* Reads and decodes the hello, which is the first frame that a node sends. */
 static struct hello take_hello(int fd)
 {
     uint8_t bytes[1024];
@@ -422,7 +422,7 @@ Test(net_transport, wrong_hellos_are_refused_and_wrong_clusters_counted)
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 0);
 }
 
-/* The peer restarted and its old connection was never closed: half-open for us. */
+/* A restarted peer reconnects while its old connection is still half-open. */
 Test(net_transport, new_connection_of_a_peer_replaces_its_old_one)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -445,7 +445,7 @@ Test(net_transport, new_connection_of_a_peer_replaces_its_old_one)
     (void)close(fresh);
 }
 
-/* Single bytes are assembled into a frame. */
+/* A hello frame that arrives one byte at a time is reassembled. */
 Test(net_transport, hello_may_arrive_byte_by_byte)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -481,7 +481,7 @@ Test(net_transport, unknown_features_are_not_used)
     (void)close(fd);
 }
 
-/* Waits for the next connection to `listener`; -1: none came. */
+/* Accepts the next connection, or returns -1 if none arrives within `ms` milliseconds. */
 static int accept_within(int listener, uint32_t ms)
 {
     for (uint32_t i = 0; i < ms; i++) {
@@ -519,7 +519,7 @@ Test(net_transport, peer_without_a_required_feature_is_refused)
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 0);
 }
 
-/* Low's peer is this socket. */
+/* Returns a listening socket that the node `low` takes for its peer. */
 static int listen_as_high(void)
 {
     uint16_t port = 0;
@@ -529,8 +529,8 @@ static int listen_as_high(void)
     return listener;
 }
 
-/* Waits for the next connection of the raft class; the other classes' are closed without a reply.
- * Returns -1 when none came. */
+/* Accepts the next Raft connection, and closes connections of other classes without a reply.
+ * Returns -1 on a timeout. */
 static int accept_raft_within(int listener, uint32_t ms, struct hello *out_hello)
 {
     for (;;) {
@@ -579,7 +579,7 @@ Test(net_transport, peer_that_closes_every_connection_is_left_alone_for_the_back
     (void)close(listener);
 }
 
-/* This node may not be a member of the peer's cluster yet. */
+/* A refused connection is retried, because the peer may not yet know the caller as a member. */
 Test(net_transport, peer_that_refuses_is_called_again)
 {
     int listener = listen_as_high();
@@ -613,8 +613,8 @@ static size_t backlog_of(struct pump *from, uint8_t to)
     return node->io.backlog(node->io.context, store_id_raft(&id));
 }
 
-/* Queues a large frame, lets it begin to leave, and a small one after it. Returns which of the two
- * arrives first: the payload's size. */
+/* Queues a small frame while a large frame is being sent. Returns the payload size of the frame
+ * that arrives first. */
 static uint64_t first_to_arrive(void)
 {
     join();
@@ -673,14 +673,16 @@ Test(net_transport, large_and_urgent_frames_of_all_sizes_arrive_whole)
     cr_assert_eq(pump_get_metrics(high)->connections_refused_count, 0);
 }
 
-#define SHARE_BYTES (128u * 1024u) /* FLUSH_BYTES_MAX, READ_BYTES_MAX */
+/* A connection's I/O limit per loop turn: FLUSH_BYTES_MAX and READ_BYTES_MAX. */
+#define SHARE_BYTES (128u * 1024u)
 
-/* The node holds back entries while there is a backlog, and has to learn when it has ended. */
+/* A node holds back log entries while its send queue is long, and must be woken when it drains. */
 Test(net_transport, turn_follows_when_a_backlog_has_left)
 {
     join();
     world_run_for(20);
-    /* The first turn comes while more than the limit is left. */
+    /* The frame is so large that the send queue is still over its limit at the node's first
+     * turn. */
     size_t bytes = NODE_BACKLOG_BYTES_MAX + 8 * SHARE_BYTES;
     cr_assert(send_to(low, 2, PEER_CLASS_RAFT, world_frame(bytes, 1)));
     uint32_t turns_before = pump_node(low)->turns_count;
@@ -691,7 +693,7 @@ Test(net_transport, turn_follows_when_a_backlog_has_left)
     cr_assert_geq(pump_node(low)->turns_count, turns_before + 2, "one that sends, and one more");
 }
 
-/* A socket that has said hello as node 1. */
+/* Returns a socket that has sent its hello frame as node 1. */
 static int connect_as_low(void)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -788,9 +790,8 @@ Test(net_transport, frames_between_the_parts_of_another_are_handed_on_at_once)
     (void)close(fd);
 }
 
-/* No frame can overtake bytes in the kernel. So for a peer that does not read, the kernel must not
- * buffer megabytes. The peer's buffer takes some bytes; the own one only the limit and one packet.
- */
+/* An urgent frame cannot overtake bytes in the kernel's send buffer. That buffer must therefore
+ * hold at most its limit and one packet, even if the peer does not read. */
 Test(net_transport, kernel_holds_little_that_is_not_sent)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -816,7 +817,7 @@ static bool has_no_backlog(void *context)
     return backlog_of(high, 1) == 0;
 }
 
-/* A connection to high from this node, which is given, and gives, a lot at once. */
+/* Connects to the node `high` as node `from`, with large socket buffers. */
 static int connect_wide(uint8_t from, enum peer_class class)
 {
     int fd = world_connect_with(ports[1], WIDE_BYTES);
@@ -829,7 +830,7 @@ static int connect_wide(uint8_t from, enum peer_class class)
     return fd;
 }
 
-/* The kernel's windows grow with what they have seen pass. */
+/* Sends traffic over the connection so that the kernel enlarges the TCP windows. */
 static void widen(int fd, uint8_t from, enum peer_class class)
 {
     static uint8_t bytes[WIDE_BYTES];
@@ -846,7 +847,7 @@ static void widen(int fd, uint8_t from, enum peer_class class)
     buf_release(frame);
 }
 
-/* Reads until the end, beside the loop: what is read wakes it no more than the network does. */
+/* Drains a socket in a separate thread, so that the test itself does not wake the event loop. */
 static void *read_beside(void *fd)
 {
     static uint8_t bytes[65536];
@@ -903,7 +904,8 @@ Test(net_transport, turn_reads_a_share_and_the_rest_follows)
     widen(fd, 1, PEER_CLASS_RAFT);
     struct wanted wanted = {high, pump_node(high)->frames_count + 13};
     struct buf *frame = world_frame(60000, 1);
-    world_write(fd, bytes_make(frame->data, 1000)); /* so that one read is less than a share */
+    /* Start a frame, so that one read stays below the per-turn limit. */
+    world_write(fd, bytes_make(frame->data, 1000));
     world_run_for(5);
     world_write(fd, bytes_make(frame->data + 1000, frame->count - 1000));
     for (uint32_t i = 0; i < 12; i++) world_write(fd, buf_bytes(frame));
@@ -938,7 +940,7 @@ Test(net_transport, what_was_sent_before_the_end_is_read_in_shares)
     buf_release(frame);
 }
 
-/* Of two connections that have reached their limit, one is lost, and the other continues. */
+/* Closes one of two connections that are at their per-turn limit. The other must continue. */
 static void check_end_while_held(uint8_t lost)
 {
     world_close(TL_TAKE(&high));
@@ -1035,7 +1037,8 @@ Test(net_transport, frame_on_another_class_is_no_sign_of_the_leader)
     (void)close(fd);
 }
 
-/* Otherwise a broken leader could keep its followers for ever. */
+/* An endless frame must not count as a sign of life, or a broken leader would keep its
+ * followers. */
 Test(net_transport, frame_that_dribbles_is_not_heard_for_ever)
 {
     int fd = connect_as_low();
@@ -1085,7 +1088,7 @@ Test(net_transport, accepting_side_learns_that_a_peer_is_gone)
     check_end_is_reported(&low, high);
 }
 
-/* The process is up (its port replies); only a connection was lost. */
+/* A lost connection does not mean that the peer is dead if its port still accepts connections. */
 Test(net_transport, lost_connection_is_not_called_gone)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -1130,10 +1133,10 @@ static void ask(uint16_t port, const char *text)
     struct node *node = pump_node(low);
     char address[32];
     (void)snprintf(address, sizeof address, "127.0.0.1:%u", (unsigned)port);
-    node->is_inside = true; /* no reply may come before ask() has returned */
+    node->is_inside = true; /* Detect a reply callback that runs before ask() has returned. */
     node->io.ask(node->io.context, address, bootstrap_frame(text));
     node->is_inside = false;
-    memset(address, 'x', sizeof address); /* borrowed for the call only */
+    memset(address, 'x', sizeof address); /* Check that ask() has copied the address. */
 }
 
 static bool has_bootstrap_reply(void *context)
@@ -1176,7 +1179,7 @@ Test(net_transport, bootstrap_question_to_a_mute_address_ends_within_a_second)
     struct sockaddr_in where = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     socklen_t where_bytes = sizeof where;
     cr_assert_eq(bind(fd, (struct sockaddr *)&where, sizeof where), 0);
-    cr_assert_eq(listen(fd, 1), 0); /* accepts in the kernel, and never reads */
+    cr_assert_eq(listen(fd, 1), 0);
     cr_assert_eq(getsockname(fd, (struct sockaddr *)&where, &where_bytes), 0);
     ask(ntohs(where.sin_port), "say");
     cr_assert_not(world_run(has_bootstrap_reply, NULL, PUMP_ASK_TIMEOUT_MS / 2));

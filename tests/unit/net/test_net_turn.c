@@ -106,7 +106,8 @@ static bool has_turned(void *context)
     return node->turns_count > *(uint32_t *)context;
 }
 
-/* The machine may be busy, so the best of several tries counts; one early turn is one too many. */
+/* The timer must never fire early. Its lateness is the best of several tries, because the machine
+ * may be busy. */
 Test(net_turn, two_millisecond_deadline_is_met_and_does_not_spin)
 {
     uint64_t late_ns_min = UINT64_MAX;

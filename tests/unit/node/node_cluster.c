@@ -1,4 +1,4 @@
-/* node_cluster.c - queues instead of threads and sockets. */
+/* node_cluster.c - runs a test cluster with in-memory queues in place of threads and sockets. */
 
 #include "node_cluster.h"
 
@@ -13,7 +13,7 @@
 
 /* ---- the file system ---- */
 
-static struct cluster *cluster_now; /* of this test */
+static struct cluster *cluster_now; /* the cluster of the running test */
 
 uint64_t __real_data_dir_free_bytes(const struct data_dir *dir);
 uint64_t __wrap_data_dir_free_bytes(const struct data_dir *dir);
@@ -63,7 +63,8 @@ enum tl_err __wrap_kv_state_apply(struct kv_state *state, struct kv_table *table
                                   const struct buf *entry, struct kv_result *out_result)
 {
     if (!is_skewed(state)) return __real_kv_state_apply(state, table, entry, out_result);
-    const size_t time_at = 32; /* src/wire/FORMAT.md, section 1 */
+    /* The offset of a log entry's timestamp; see src/wire/FORMAT.md, section 1. */
+    const size_t time_at = 32;
     struct buf *later = buf_copy(buf_bytes(entry));
     put_u64(later->data + time_at, entry_time_us(entry) + 1);
     enum tl_err err = __real_kv_state_apply(state, table, later, out_result);
@@ -72,7 +73,7 @@ enum tl_err __wrap_kv_state_apply(struct kv_state *state, struct kv_table *table
     return err;
 }
 
-/* ---- node_io ---- */
+/* ---- the test implementation of node_io ---- */
 
 static uint64_t io_now_ns(void *context)
 {
@@ -143,7 +144,7 @@ static uint32_t place_of(const struct cluster *cluster, raft_id id)
     return CLUSTER_SITES_MAX;
 }
 
-/* Returns whether the frame contains only appends. */
+/* Returns whether the frame contains only Raft append messages. */
 static bool is_of_appends(const struct buf *frame)
 {
     struct reader reader = reader_make(
@@ -299,7 +300,7 @@ static void io_log(void *context, enum log_level level, const char *event, const
     fputc('\n', stderr);
 }
 
-/* ---- sites ---- */
+/* ---- starting and stopping nodes ---- */
 
 static struct buf *payload_frame_check(struct buf *frame, struct bytes *out_payload,
                                        enum frame_type *out_type)
@@ -739,7 +740,8 @@ bool cluster_run(struct cluster *cluster, uint64_t span_ns, bool (*is_done)(void
         uint32_t steps_count = 0;
         while (cluster_step(cluster)) {
             if (is_done != NULL && is_done(context)) return true;
-            cluster->now_ns += 1000; /* work takes time, so an endless loop is detected */
+            /* Each step advances the virtual clock, so that an endless loop is detected. */
+            cluster->now_ns += 1000;
             cr_assert_lt(++steps_count, 100000, "the nodes never rest");
         }
         if (is_done != NULL && is_done(context)) return true;

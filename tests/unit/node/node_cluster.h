@@ -15,8 +15,8 @@
 #include "trilith/node/admin.h"
 #include "trilith/node/status.h"
 
-#define CLUSTER_NODES 3u /* the usual size of a view */
-#define CLUSTER_SITES 5u /* the sites that tests of small clusters use */
+#define CLUSTER_NODES 3u /* the number of initial members in most tests */
+#define CLUSTER_SITES 5u /* the number of nodes that tests of small clusters may use */
 #define CLUSTER_SITES_MAX 12u
 #define CLUSTER_NONE UINT32_MAX
 #define CLUSTER_QUEUE_MAX 32768u
@@ -25,23 +25,24 @@
 
 struct cluster;
 
-/* A node of the test with its environment. Its data stay when it is stopped and started. */
+/* A site is a test node with its simulated environment. Its data directory survives restarts. */
 struct site {
     struct cluster *cluster;
     uint32_t place;
     char address[64];
     char peer_address[64];
     char dir[128];
-    struct node_options options; /* a test changes them before site_start() */
+    /* The node's options, which a test may change before site_start(). */
+    struct node_options options;
     int64_t clock_offset_us;
     uint64_t random;
-    uint32_t features;   /* that it announces (enum hello_feature); set before site_start() */
-    uint64_t free_bytes; /* of its file system; 0: what it really has */
+    uint32_t features; /* the hello_feature bits that the node announces; set before site_start() */
+    uint64_t free_bytes; /* the simulated free disk space; 0 for the real amount */
 
-    struct node *node; /* NULL: stopped */
+    struct node *node; /* the running node, or NULL while it is stopped */
     struct log_reader *reader;
     raft_id id;
-    uint32_t peers_count; /* as last set */
+    uint32_t peers_count; /* the number of peers in the node's last set_peers() call */
     raft_id peers[RAFT_MEMBERS_MAX];
     uint64_t timer_ns;
 
@@ -52,9 +53,10 @@ struct site {
     uint32_t reads_count;
     struct node_snapshot_job *snapshots[8];
     uint32_t snapshots_count;
-    struct node_prefetch_job *prefetches[NODE_PREFETCH_JOBS_MAX]; /* by number; NULL if free */
+    /* The pending prefetch jobs; NULL for a free slot. */
+    struct node_prefetch_job *prefetches[NODE_PREFETCH_JOBS_MAX];
 
-    /* What a test may set. */
+    /* A test sets the following fields to inject delays and faults. */
     bool holds_log;
     bool holds_flush;
     bool holds_reads;
@@ -62,41 +64,44 @@ struct site {
     bool holds_prefetches;
     bool is_cold;
     bool holds_snapshots;
-    bool holds_finish;     /* ... only those that finish a table */
-    bool skews_rows;       /* the site diverges: its rows get a later time than their entries */
-    bool lacks_data_group; /* as if it had no replica: node_find_group() finds none */
-    uint64_t tick_ns;      /* added to its clock at each reading */
-    uint64_t cut_chunk_ns; /* duration of a cut's chunk by its clock */
-    bool reads_at_switch;  /* reads run between the commit of an install and its completion */
-    bool is_mute;          /* its frames are dropped silently */
-    bool is_raft_mute;     /* ... those of the raft class */
-    size_t backlog;        /* reported for each peer */
-    size_t queue_bytes;    /* larger frames find no space in a queue; 0: all do */
-    enum tl_err log_err;   /* error of the next commit, which writes nothing */
+    bool holds_finish; /* whether the snapshot jobs that finish a received table are delayed */
+    bool skews_rows; /* whether the node stores wrong row timestamps, so that its state diverges */
+    /* Whether node_find_group() pretends that the node has no replica of the data group. */
+    bool lacks_data_group;
+    uint64_t tick_ns;      /* the time added to the node's clock at each reading */
+    uint64_t cut_chunk_ns; /* the simulated time needed to create one snapshot chunk */
+    /* Whether log reads run between the commit of a snapshot installation and its completion. */
+    bool reads_at_switch;
+    bool is_mute;        /* whether all frames that the node sends are dropped */
+    bool is_raft_mute;   /* whether the Raft frames that the node sends are dropped */
+    size_t backlog;      /* the send queue size that is reported for every peer */
+    size_t queue_bytes;  /* the largest frame that a send queue accepts; 0 for no limit */
+    enum tl_err log_err; /* the error with which the next log commit fails, without writing */
     enum tl_err flush_err;
     enum tl_err read_err;
-    enum tl_err snapshot_err; /* error of the next job, which is not executed */
+    /* The error with which the next snapshot job fails, without running. */
+    enum tl_err snapshot_err;
 
-    /* For the test to read. */
-    uint32_t frames_count;  /* handed to send */
-    uint32_t urgent_count;  /* of them, as urgent */
-    uint32_t appends_count; /* frames of appends */
+    /* The following fields record the node's activity, for the test to check. */
+    uint32_t frames_count;  /* the number of frames that the node has sent */
+    uint32_t urgent_count;  /* the number of urgent frames sent */
+    uint32_t appends_count; /* the number of frames sent with Raft append messages */
     uint32_t reports_count;
     uint32_t asks_count;
     uint32_t failures_count;
     int exit_code;
     struct tl_fault fault;
     uint32_t commits_count;
-    uint32_t log_reads_count; /* of purpose NODE_LOG_READ_APPLY */
-    char warning[512];        /* the last one */
-    uint32_t gone_count;      /* log lines that say that a member has gone */
-    uint32_t back_count;      /* ... that it is back */
-    char space_events[256];   /* the log events about free space, each followed by a blank */
+    uint32_t log_reads_count; /* the number of log reads for entries to apply */
+    char warning[512];        /* the last warning that the node has logged */
+    uint32_t gone_count;      /* the number of log lines that report a member as down */
+    uint32_t back_count;      /* the number of log lines that report a member as up again */
+    char space_events[256]; /* the logged events about free disk space, each followed by a blank */
     uint32_t cuts_count;
-    uint64_t ticked_ns; /* by tick_ns, so far */
+    uint64_t ticked_ns; /* the total time that tick_ns has added to the node's clock */
     bool is_cutting;
-    uint64_t cut_ns;           /* that the cut under way has taken */
-    uint32_t reads_gone_count; /* ended with TL_ERR_COMPACTED */
+    uint64_t cut_ns;           /* the simulated time spent on the snapshot that is being created */
+    uint32_t reads_gone_count; /* the number of log reads that failed with TL_ERR_COMPACTED */
 };
 
 struct parcel {
@@ -123,60 +128,63 @@ struct cluster {
 struct cluster *cluster_create(uint32_t seeds_count);
 void cluster_destroy(struct cluster *cluster);
 
-/* Options with which a log is compacted so early that a node that was away needs a snapshot. */
+/* Makes all nodes compact their logs so early that a node that was down needs a snapshot. */
 void cluster_compact_early(struct cluster *cluster);
-/* The site, which is not in the view, joins the cluster through another one when it is started. */
+/* Configures a node that is not an initial member to join through the node `through` at startup. */
 void site_join(struct site *site, const struct site *through);
-/* ... waits until it is added when it is started. */
+/* Configures a node to wait at startup until an operator adds it to the cluster. */
 void site_wait_to_be_added(struct site *site);
 
-void site_start(struct site *site); /* asserts that it opens */
+void site_start(struct site *site); /* Starts a node, and asserts that it opens successfully. */
 TL_MUST_CHECK enum tl_err site_try_start(struct site *site);
-void site_kill(struct site *site); /* what is queued is lost */
+void site_kill(struct site *site); /* Stops a node as in a crash, discarding its queued work. */
 void site_empty_disk(struct site *site);
-/* Commits the oldest of the batches that the site holds. */
+/* Commits the `count` oldest of the node's delayed log batches. */
 void site_commit_oldest(struct site *site, uint32_t count);
 void site_start_all(struct cluster *cluster);
 
 void cluster_cut(struct cluster *cluster, uint32_t a, uint32_t b);
 void cluster_isolate(struct cluster *cluster, uint32_t a);
 void cluster_heal(struct cluster *cluster);
-/* The connection of one class is lost, and restored at once. */
+/* Drops and immediately restores the connection of one class between nodes `a` and `b`. */
 void cluster_flap(struct cluster *cluster, uint32_t a, uint32_t b, enum peer_class class);
 
-/* Executes all work that is due now, once; false: there was none. */
+/* Executes the work that is due at the current virtual time. Returns false if there was none. */
 bool cluster_step(struct cluster *cluster);
-/* Runs for this time, or until is_done(context) holds (NULL: never); returns whether it held. */
+/* Runs the cluster for span_ns or until the optional condition is_done(context) holds. Returns
+ * whether the condition held. */
 bool cluster_run(struct cluster *cluster, uint64_t span_ns, bool (*is_done)(void *context),
                  void *context);
 void cluster_pass(struct cluster *cluster, uint64_t span_ns);
 
-/* Starts all sites and runs until there is a leader and all are ready. Returns the leader of the
- * data group. */
+/* Starts the nodes and waits until all are ready. Returns the index of the data group's leader. */
 uint32_t cluster_form(struct cluster *cluster);
-/* The leader of the data group among the running; CLUSTER_NONE: none or several. */
+/* Returns the index of the running node that leads the data group, or CLUSTER_NONE unless there is
+ * exactly one. */
 uint32_t cluster_leader(const struct cluster *cluster);
 bool cluster_is_ready(void *cluster);
-uint32_t cluster_await_leader(struct cluster *cluster); /* asserts that there is one in 10 s */
+/* Waits for a leader and returns its index. Fails the test after 10 virtual seconds. */
+uint32_t cluster_await_leader(struct cluster *cluster);
 
-/* A write and its result. */
+/* A write request that a test has submitted, and its result. */
 struct effort {
     struct node_write write;
     uint32_t calls_count;
     enum tl_err err;
     struct kv_result result;
 };
-/* A put of key = value, or an append when is_append, keyed when idempotency_key is not 0. */
+/* Returns the log entry for a put, or for an append if is_append is set. An idempotency_key of 0
+ * means that the write has none. */
 struct buf *effort_entry(const char *key, const char *value, bool is_append,
                          uint64_t idempotency_key, uint64_t causal_token_us);
 TL_MUST_CHECK enum tl_err effort_start(struct effort *effort, struct site *site, struct buf *entry,
                                        uint64_t timeout_ns);
 bool effort_is_over(void *effort);
-/* Puts and runs until it is over. */
+/* Puts a value through the given node, and runs the cluster until the write completes. */
 enum tl_err site_put(struct site *site, const char *key, const char *value,
                      struct kv_result *out_result);
 
-/* A read and its result. */
+/* A read request that a test has submitted, and its result. */
 struct glance {
     struct node_read read;
     uint32_t calls_count;
@@ -194,25 +202,27 @@ struct handover {
     uint32_t calls_count;
     enum tl_err err;
 };
-/* Requests at `site` a transfer of the data group to `to`; NULL: to the best voter. */
+/* Asks `site` to transfer the data group's leadership to `to`, or to the best voter if `to` is
+ * NULL. */
 TL_MUST_CHECK enum tl_err handover_start(struct handover *handover, struct site *site,
                                          const struct site *to);
 void handover_await(struct handover *handover, struct site *site);
-/* Both; returns the result. */
+/* Requests a leadership transfer, waits for it to end, and returns the result. */
 struct handover site_hand_over(struct site *site, const struct site *to);
 
-/* A change of the placement and its result. */
+/* A request to change the cluster's members or shards, and its result. */
 struct request {
     struct node_change change;
     uint32_t calls_count;
     enum tl_err err;
 };
-/* `change` without its address and callback. about: NULL when it is about all members. */
+/* Submits a membership or shard change at the node `at`, filling in its address and callback.
+ * `about` is the affected node, or NULL for a cluster-wide change. */
 TL_MUST_CHECK enum tl_err request_change(struct request *request, struct site *at,
                                          struct node_change change, const struct site *about);
 bool request_is_over(void *request);
 
-/* The value of a key as the site's views show it now, or NULL; in a static buffer. */
+/* Returns the key's current value on this node in a static buffer, or NULL if the key is absent. */
 const char *site_get(struct site *site, const char *key);
 raft_index site_applied(struct site *site);
 void site_status(struct site *site, struct node_group_status *out_status);

@@ -1,4 +1,4 @@
-/* The interval tree, against a list. */
+/* Tests that compare the interval tree with a plain list of intervals. */
 
 #include <criterion/criterion.h>
 

@@ -1,4 +1,5 @@
-/* log_time: the limits of log time's speed, for any wanted times. */
+/* Tests that the timestamps of log entries advance at a bounded rate, whatever times are
+ * requested. */
 
 #include <criterion/criterion.h>
 
@@ -38,7 +39,7 @@ Test(log_time, does_not_jump_when_a_clock_is_set_forward)
     cr_assert_gt(at_us, START_US + 19 * S_US, "a backlog is caught up at nearly double speed");
 }
 
-/* Unused speed is not saved for later. */
+/* Log time may run faster than real time, but cannot save up that allowance for a later jump. */
 Test(log_time, does_not_jump_after_hours_in_which_it_went_as_fast_as_real_time)
 {
     struct log_time time = begun(0, START_US);
@@ -66,7 +67,8 @@ Test(log_time, goes_on_when_clocks_stand_still_or_are_set_back)
 
 Test(log_time, clocks_that_were_set_back_are_met_in_the_end)
 {
-    struct log_time time = begun(0, START_US + HOUR_US); /* an hour ahead of all clocks */
+    /* Log time starts an hour ahead of all clocks. */
+    struct log_time time = begun(0, START_US + HOUR_US);
     uint64_t i = 0;
     while (log_time_advance(&time, i * 60 * S, START_US + i * 60 * S_US) !=
            START_US + i * 60 * S_US) {
@@ -74,7 +76,8 @@ Test(log_time, clocks_that_were_set_back_are_met_in_the_end)
     }
 }
 
-/* An entry without a wanted time, directly followed by one with a token. */
+/* An entry that requests no timestamp is followed, at the same instant, by an entry with a causal
+ * token. */
 Test(log_time, the_first_wish_of_a_moment_decides)
 {
     struct log_time time = begun(0, START_US);
@@ -86,7 +89,7 @@ Test(log_time, the_first_wish_of_a_moment_decides)
                  "an earlier moment is that one");
 }
 
-/* Many turns of 7 us have the same effect as one long turn. */
+/* Many steps of 7 microseconds advance log time as far as one step of the same total length. */
 Test(log_time, many_short_turns_are_as_one_long_one)
 {
     struct log_time slow = begun(0, START_US);
@@ -133,9 +136,9 @@ Test(log_time, ends_at_the_largest_number)
     cr_assert_eq(log_time_advance(&time, 7200 * S, 0), UINT64_MAX);
 }
 
-/* The promise of API.md: five minutes of log time are never less than 150 s of real time. Leaders
- * follow each other, each for a span drawn anew, with wishes that jump by days and a burst of
- * entries in each; leaders' clocks run up to 1.5 % fast. */
+/* Returns the real time in which log time advances five minutes, for which the API promises at
+ * least 150 s. Leaders change at random intervals, requested times jump by days, and clocks run up
+ * to 1.5% fast. */
 static uint64_t real_us_of_keep(struct prng *prng, uint64_t span_max_us, uint64_t fast_ppm)
 {
     uint64_t last_us = START_US;

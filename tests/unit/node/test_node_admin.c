@@ -8,13 +8,13 @@
 
 TestSuite(node_admin, .timeout = 600);
 
-/* A site and the reads that take all of its clients' slots. */
+/* A node, and enough reads to occupy all its slots for client requests. */
 struct crowd {
     struct site *site;
     struct glance glances[NODE_REQUESTS_MAX];
 };
 
-/* Each read waits for a round of the leader; a completed one is started again. */
+/* Keeps all client request slots occupied with reads, restarting the reads that have completed. */
 static void fill(struct crowd *crowd)
 {
     for (uint32_t i = 0; i < NODE_REQUESTS_MAX; i++) {
@@ -60,20 +60,22 @@ Test(node_admin, member_is_removed_while_clients_have_all_slots)
     scene.crowds[0].site = &cluster->sites[leader];
     scene.crowds[1].site = at;
     for (uint32_t i = 0; i < 2; i++) fill(&scene.crowds[i]);
-    /* Forwarded to the leader of group 0, whose client slots are taken, too. */
+    /* The removal is forwarded to the leader of group 0, whose client slots are also all
+     * occupied. */
     const struct site *gone = &cluster->sites[(leader + 2) % CLUSTER_NODES];
     cr_assert_eq(remove_site(&scene.request, at, gone), TL_OK);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, is_changed_in_a_crowd, &scene));
     cr_assert_eq(scene.request.err, TL_OK, "%s", tl_err_text(scene.request.err));
     cr_assert(scene.request.change.report.is_changed);
-    cluster_pass(cluster, 10 * CLUSTER_S); /* the members follow it */
+    cluster_pass(cluster, 10 * CLUSTER_S); /* Let all members apply the removal. */
     struct node_status status;
     node_get_status(at->node, &status);
     cr_assert_eq(status.members_count, CLUSTER_NODES - 1);
     cluster_destroy(cluster);
 }
 
-/* Operators do not need more, and each request may contain a whole placement. */
+/* Operator requests have few slots, because each request may hold a copy of the whole replica
+ * placement. */
 Test(node_admin, slots_of_operators_are_bounded)
 {
     static struct request requests[NODE_ADMIN_REQUESTS_MAX + 1];

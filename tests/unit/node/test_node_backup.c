@@ -41,7 +41,7 @@ static struct effort make_effort(void)
         .write = {.deadline_ns = cluster->now_ns + 5 * CLUSTER_S, .on_done = on_done}};
 }
 
-/* Returns whether the write ends within 100 ms. */
+/* Starts a put, and returns whether it completes within 100 ms. */
 static bool put(struct effort *effort, const char *key)
 {
     *effort = make_effort();
@@ -58,7 +58,7 @@ static uint64_t register_tablet(raft_group tablet, uint64_t checkpoint_id)
     return id;
 }
 
-/* Takes the snapshot's checkpoint, and returns the index of TABLET. */
+/* Takes the checkpoint for a backup, and returns the test tablet's log index at the checkpoint. */
 static raft_index take_checkpoint(uint64_t id)
 {
     uint64_t checkpoint_id;
@@ -99,8 +99,8 @@ static enum tl_err read_state(uint64_t id, struct group_state *out_state)
     return first.err;
 }
 
-/* Writes wait only if the tablet has so many memtables to flush that it cannot end another. The
- * snapshot thread begins late, when the table has passed both states. */
+/* Slow flushes block writes during a backup only when the tablet cannot freeze another memtable.
+ * The snapshot thread starts late, after the table has moved past the states to be backed up. */
 Test(node_backup_checkpoint, a_snapshot_has_the_state_at_the_release_despite_slow_flushes)
 {
     struct effort effort;

@@ -165,7 +165,7 @@ Test(node_bootstrap, emptied_disk_is_not_taken_for_the_member_it_was)
     cluster_destroy(cluster);
 }
 
-/* All disks except that of the first address are lost. The others must not form a new cluster. */
+/* All nodes except the first lose their disks. The emptied nodes must not form a new cluster. */
 Test(node_bootstrap, no_second_cluster_while_one_member_lives)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -189,7 +189,8 @@ Test(node_bootstrap, genesis_is_offered_only_once_it_is_durable)
     cluster_pass(cluster, CLUSTER_S);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cr_assert(!is_in_cluster(&cluster->sites[i]));
     cr_assert_eq(cluster->sites[0].batches_count, 1, "it is being written");
-    site_kill(&cluster->sites[0]); /* and is lost */
+    /* The crash loses the cluster's first log entry, which was not yet durable. */
+    site_kill(&cluster->sites[0]);
     cluster->sites[0].holds_log = false;
     site_start(&cluster->sites[0]);
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, cluster_is_ready, cluster));
@@ -212,7 +213,8 @@ Test(node_bootstrap, follower_that_dies_before_it_wrote_the_genesis_takes_it_aga
     cluster_destroy(cluster);
 }
 
-/* A genesis that lists this store with another address shows that the directory is a copy. */
+/* If the cluster's founding record lists this store under another address, the data directory is a
+ * copy. */
 Test(node_bootstrap, genesis_under_another_address_is_not_taken)
 {
     struct cluster *cluster = cluster_create(2);
@@ -238,7 +240,7 @@ Test(node_bootstrap, genesis_under_another_address_is_not_taken)
     node_on_bootstrap_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
     cr_assert_not_null(strstr(waits_for(site), "has a cluster"), "%s", waits_for(site));
     cluster->now_ns += CLUSTER_S;
-    node_turn(site->node); /* asks to be added */
+    node_turn(site->node); /* The node sends its request to join. */
     node_on_bootstrap_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
     cr_assert_eq(site->batches_count, 0);
     cr_assert_not_null(strstr(waits_for(site), "knows this store by another address"));
@@ -274,7 +276,8 @@ Test(node_bootstrap, an_invalid_view_in_the_options_stops_the_unborn_alone)
     cluster_form(cluster);
     site_kill(site);
     site->options.bootstrap_refusal = "the view is nonsense";
-    site->options.seeds = cluster->sites[1].options.seeds + 1; /* and not its own */
+    /* The member list also lacks the node's own address. */
+    site->options.seeds = cluster->sites[1].options.seeds + 1;
     cr_assert_eq(site_try_start(site), TL_OK);
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, cluster_is_ready, cluster));
     cluster_destroy(cluster);
@@ -296,9 +299,9 @@ Test(node_bootstrap, a_member_is_where_its_peers_look_for_it_whatever_its_option
     cluster_destroy(cluster);
 }
 
-/* ---- a view that names two clusters ---- */
+/* ---- an initial member list that names two clusters ---- */
 
-/* Sites 0 and 1 are clusters of one each; site 2 names both. */
+/* Starts nodes 0 and 1 as separate single-node clusters. Node 2 lists both as initial members. */
 static struct cluster *two_clusters(struct member view[3])
 {
     struct cluster *cluster = cluster_create(3);
@@ -344,7 +347,8 @@ Test(node_bootstrap, view_of_two_clusters_joins_none)
     cluster_pass(cluster, 10 * CLUSTER_S);
     expect_none_is_joined(cluster);
     site_kill(&cluster->sites[2]);
-    cluster->sites[2].options.seeds = &view[1]; /* the view is corrected */
+    /* Correct the member list so that it names only one cluster. */
+    cluster->sites[2].options.seeds = &view[1];
     cluster->sites[2].options.seeds_count = 2;
     site_start(&cluster->sites[2]);
     cluster_pass(cluster, 5 * CLUSTER_S);
@@ -353,7 +357,7 @@ Test(node_bootstrap, view_of_two_clusters_joins_none)
     cluster_destroy(cluster);
 }
 
-/* The second one replies while the first is about to be asked. */
+/* The second cluster replies just before the node would ask to join the first cluster. */
 Test(node_bootstrap, view_of_two_clusters_joins_none_though_one_replies_late)
 {
     struct member view[3];

@@ -22,7 +22,7 @@ static uint64_t count_begun(const struct cluster *cluster)
     return count;
 }
 
-/* Returns a cluster whose tables have just become mostly free. */
+/* Returns a cluster whose tables have just come to consist mostly of free pages. */
 static struct cluster *create_sparse(uint64_t after_ns)
 {
     static char large[VALUE_BYTES];

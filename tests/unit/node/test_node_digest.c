@@ -1,5 +1,5 @@
-/* node: digests of states, and the behaviour of a diverged replica. The difference is planted: one
- * node applies entries with another time (skews_rows). */
+/* Tests of how state digests detect a diverged replica. One node is made to diverge by storing
+ * wrong timestamps in its rows. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -32,7 +32,7 @@ static void put_many(struct cluster *cluster, uint32_t count)
         if (err != TL_OK) {
             cr_assert_eq(err, TL_ERR_DIVERGED);
             buf_release(entry);
-            cluster_pass(cluster, CLUSTER_S); /* it stops leading */
+            cluster_pass(cluster, CLUSTER_S); /* Give a diverged leader time to step down. */
             continue;
         }
         cr_assert(cluster_run(cluster, 20 * CLUSTER_S, effort_is_over, &effort));
@@ -49,7 +49,8 @@ static struct node_group_status status_of(struct site *site)
     return status;
 }
 
-/* Three nodes, of which `wrong` has another state, with enough writes to detect that. */
+/* Returns a three-node cluster in which node `wrong` has diverged, after enough writes to detect
+ * the divergence. */
 static struct cluster *diverged_cluster(uint32_t wrong)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
@@ -108,7 +109,8 @@ Test(node_digest, an_idle_cluster_sends_no_digests)
 
 Test(node_digest, a_minority_that_differs_stops_serving_and_reports_it)
 {
-    for (uint32_t wrong = 0; wrong < CLUSTER_NODES; wrong++) { /* the leader is among them */
+    /* Try every node, so that the leader is covered too. */
+    for (uint32_t wrong = 0; wrong < CLUSTER_NODES; wrong++) {
         struct cluster *cluster = diverged_cluster(wrong);
         struct site *site = &cluster->sites[wrong];
         struct node_group_status status = status_of(site);
@@ -182,7 +184,8 @@ static void make_leader(struct site *site, raft_group group)
     cr_assert(leads(site, group));
 }
 
-/* Otherwise it would refuse the requests of all nodes. */
+/* A diverged node gives up leading even its intact groups, because it would refuse the requests
+ * that other nodes forward to it. */
 Test(node_digest, it_hands_over_the_groups_whose_state_is_valid)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
@@ -254,7 +257,8 @@ Test(node_digest, a_restart_does_not_make_it_serve_again)
     cluster_destroy(cluster);
 }
 
-/* After a crash the mark may not contain the group, so the node must not lead any group. */
+/* A crash may truncate the file that names a diverged group, so the node must not lead any
+ * group. */
 Test(node_digest, a_mark_that_was_cut_short_keeps_it_from_leading)
 {
     struct cluster *cluster = diverged_cluster(1);
@@ -290,7 +294,8 @@ Test(node_digest, a_node_that_cannot_look_for_its_mark_does_not_start)
     site_kill(site);
     char path[160];
     snprintf(path, sizeof path, "%s/diverged", site->dir);
-    cr_assert_eq(symlink("diverged", path), 0); /* leads to itself */
+    /* A symbolic link to itself makes the marker file unreadable. */
+    cr_assert_eq(symlink("diverged", path), 0);
     cr_assert_eq(site_try_start(site), TL_ERR_DENIED);
     cluster_destroy(cluster);
 }
@@ -309,7 +314,8 @@ Test(node_digest, one_that_was_away_is_compared_when_it_is_back)
     cluster_destroy(cluster);
 }
 
-/* It is unknown which state is correct: all nodes report the difference, and none stops. */
+/* Two nodes with different states cannot tell which is correct. Both report the difference, and
+ * neither stops. */
 Test(node_digest, without_a_majority_of_one_state_nothing_stops)
 {
     struct cluster *cluster = make_cluster(2);
@@ -328,7 +334,7 @@ Test(node_digest, without_a_majority_of_one_state_nothing_stops)
     cluster_destroy(cluster);
 }
 
-/* The third decides. */
+/* When two nodes have different states, a third node's digest decides which has diverged. */
 Test(node_digest, a_majority_that_comes_later_decides)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
@@ -363,7 +369,8 @@ Test(node_digest, garbage_is_refused_and_strangers_groups_are_ignored)
     cr_assert_eq(node_on_frame(node, peer, FRAME_DIGESTS, bytes_of("x")), TL_ERR_INVALID);
     struct digest_report report = {.group = 77, .points_count = 2};
     report.points[0].index = INTERVAL;
-    report.points[1].index = INTERVAL + 1; /* no place for this one */
+    /* Digests are only taken at multiples of the interval. */
+    report.points[1].index = INTERVAL + 1;
     struct buf *buf = buf_create(1024);
     digest_report_encode(&report, buf);
     report.group = NODE_DATA_GROUP;
@@ -381,13 +388,13 @@ static bool has_fit_leader(void *context)
     return leader != CLUSTER_NONE && !is_diverged(&cluster->sites[leader]);
 }
 
-/* The best successor may always be another diverged node. */
+/* Two diverged nodes must not pass leadership back and forth, even if each prefers the other. */
 Test(node_digest, two_of_five_that_have_diverged_leave_it_to_a_third)
 {
     struct cluster *cluster = make_cluster(CLUSTER_SITES);
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
-    /* The node that the leader prefers among those with the same log. */
+    /* Find the successor that the leader prefers among equally up-to-date followers. */
     raft_id preferred = status_of(site).raft.peers[0].id;
     uint32_t second = 0;
     while (cluster->sites[second].id != preferred) second++;

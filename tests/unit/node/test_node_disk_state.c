@@ -1,17 +1,18 @@
-/* node: messages of a process are ignored until its disk state has been checked. */
+/* Tests that a node ignores a peer's messages until it has checked the peer's reported disk
+ * state. */
 
 #include <criterion/criterion.h>
 
 #include "node_cluster.h"
 #include "trilith/wire/frame.h"
 
-#define INCARNATION 777u /* of a process that the cluster does not have */
+#define INCARNATION 777u /* a run id that belongs to no process of the test cluster */
 
-/* A member that receives only the messages of the test. */
+/* A fixture with one member that receives only the messages injected by the test. */
 struct scene {
     struct cluster *cluster;
     struct site *site;
-    raft_id peer; /* of its cluster */
+    raft_id peer; /* the member that the test impersonates */
 };
 
 static struct scene scene_begin(void)
@@ -38,7 +39,7 @@ static void connect(const struct scene *scene)
     node_on_peer_up(scene->site->node, scene->peer, PEER_CLASS_RAFT, HELLO_FEATURES);
 }
 
-/* A heartbeat of a leader of this term. */
+/* Delivers a leader's heartbeat with the given term to the node under test. */
 static void hear(const struct scene *scene, uint64_t incarnation, raft_term term)
 {
     const struct raft_message message = {.type = RAFT_HEARTBEAT,

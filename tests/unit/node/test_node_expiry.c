@@ -1,4 +1,4 @@
-/* node: the rules of the lease clock and of ticks that the simulator cannot observe. */
+/* Tests of the rules for the lease clock and for expiry that the simulator cannot observe. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>
@@ -23,7 +23,8 @@ static void put_expiring(struct site *site, uint64_t ttl_s)
     cr_assert_eq(effort.err, TL_OK);
 }
 
-/* The process is paused within a turn, after the turn has read the clock. */
+/* A lease timestamp needs a fresh clock reading, because the process may have been paused since the
+ * loop iteration began. */
 Test(node_expiry, a_stamp_reads_the_monotonic_clock_anew)
 {
     struct cluster *cluster = cluster_create(1);

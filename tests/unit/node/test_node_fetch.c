@@ -11,13 +11,13 @@ TestSuite(node_fetch, .timeout = 600);
 
 #define TEXT_BYTES 65536u
 
-/* A fetch and its result. */
+/* A read from a possibly remote replica, and its result. */
 struct query {
     struct node_fetch fetch;
     uint32_t calls_count;
     enum tl_err err;
     struct fetch_result result;
-    char rows[TEXT_BYTES]; /* "key=value " for each row; a long value is truncated */
+    char rows[TEXT_BYTES]; /* the fetched rows as "key=value ", with long values truncated */
 };
 
 static void show_rows(struct query *query, struct bytes source)
@@ -88,7 +88,7 @@ static struct fetch of_row(const char *key)
     return (struct fetch){.kind = FETCH_ROW, .key = bytes_of(key)};
 }
 
-/* Makes a follower a node without a replica of the data group. */
+/* Returns a follower that behaves as if it had no replica of the data group. */
 static struct site *make_stranger(struct cluster *cluster)
 {
     uint32_t seeds_count = cluster->sites[0].options.seeds_count;
@@ -288,7 +288,7 @@ Test(node_fetch, page_omits_large_values_if_the_peer_can)
     }
 }
 
-/* ---- slices ---- */
+/* ---- reads that take several time slices ---- */
 
 Test(node_fetch, count_and_page_go_on_in_slices)
 {
@@ -314,7 +314,7 @@ Test(node_fetch, count_and_page_go_on_in_slices)
             cr_assert_eq(query.result.rows_count, is_reverse == 1 ? 99 : 100);
         }
         if (is_remote == 0) cr_assert_gt(query.fetch.seen_bytes, 0, "it has had several slices");
-        /* Between the rows there are more deleted ones than one slice can skip. */
+        /* More deleted rows lie between the live rows than a scan can skip in one time slice. */
         struct fetch fetch = {.kind = FETCH_PAGE,
                               .after = bytes_of("k099"),
                               .end = bytes_of("k502"),
@@ -411,7 +411,7 @@ Test(node_fetch, silent_replica_is_left_for_another)
     expect_end(cluster, &query, TL_OK);
     cr_assert_neq(query.fetch.asked, asked);
     cr_assert_leq(cluster->now_ns - began_ns, 2 * CLUSTER_S, "an election was waited for");
-    /* From now on the fetch is not sent to it. */
+    /* Later fetches must avoid the replica that did not reply. */
     began_ns = cluster->now_ns;
     for (uint32_t i = 0; i < 2 * CLUSTER_SITES; i++) run(&query, site, of_row("a"));
     cr_assert_leq(cluster->now_ns - began_ns, 400 * CLUSTER_MS);
@@ -442,7 +442,8 @@ Test(node_fetch, without_a_quorum_it_ends_early_unless_it_is_patient)
     cluster_destroy(cluster);
 }
 
-/* The pauses between its attempts are short, because it checks the quorum after each refusal. */
+/* A fetch checks for a quorum after each refusal, so it fails early instead of retrying until its
+ * deadline. */
 Test(node_fetch, refusals_without_a_quorum_end_it_early)
 {
     struct cluster *cluster = cluster_create(CLUSTER_SITES);
@@ -464,7 +465,8 @@ Test(node_fetch, refusals_without_a_quorum_end_it_early)
     cluster_destroy(cluster);
 }
 
-/* A replica without contact to its leader refuses. */
+/* A replica that has lost contact with its leader refuses a fetch, and the next replica is
+ * tried. */
 Test(node_fetch, refusal_leads_to_the_next_replica)
 {
     struct cluster *cluster = cluster_create(CLUSTER_SITES);
@@ -504,7 +506,7 @@ Test(node_fetch, reply_without_space_in_the_queue_becomes_a_refusal)
     cluster_destroy(cluster);
 }
 
-/* The node's own replica lags, and would reach a read index only after it has caught up. */
+/* A fetch goes to a remote replica if the local replica would first have to catch up. */
 Test(node_fetch, replica_here_that_lags_is_passed_over)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -531,7 +533,7 @@ Test(node_fetch, close_and_drain_end_all)
     for (uint32_t i = 0; i < 3; i++) {
         cr_assert_eq(start(&queries[i], stranger, of_row("a"), CLUSTER_S), TL_OK);
         cr_assert_eq(start(&queries[3 + i], leading, of_row("a"), CLUSTER_S), TL_OK);
-        if (i == 2) break; /* those have only come */
+        if (i == 2) break; /* Leave the last fetches queued but not yet started. */
         node_turn(stranger->node);
         node_turn(leading->node);
     }
@@ -652,7 +654,8 @@ static struct site *form_cold_site(void)
     struct site *site = &cluster->sites[0];
     struct kv_result result;
     cluster_form(cluster);
-    site->holds_prefetches = true; /* a warm node needs no prefetch */
+    /* Prefetches can be blocked here, because a node with a warm cache needs none. */
+    site->holds_prefetches = true;
     cr_assert_eq(site_put(site, "key", "old", &result), TL_OK);
     cr_assert_eq(count_prefetch_jobs(site), 0);
     site->is_cold = true;
@@ -693,8 +696,10 @@ Test(node_fetch, scans_leave_prefetch_jobs_for_lookups_and_waiting_fetches_can_e
     cluster_pass(site->cluster, CLUSTER_MS);
     cr_assert_eq(count_prefetch_jobs(site), jobs_count + 1);
 
-    node_fetch_cancel(site->node, &scans[0].fetch);                      /* in a job */
-    node_fetch_cancel(site->node, &scans[NODE_PREFETCH_JOBS_MAX].fetch); /* in the queue */
+    /* Cancel a scan whose prefetch job is running. */
+    node_fetch_cancel(site->node, &scans[0].fetch);
+    /* Cancel a scan that still waits for a prefetch job. */
+    node_fetch_cancel(site->node, &scans[NODE_PREFETCH_JOBS_MAX].fetch);
     expect_end(site->cluster, &scans[1], TL_ERR_TIMEOUT);
     site->holds_prefetches = false;
     expect_end(site->cluster, &get, TL_OK);
@@ -819,7 +824,8 @@ Test(node_fetch, a_past_revision_needs_one_replica_with_the_history_and_no_quoru
     struct node *node = cluster->sites[2].node;
     history_skip(node_history(node, NODE_DATA_GROUP), node_applied_revision(node, NODE_DATA_GROUP));
     expect_error(forgetful, page, TL_ERR_COMPACTED);
-    run(&query, forgetful, at(position, of_row("k000"))); /* this key has not changed */
+    /* A key that has not changed since the revision can be read without the history. */
+    run(&query, forgetful, at(position, of_row("k000")));
     cluster_destroy(cluster);
 }
 
@@ -843,7 +849,8 @@ Test(node_fetch, a_read_of_a_past_revision_continues_in_later_turns)
     cr_assert_gt(site->node->fetches.undo_bytes, 0);
     node_fetch_cancel(site->node, &query.fetch);
     cr_assert_eq(site->node->fetches.undo_bytes, 0);
-    site->node->fetches.undo_bytes = NODE_UNDO_BYTES_MAX; /* as if other reads held it */
+    /* Simulate that other reads of past revisions use all the memory allowed. */
+    site->node->fetches.undo_bytes = NODE_UNDO_BYTES_MAX;
     expect_error(site, count, TL_ERR_FULL);
     cr_assert_eq(site->node->fetches.undo_bytes, NODE_UNDO_BYTES_MAX);
     cluster_destroy(cluster);

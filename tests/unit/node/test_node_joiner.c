@@ -11,7 +11,8 @@
 
 TestSuite(node_joiner, .timeout = 600);
 
-/* A cluster of three, and a fourth site that joins through the first; not started. */
+/* Returns a three-node cluster with a fourth node that is configured to join but not yet
+ * started. */
 static struct cluster *cluster_with_joiner(void)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -38,7 +39,7 @@ Test(node_joiner, store_that_does_not_reply_at_its_peer_address_is_not_admitted)
     struct cluster *cluster = cluster_with_joiner();
     struct site *joiner = &cluster->sites[JOINER];
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->is_cut[i][JOINER] = true;
-    site_start(joiner); /* its questions arrive */
+    site_start(joiner); /* The joiner's requests arrive, but no member can connect back. */
     cluster_pass(cluster, 5 * CLUSTER_S);
     cr_assert_eq(members_count(&cluster->sites[0]), CLUSTER_NODES);
     struct node_status status;
@@ -49,7 +50,8 @@ Test(node_joiner, store_that_does_not_reply_at_its_peer_address_is_not_admitted)
     cluster_destroy(cluster);
 }
 
-/* The reply to a store that asks under the address of `named`; the caller's. */
+/* Sends `asked` a join request from a made-up store with the addresses of `named`. Returns the
+ * reply, which the caller must release. */
 static struct buf *reply_to(struct site *asked, const struct site *named, uint8_t number)
 {
     struct bootstrap_message note = {.store_id = {{number, number, 1}}};
@@ -66,12 +68,13 @@ static void ask_as(struct site *asked, const struct site *named, uint8_t number)
     buf_release(reply_to(asked, named, number));
 }
 
-/* The question names an address at which another store replies. */
+/* A join request is not admitted if a different store replies at the address that it names. */
 Test(node_joiner, store_under_the_address_of_another_is_not_admitted)
 {
     struct cluster *cluster = cluster_with_joiner();
     struct site *other = &cluster->sites[JOINER];
-    other->options.join = NULL; /* a cluster of its own */
+    /* Start the node outside the test's cluster instead of letting it join. */
+    other->options.join = NULL;
     site_start(other);
     for (uint32_t i = 0; i < 20; i++) {
         ask_as(&cluster->sites[0], other, 77);
@@ -93,7 +96,7 @@ Test(node_joiner, store_is_admitted_while_more_stores_ask_than_there_are_slots)
     cluster_destroy(cluster);
 }
 
-/* Of a reply where another member should be. */
+/* Returns whether `asker` finds a bootstrap reply from `replier` useful for joining a cluster. */
 static bool is_of_use(struct site *asker, struct site *replier)
 {
     struct buf *reply = reply_to(replier, asker, 8);
@@ -105,7 +108,8 @@ static bool is_of_use(struct site *asker, struct site *replier)
     return is_of_use;
 }
 
-/* The name of a service may lead to any of its nodes: false has its next address asked. */
+/* A service name may resolve to any node. A joiner must reject replies from itself and from nodes
+ * without a cluster, so that the next address is tried. */
 Test(node_joiner, replies_of_itself_and_of_nodes_without_a_cluster_are_of_no_use)
 {
     struct cluster *cluster = cluster_with_joiner();

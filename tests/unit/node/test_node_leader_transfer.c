@@ -53,7 +53,7 @@ Test(node_leader_transfer, a_follower_that_is_asked_asks_the_leader)
     cr_assert(handover.transfer.report.is_changed);
     cr_assert_eq(handover.transfer.report.from, cluster->sites[leader].id);
     cr_assert_eq(handover.transfer.report.to, target->id);
-    handover = site_hand_over(asked, asked); /* and to itself */
+    handover = site_hand_over(asked, asked);
     cr_assert(handover.transfer.report.is_changed);
     cr_assert_eq(cluster_leader(cluster), asked->place);
     cluster_destroy(cluster);
@@ -155,7 +155,7 @@ Test(node_leader_transfer, a_target_that_does_not_take_over_is_reported_and_the_
     struct site *other = &cluster->sites[(leader + 2) % 3];
     for (uint32_t i = 0; i < 2; i++) {
         target->is_mute = true;
-        target->holds_log = true; /* it cannot even write its vote */
+        target->holds_log = true; /* The transfer's target cannot store its vote for itself. */
         struct handover handover = site_hand_over(i == 0 ? site : other, target);
         cr_assert_eq(handover.err, TL_ERR_UNKNOWN, "%s", tl_err_text(handover.err));
         cr_assert_eq(cluster_leader(cluster), leader);
@@ -165,7 +165,7 @@ Test(node_leader_transfer, a_target_that_does_not_take_over_is_reported_and_the_
         cluster_pass(cluster, 2 * CLUSTER_S);
         leader = cluster_await_leader(cluster);
         if (leader != site->place) site_hand_over(site, site);
-        cluster_pass(cluster, CLUSTER_S); /* it has heard from all nodes */
+        cluster_pass(cluster, CLUSTER_S); /* Let the leader hear from all nodes. */
         leader = site->place;
     }
     cluster_destroy(cluster);
@@ -201,9 +201,9 @@ Test(node_leader_transfer, a_target_that_takes_over_late_was_reported_as_unknown
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
     struct site *target = &cluster->sites[(leader + 1) % 3];
-    cluster_pass(cluster, CLUSTER_S); /* it has the whole log */
-    target->holds_log = true;         /* it cannot write its vote for itself ... */
-    target->is_mute = true;           /* ... and its messages are lost */
+    cluster_pass(cluster, CLUSTER_S); /* Let the transfer's target receive the whole log. */
+    target->holds_log = true;         /* The transfer's target cannot store its vote for itself. */
+    target->is_mute = true;           /* The messages of the transfer's target are lost. */
     struct handover handover = site_hand_over(site, target);
     cr_assert_eq(handover.err, TL_ERR_UNKNOWN, "%s", tl_err_text(handover.err));
     target->is_mute = false;
@@ -222,7 +222,7 @@ Test(node_leader_transfer, a_second_one_elsewhere_waits_its_turn_and_disturbs_no
     struct site *other = &cluster->sites[(leader + 2) % 3];
     struct handover handover;
     cr_assert_eq(handover_start(&handover, site, target), TL_OK);
-    node_turn(site->node); /* sends TIMEOUT_NOW */
+    node_turn(site->node); /* The leader sends TIMEOUT_NOW to the target. */
     struct handover elsewhere = site_hand_over(site, other);
     cr_assert_eq(elsewhere.err, TL_ERR_BUSY, "%s", tl_err_text(elsewhere.err));
     handover_await(&handover, site);
@@ -232,7 +232,8 @@ Test(node_leader_transfer, a_second_one_elsewhere_waits_its_turn_and_disturbs_no
     cluster_destroy(cluster);
 }
 
-/* The request goes through a follower, while a transfer to another node is under way. */
+/* A follower forwards a leadership transfer while a transfer to another node is in progress, and
+ * must report that the leader is busy. */
 Test(node_leader_transfer, that_the_leader_is_busy_is_passed_on)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -246,7 +247,8 @@ Test(node_leader_transfer, that_the_leader_is_busy_is_passed_on)
     node_turn(site->node);
     struct handover elsewhere = site_hand_over(other, other);
     cr_assert_eq(elsewhere.err, TL_ERR_BUSY, "%s", tl_err_text(elsewhere.err));
-    struct handover anywhere = site_hand_over(site, NULL); /* the transfer under way satisfies it */
+    /* A transfer request without a target shares the result of the running transfer. */
+    struct handover anywhere = site_hand_over(site, NULL);
     cr_assert_eq(anywhere.err, TL_ERR_UNKNOWN, "%s", tl_err_text(anywhere.err));
     handover_await(&handover, site);
     cluster_destroy(cluster);
@@ -292,7 +294,7 @@ Test(node_leader_transfer, a_link_that_breaks_leaves_it_unknown)
     struct site *asked = &cluster->sites[(leader + 1) % 3];
     struct handover handover;
     cr_assert_eq(handover_start(&handover, asked, asked), TL_OK);
-    node_turn(asked->node); /* sent */
+    node_turn(asked->node);
     cluster_isolate(cluster, asked->place);
     handover_await(&handover, asked);
     cr_assert_eq(handover.err, TL_ERR_UNKNOWN, "%s", tl_err_text(handover.err));
@@ -321,7 +323,7 @@ Test(node_leader_transfer, writes_that_wait_meanwhile_are_done_by_the_next_leade
     for (uint32_t i = 0; i < EFFORTS_COUNT; i++) {
         char key[32];
         snprintf(key, sizeof key, "key%u", i);
-        /* At every node, before, during and after the transfer. */
+        /* Writes go to every node before, during and after the leadership transfer. */
         cr_assert_eq(effort_start(&efforts[i], &cluster->sites[i % 3],
                                   effort_entry(key, "v", false, 0, 0), 5 * CLUSTER_S),
                      TL_OK);
@@ -417,7 +419,8 @@ Test(node_hand_over, a_draining_node_refuses_at_once_and_its_peers_writes_go_els
     struct site *other = &cluster->sites[(leader + 1) % 3];
     cr_assert_eq(effort_start(&effort, other, effort_entry("k", "v", false, 0, 0), 5 * CLUSTER_S),
                  TL_OK);
-    node_turn(other->node); /* sent to a leader that drains when it arrives */
+    /* Forward the write to the leader, which starts to shut down before the write arrives. */
+    node_turn(other->node);
     node_hand_over(site->node);
     node_drain(site->node);
     struct handover handover;

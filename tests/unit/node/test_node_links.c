@@ -1,4 +1,4 @@
-/* node: messages over slow links. */
+/* Tests of how a node sends and receives messages over slow links. */
 
 #include <criterion/criterion.h>
 
@@ -11,7 +11,8 @@ static uint32_t next_to(uint32_t leader)
     return (leader + 1) % CLUSTER_NODES;
 }
 
-/* node_cluster.c looks into all frames of the raft class: of a write, two heartbeats and a read. */
+/* This test only generates Raft traffic. The harness in node_cluster.c checks that no frame mixes
+ * appends with other messages. */
 Test(node_links, appends_and_other_messages_go_in_frames_of_their_own)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -47,7 +48,7 @@ Test(node_links, entries_wait_for_a_backlog_to_leave)
     cr_assert_eq(effort.calls_count, 0);
     cr_assert_eq(site->appends_count, appends_before);
     site->backlog = 0;
-    node_turn(site->node); /* which the host promises */
+    node_turn(site->node); /* The network layer always wakes the node when a send queue drains. */
     cr_assert(cluster_run(cluster, CLUSTER_S, effort_is_over, &effort));
     cr_assert_eq(effort.err, TL_OK);
     struct node_group_status after;
@@ -56,7 +57,7 @@ Test(node_links, entries_wait_for_a_backlog_to_leave)
     cluster_destroy(cluster);
 }
 
-/* The leader sends no complete message, but a frame from it is arriving. */
+/* Runs the cluster for five seconds while the node keeps receiving parts of a frame from `from`. */
 static void pass_with_partials(struct cluster *cluster, struct site *site, raft_id from)
 {
     for (uint32_t i = 0; i < 50; i++) {
@@ -90,7 +91,7 @@ Test(node_links, frame_that_is_arriving_from_another_node_is_none)
     const struct site *other = &cluster->sites[next_to(follower->place)];
     cluster_isolate(cluster, follower->place);
     pass_with_partials(cluster, follower, other->id);
-    node_on_partial_frame(follower->node, 12345); /* no member */
+    node_on_partial_frame(follower->node, 12345); /* This sender id belongs to no member. */
     struct node_group_status status;
     site_status(follower, &status);
     cr_assert_neq(status.raft.leader, cluster->sites[leader].id);

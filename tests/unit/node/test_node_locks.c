@@ -6,8 +6,8 @@
 
 TestSuite(node_locks, .timeout = 600);
 
-#define KEY "stone"  /* in tablet 10 */
-#define HOME_KEY "a" /* in tablet 22 */
+#define KEY "stone"  /* a key in tablet 10 */
+#define HOME_KEY "a" /* a key in tablet 22 */
 #define TABLET 10u
 #define HOME 22u
 
@@ -70,7 +70,8 @@ static struct kv_result run(struct site *site, struct command command)
     return await(&effort, 5 * CLUSTER_S);
 }
 
-/* Sends a PREPARE with one operation on KEY, or else an aborting FINISH, without a coordinator. */
+/* Sends one step of a cross-tablet transaction without a coordinator: an abort if op_type is
+ * COMMAND_FINISH, and otherwise a PREPARE with that operation on KEY. */
 static void start_step(struct effort *effort, struct site *site, uint64_t nonce,
                        enum command_type op_type)
 {

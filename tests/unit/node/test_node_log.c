@@ -1,4 +1,4 @@
-/* node: queries of the log. */
+/* Tests of queries that read and verify a node's Raft log. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -7,14 +7,14 @@
 
 TestSuite(node_log, .timeout = 600);
 
-/* A query and its result. */
+/* A query of the Raft log, and its result. */
 struct look {
     struct node_log_query query;
     uint32_t calls_count;
     enum tl_err err;
-    raft_index first_index; /* of the entries */
+    raft_index first_index; /* the index of the first returned log entry */
     raft_index last_index;
-    bool is_chain; /* the hash of each entry follows from the previous one */
+    bool is_chain; /* whether the returned entries form a valid hash chain */
 };
 
 static void on_look(struct node_log_query *query, enum tl_err err)
@@ -131,7 +131,8 @@ Test(node_log, entries_not_in_memory_are_read_with_the_hash_before_them)
     struct site *site = &cluster->sites[0];
     cluster_form(cluster);
     put_many(site, 50, 10);
-    cluster_pass(cluster, 6 * CLUSTER_S); /* flushed: a restart has the tail alone in memory */
+    /* Wait for a flush, so that a restart loads only the end of the log into memory. */
+    cluster_pass(cluster, 6 * CLUSTER_S);
     site_kill(site);
     site_start(site);
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, cluster_is_ready, cluster));
@@ -147,7 +148,7 @@ Test(node_log, entries_not_in_memory_are_read_with_the_hash_before_them)
     cluster_destroy(cluster);
 }
 
-/* A log that has lost its beginning to retention. */
+/* Returns a single-node cluster whose oldest log entries have been deleted. */
 static struct cluster *compacted_cluster(void)
 {
     struct cluster *cluster = cluster_create(1);
@@ -207,7 +208,8 @@ Test(node_log, a_check_ends_while_the_log_goes_on)
     struct look look;
     cr_assert_eq(look_start(&look, site, NODE_LOG_VERIFY, 0, 0), TL_OK);
     site->holds_reads = true;
-    put_many(site, 3000, 400); /* its beginning is deleted meanwhile */
+    /* These writes cause the start of the log to be deleted during the check. */
+    put_many(site, 3000, 400);
     site->holds_reads = false;
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, look_is_over, &look));
     cr_assert_eq(look.err, TL_OK);
@@ -345,7 +347,8 @@ Test(node_log, no_other_query_waits_for_a_reader_that_hangs)
     struct site *site = &cluster->sites[0];
     cluster_form(cluster);
     put_many(site, 50, 10);
-    cluster_pass(cluster, 6 * CLUSTER_S); /* flushed: a restart has the tail alone in memory */
+    /* Wait for a flush, so that a restart loads only the end of the log into memory. */
+    cluster_pass(cluster, 6 * CLUSTER_S);
     site_kill(site);
     site_start(site);
     cluster_pass(cluster, CLUSTER_S);
@@ -360,7 +363,7 @@ Test(node_log, no_other_query_waits_for_a_reader_that_hangs)
         cr_assert_eq(looks[i].err, TL_ERR_TIMEOUT);
     }
     cr_assert_eq(cluster->now_ns - began_ns, 5 * CLUSTER_S);
-    site->holds_reads = false; /* its present read completes late */
+    site->holds_reads = false; /* The blocked log read completes after its query has timed out. */
     struct look look;
     look_at(&look, site, NODE_LOG_ENTRIES, 10, 7);
     cr_assert_eq(look.err, TL_OK);
@@ -378,7 +381,8 @@ Test(node_log, a_check_has_as_long_as_the_log_is_while_it_goes_on)
     uint64_t began_ns = cluster->now_ns;
     while (look.calls_count == 0) {
         site->holds_reads = true;
-        cluster_pass(cluster, 4 * CLUSTER_S); /* a slice */
+        /* Each read of a part of the log takes four seconds. */
+        cluster_pass(cluster, 4 * CLUSTER_S);
         site->holds_reads = false;
         (void)cluster_step(cluster);
     }
@@ -432,7 +436,7 @@ Test(node_log, a_query_that_waits_is_completed_when_the_node_stops)
     cluster_destroy(cluster);
 }
 
-/* ---- memory ---- */
+/* ---- corruption in memory ---- */
 
 static void on_look_that_spoils(struct node_log_query *query, enum tl_err err)
 {

@@ -14,8 +14,8 @@ static struct raft_conf conf_of(struct site *site, raft_group group)
     return status.raft.is_conf_committed ? status.raft.conf : (struct raft_conf){.voters_count = 0};
 }
 
-/* On each of these sites: they are the only voters of both groups and the only members in the
- * placement, there is no learner, and no configuration is joint. */
+/* An expected membership: the listed nodes are the only members and the only voters of both Raft
+ * groups, with no learner and no joint configuration. */
 struct wish {
     struct cluster *cluster;
     uint32_t places[CLUSTER_SITES];
@@ -126,7 +126,8 @@ Test(node_member, a_node_that_joins_gets_everything_and_votes)
     cluster_destroy(cluster);
 }
 
-/* Its log begins with a snapshot, and so do the members and the configuration it knows. */
+/* A node that joins after log compaction learns the members and the Raft configuration from a
+ * snapshot. */
 Test(node_member, a_node_that_joins_after_a_compaction_gets_a_snapshot)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -169,7 +170,8 @@ Test(node_member, a_node_that_joins_and_dies_at_once_goes_on_where_it_was)
     cluster_destroy(cluster);
 }
 
-/* The node that got the request is down, and the next leader derives the change again. */
+/* The node that received a membership change goes down, and the next leader must continue the
+ * change. */
 Test(node_member, changes_go_on_through_restarts_of_everyone)
 {
     struct cluster *cluster = formed();
@@ -225,7 +227,7 @@ Test(node_member, an_operator_adds_a_node_that_waits)
 {
     struct cluster *cluster = formed();
     struct site *joiner = &cluster->sites[3];
-    site_join(joiner, &cluster->sites[4]); /* no node runs there */
+    site_join(joiner, &cluster->sites[4]); /* The joiner's contact address has no running node. */
     site_start(joiner);
     cluster_pass(cluster, CLUSTER_S);
     struct node_change_report report = change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, true);
@@ -321,7 +323,8 @@ Test(node_member, adding_a_member_of_another_cluster_is_refused)
     cluster_destroy(cluster);
 }
 
-/* Also if its id is forgotten: the store itself names this cluster. */
+/* A removed store cannot be added again even if the cluster has forgotten its id, because the store
+ * still has the cluster's id. */
 Test(node_member, adding_a_store_of_this_cluster_that_is_no_member_is_refused)
 {
     struct cluster *cluster = formed();
@@ -398,7 +401,8 @@ Test(node_member, a_removal_that_would_lose_the_quorum_is_refused)
     cluster_destroy(cluster);
 }
 
-/* They are not voters yet, so the remaining node alone is a majority of the voters. */
+/* Added members that never started are not voters, so the original node alone can commit their
+ * removal. */
 Test(node_member, those_that_were_added_and_never_came_can_be_removed)
 {
     struct cluster *cluster = cluster_create(1);
@@ -461,7 +465,7 @@ Test(node_member, a_node_that_was_away_while_it_was_removed_hears_of_it)
     cluster_destroy(cluster);
 }
 
-/* It knows none of the present members' stores, and one address. */
+/* Returns whether the node knows of four members. */
 static bool knows_four(void *context)
 {
     const struct site *site = context;
@@ -477,7 +481,8 @@ static bool is_member(void *context)
     return is_in(&status);
 }
 
-/* Its disk names only the nodes that have formed the cluster, and none of them replies. */
+/* A node's disk lists only the cluster's original members, which are all gone, so the node must use
+ * its join addresses. */
 Test(node_member, a_node_whose_members_have_all_gone_asks_its_join_addresses)
 {
     struct cluster *cluster = formed();
@@ -586,7 +591,8 @@ static const char *waits_for(struct site *site)
     return status.waits_for;
 }
 
-/* Otherwise each new store would replace the previous one, and none would become a voter. */
+/* A store that has just taken over a member's address is protected for a while. Otherwise new
+ * stores could keep replacing each other before any became a voter. */
 Test(node_member, a_store_that_came_for_a_seat_is_not_replaced_for_ten_seconds)
 {
     struct cluster *cluster = formed();
@@ -633,7 +639,8 @@ Test(node_member, one_of_two_voters_cannot_be_replaced)
     cluster_destroy(cluster);
 }
 
-/* The second voter does not vote yet, so the first one alone is a quorum. */
+/* The second member loses its disk before it becomes a voter, so the first member alone is a quorum
+ * and can replace it. */
 Test(node_member, a_disk_emptied_before_it_voted_is_replaced)
 {
     struct cluster *cluster = cluster_create(1);
@@ -641,7 +648,7 @@ Test(node_member, a_disk_emptied_before_it_voted_is_replaced)
     struct site *first = &cluster->sites[0];
     struct site *site = &cluster->sites[1];
     site_join(site, first);
-    site->is_raft_mute = true; /* so that it does not catch up */
+    site->is_raft_mute = true; /* Keep the new member from catching up. */
     site_start(site);
     cluster_pass(cluster, 2 * CLUSTER_S);
     struct raft_conf conf = conf_of(first, 0);
@@ -659,7 +666,8 @@ static bool has_two_voters(void *context)
     return conf_of(context, NODE_DATA_GROUP).voters_count == 2;
 }
 
-/* The data group already has both voters, and group 0 does not yet. */
+/* The second member loses its disk when it is already a voter of the data group, but not yet of
+ * group 0. */
 Test(node_member, a_disk_emptied_when_it_voted_in_one_group_cannot_be_replaced)
 {
     struct cluster *cluster = cluster_create(1);
@@ -680,7 +688,7 @@ Test(node_member, two_emptied_disks_form_nothing)
 {
     struct cluster *cluster = formed();
     put_many(&cluster->sites[0], 0, 10);
-    cluster_pass(cluster, 6 * CLUSTER_S); /* flushed */
+    cluster_pass(cluster, 6 * CLUSTER_S); /* Wait until the writes are flushed. */
     site_kill(&cluster->sites[0]);
     empty(&cluster->sites[1]);
     empty(&cluster->sites[2]);
@@ -723,7 +731,7 @@ static void copy_dir(const char *from, const char *to)
     cr_assert_eq(system(command), 0);
 }
 
-/* Kills `site` after it has acknowledged entries that a copy of its disk lacks. */
+/* Copies the node's data directory, lets the node acknowledge further entries, and kills it. */
 static void make_old_copy(struct cluster *cluster, struct site *site, uint32_t leader,
                           char copy[256])
 {
@@ -767,7 +775,8 @@ Test(node_member, an_old_copy_of_a_disk_is_refused)
     cluster_destroy(cluster);
 }
 
-/* The leader that has received the acknowledgements remembers them, also as a follower. */
+/* A former leader remembers what a peer has acknowledged, and so detects the peer's outdated
+ * disk. */
 Test(node_member, an_old_copy_of_a_disk_is_refused_after_leadership_has_moved)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -785,7 +794,7 @@ Test(node_member, an_old_copy_of_a_disk_is_refused_after_leadership_has_moved)
     cluster_destroy(cluster);
 }
 
-/* A node remembers acknowledgements after a broken connection. */
+/* A node remembers what a peer has acknowledged even after their connection breaks. */
 Test(node_member, an_old_copy_of_a_disk_is_refused_after_a_connection_was_lost)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -804,7 +813,7 @@ Test(node_member, an_old_copy_of_a_disk_is_refused_after_a_connection_was_lost)
     cluster_destroy(cluster);
 }
 
-/* Otherwise it could vote a second time in a term. */
+/* A node whose disk has lost a term is refused, because it could vote twice in that term. */
 Test(node_member, an_old_copy_of_a_disk_that_has_forgotten_a_term_is_refused)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -831,8 +840,8 @@ Test(node_member, an_old_copy_of_a_disk_that_has_forgotten_a_term_is_refused)
     cluster_destroy(cluster);
 }
 
-/* Acknowledgements of a process are not compared with the disk at its start, also when messages are
- * lost or late. */
+/* A process may acknowledge more than its disk held at startup. That must not be taken for data
+ * loss, even when messages are lost or late. */
 Test(node_member, a_disk_that_lost_nothing_is_never_refused)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

@@ -94,7 +94,8 @@ static bool is_paused(void *context)
     return site->cluster->now_ns > leader->heard_ns + 400 * CLUSTER_MS;
 }
 
-/* Runs until the site's last frame from the tablet's leader is too old for a request. */
+/* Runs the cluster until the node has not heard from the tablet's leader for too long to send it a
+ * request. */
 static void await_pause(struct site *site)
 {
     cr_assert(cluster_run(site->cluster, 15 * CLUSTER_S, is_paused, site));
@@ -190,7 +191,8 @@ Test(node_pace, a_new_leader_is_reported_at_once_and_voters_agree_that_the_old_i
     cluster_destroy(cluster);
 }
 
-/* The removal of a token is such a write, and waits for these reports. */
+/* Members must report applied writes of group 0 promptly, because revoking an access token waits
+ * for those reports. */
 Test(node_pace, a_write_of_group_0_reaches_the_learners_and_is_reported_without_delay)
 {
     struct cluster *cluster = form();

@@ -36,7 +36,8 @@ Test(node_read, follower_that_has_not_applied_yet_waits)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
-    follower->holds_log = true; /* durable nowhere here: nothing may be applied */
+    /* The follower cannot store new entries, so it must not apply them. */
+    follower->holds_log = true;
     cr_assert_eq(site_put(&cluster->sites[leader], "a", "1", NULL), TL_OK);
     struct glance glance;
     cr_assert_eq(glance_start(&glance, follower, NODE_LINEARIZABLE, 0, 5 * CLUSTER_S), TL_OK);
@@ -196,8 +197,8 @@ Test(node_read, causal_one_waits_for_its_token)
     cluster_destroy(cluster);
 }
 
-/* No entry will reach this token soon, because it is another group's time. A round that begins
- * after the request shows that this replica has all entries of that moment. */
+/* A causal token from another Raft group may be ahead of this group's log. The read is then served
+ * once a read index round has confirmed that the replica is up to date. */
 Test(node_read, causal_one_beyond_the_log_is_ready_after_one_round)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

@@ -36,7 +36,7 @@ static struct cluster *form_shards(uint32_t sites_count, uint16_t shards_count)
     return cluster;
 }
 
-/* Empties the disk of each site as soon as the previous site is ready. */
+/* Empties and restarts the nodes in turn, each as soon as the previous node is ready. */
 static void replace_all_disks(struct cluster *cluster, uint32_t sites_count)
 {
     for (uint32_t i = 0; i < sites_count; i++) {
@@ -130,7 +130,8 @@ Test(node_readiness, the_survivors_of_a_lost_shard_are_ready)
     cr_assert_eq(readiness_of(site).without_leader, 1 | second_shard);
     site_kill(site);
     site_start(site);
-    await_ready(site); /* without group 0, and without the tablets of which it is a guest */
+    /* The node becomes ready although group 0 and the lost shard's tablets have no quorum. */
+    await_ready(site);
     site_kill(&cluster->sites[1]);
     cluster_pass(cluster, 2 * CLUSTER_S);
     cr_assert_not(is_ready(site), "no data group has a quorum");
@@ -141,7 +142,7 @@ Test(node_readiness, new_replicas_do_not_end_readiness)
 {
     struct cluster *cluster = form_shards(4, 2);
     struct site *site = &cluster->sites[0];
-    site->holds_snapshots = true; /* it cannot create tables */
+    site->holds_snapshots = true; /* The node cannot create the tables of its new replicas. */
     struct request request;
     const struct node_change reshard = {
         .kind = NODE_CHANGE_RESHARD, .shards = 1, .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
@@ -183,7 +184,7 @@ Test(node_readiness, an_emptied_founder_that_forms_a_new_cluster_is_never_ready)
     cr_assert_not(cluster_run(cluster, 30 * CLUSTER_S, is_ready, founder));
     cr_assert_not_null(strstr(readiness_of(founder).reason, "belongs to another cluster"));
     cr_assert_eq(node_admit_request(founder->node), TL_ERR_OTHER_CLUSTER);
-    site_kill(founder); /* the remedy that the reason names */
+    site_kill(founder); /* Empty the node's disk, as its error message advises. */
     site_empty_disk(founder);
     site_join(founder, &cluster->sites[1]);
     site_start(founder);

@@ -9,7 +9,8 @@
 
 TestSuite(node_records, .timeout = 600);
 
-/* Sends a keyed put to `site`; false: there is no space for its record. */
+/* Sends a put with an idempotency key. Returns false if the limit on idempotency records is
+ * reached. */
 static bool is_taken(struct site *site, uint64_t number)
 {
     struct command command = {
@@ -61,7 +62,8 @@ Test(node_records, node_that_keeps_fewer_refuses_no_client_wherever_the_leader_i
 
 Test(node_records, largest_number_is_a_limit)
 {
-    struct cluster *cluster = formed(CLUSTER_NODES); /* as many at each */
+    /* All members have the same limit on idempotency records. */
+    struct cluster *cluster = formed(CLUSTER_NODES);
     for (uint32_t i = 0; i < records_plain_max(MANY); i++) {
         cr_assert(is_taken(&cluster->sites[i % 3], i));
     }
@@ -69,7 +71,7 @@ Test(node_records, largest_number_is_a_limit)
     cluster_destroy(cluster);
 }
 
-/* The limit of a member stays in effect while it is away. */
+/* A member's configured limit on idempotency records stays in effect while the member is down. */
 Test(node_records, number_of_a_member_that_is_away_still_counts)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

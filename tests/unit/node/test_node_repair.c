@@ -64,7 +64,7 @@ static enum tl_err fetch_key(struct site *site, const char *key)
     return err;
 }
 
-/* ---- the mark ---- */
+/* ---- the cluster's format version ---- */
 
 Test(node_formats, a_new_cluster_is_marked_at_bootstrap)
 {
@@ -103,7 +103,8 @@ Test(node_formats, data_groups_copy_the_mark_of_group_0)
 #define ROW_BYTES (ROW_HEADER_BYTES + 1u)
 #define ITEM_BYTES (SNAPSHOT_ITEM_HEAD_BYTES + 2u + ROW_BYTES)
 
-/* Writes the item of the row k = v with revision 7, and returns its element of the digest. */
+/* Encodes a snapshot item for the row k = v at revision 7. Returns the row's contribution to the
+ * state digest. */
 static struct hash128 make_item(uint8_t out_item[ITEM_BYTES])
 {
     uint8_t row[ROW_BYTES];
@@ -346,7 +347,8 @@ Test(node_repair, a_full_replica_refuses_entries_unless_the_quorum_needs_it)
     site_kill(leader);
     cluster_pass(cluster, 5 * CLUSTER_S);
     cr_assert_not(status_of(site).is_log_full);
-    cr_assert_eq(fetch_key(site, "k"), TL_OK); /* a new leader has committed an entry */
+    /* A successful read shows that a new leader has committed an entry. */
+    cr_assert_eq(fetch_key(site, "k"), TL_OK);
 
     site->free_bytes += status_of(site).repair_missing_bytes;
     cr_assert(cluster_run(cluster, 30 * CLUSTER_S, is_serving, site));
@@ -382,8 +384,8 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     static char large[100000];
     memset(large, 'x', sizeof large - 1);
     struct cluster *cluster = cluster_create(1);
-    cluster->sites[0].options.bootstrap_formats =
-        FORMATS_BACKUP; /* a history would keep the value */
+    /* Use a format without a history, which would keep the old value in the table. */
+    cluster->sites[0].options.bootstrap_formats = FORMATS_BACKUP;
     struct site *site = &cluster->sites[cluster_form(cluster)];
     put(site, "k", large);
     cluster_pass(cluster, 6 * CLUSTER_S);
@@ -401,7 +403,8 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     cluster_destroy(cluster);
 }
 
-/* Starts a defragmentation whose copy lacks k = new, and holds the copy and the log reads. */
+/* Starts a defragmentation whose copy of the table misses a later write, and blocks both the copy
+ * job and log reads. */
 static struct site *prepare_rewind(struct cluster *cluster)
 {
     cluster->sites[0].options.log_cache_bytes = 1;
@@ -500,7 +503,7 @@ Test(node_scrub, a_node_that_restarts_more_often_than_it_scrubs_keeps_the_schedu
     cluster_destroy(cluster);
 }
 
-/* ---- the check after a start ---- */
+/* ---- table verification at startup ---- */
 
 /* Returns a cluster whose tables are too large to be verified before a node serves. */
 static struct cluster *create_with_large_tables(void)
@@ -514,7 +517,7 @@ static struct cluster *create_with_large_tables(void)
     return cluster;
 }
 
-/* Restarts a site, whose check lasts until holds_snapshots is reset. */
+/* Restarts a node, and blocks its startup table verification until holds_snapshots is cleared. */
 static void restart_unchecked(struct site *site)
 {
     site_kill(site);

@@ -9,7 +9,8 @@ TestSuite(node_replace, .timeout = 600);
 
 #define NODES 8u
 #define AFTER_NS (4 * CLUSTER_S)
-#define NOTICED_NS (10 * CLUSTER_S) /* the time after which all members know that one is down */
+/* The time after which all members have noticed a failed member. */
+#define NOTICED_NS (10 * CLUSTER_S)
 
 static struct cluster *form(uint32_t nodes_count, uint16_t shards_count)
 {

@@ -11,11 +11,11 @@ struct node_group *__real_node_find_group(const struct node *node, raft_group gr
 
 TestSuite(node_replicas, .timeout = 600);
 
-/* The group of site_put() and similar functions. */
+/* The tablet that site_put() and the other test helpers use. */
 #define TABLET ((raft_group)NODE_DATA_GROUP)
 #define ROWS_COUNT 20u
 
-/* Each tablet has one replica, so that there are no more tables than tablets. */
+/* Forms a cluster with one replica per tablet, to keep the number of tables small. */
 static struct cluster *form(uint32_t sites_count)
 {
     struct cluster *cluster = cluster_create(sites_count);
@@ -43,7 +43,7 @@ static struct site *holder(struct cluster *cluster)
 
 struct await {
     struct cluster *cluster;
-    uint32_t places; /* a set: bit i is site i */
+    uint32_t places; /* a set of nodes, in which bit i stands for node i */
     uint64_t epoch;
 };
 
@@ -76,7 +76,7 @@ static void add(struct tablet *tablet, raft_id store, uint64_t epoch)
     tablet->replicas[at] = (struct tablet_replica){.store = store, .joined = epoch};
 }
 
-/* Plans the tablet for these sites, as placement_plan.c does. */
+/* Assigns the test tablet's replicas to the given set of nodes, as the placement planner would. */
 static void plan(struct cluster *cluster, uint32_t places)
 {
     struct site *leader = NULL;
@@ -102,7 +102,8 @@ static void plan(struct cluster *cluster, uint32_t places)
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, is_applied, &await), "not applied");
 }
 
-/* Whether the tablet's leader has a configuration of exactly these sites, and has committed it. */
+/* Returns whether the tablet's leader has committed a configuration of exactly the expected
+ * nodes. */
 static bool is_followed(void *context)
 {
     const struct await *await = context;
@@ -261,10 +262,11 @@ Test(node_replicas, a_new_leader_reports_a_loss_only_if_there_is_one)
 
 Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_space)
 {
-    const uint64_t limit = 128ull * 1024 * 1024; /* free_bytes_min */
+    /* The free disk space that a node requires (free_bytes_min). */
+    const uint64_t limit = 128ull * 1024 * 1024;
     struct cluster *cluster = form(3);
     move(cluster, 7);
-    cluster_pass(cluster, 15 * CLUSTER_S); /* the preferred leader leads */
+    cluster_pass(cluster, 15 * CLUSTER_S); /* Wait until the preferred leader has taken over. */
     struct site *leader = holder(cluster);
     for (uint32_t i = 0; i < 3; i++) cluster->sites[i].free_bytes = limit + 1;
     cluster_pass(cluster, 2 * CLUSTER_S);
@@ -274,7 +276,7 @@ Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_space)
     cluster_destroy(cluster);
 }
 
-/* The directory of the table is created before the log has the replica. */
+/* A crash can leave a new replica's table directory without a matching record in the log. */
 Test(node_replicas, a_creation_that_a_crash_has_cut_short_is_made_anew)
 {
     struct cluster *cluster = form(2);
@@ -298,7 +300,8 @@ Test(node_replicas, a_creation_that_a_crash_has_cut_short_is_made_anew)
     cluster_destroy(cluster);
 }
 
-/* As form(), with rows whose entries are deleted from the log. */
+/* Forms a cluster with one replica per tablet, and with rows whose log entries have been
+ * deleted. */
 static struct cluster *form_compacted(uint32_t sites_count)
 {
     struct cluster *cluster = cluster_create(sites_count);
@@ -326,7 +329,8 @@ Test(node_replicas, the_preferred_leader_waits_until_a_snapshot_has_been_sent)
     cr_assert_eq(site_hand_over(preferred, sender).err, TL_OK);
     receiver->holds_finish = true;
     plan(cluster, 7);
-    cluster_pass(cluster, 15 * CLUSTER_S); /* the preferred one has been up for long enough */
+    /* Wait until the preferred leader would normally take over. */
+    cluster_pass(cluster, 15 * CLUSTER_S);
     cr_assert_eq(holder(cluster), sender);
     receiver->holds_finish = false;
     cluster_pass(cluster, 5 * CLUSTER_S);
@@ -425,7 +429,7 @@ Test(node_replicas, a_store_that_gets_a_tablet_back_is_another_voter)
     cluster_destroy(cluster);
 }
 
-/* A replica that is wanted again before it was removed stays the same replica. */
+/* A replica keeps its identity if the placement assigns it again before its removal is complete. */
 Test(node_replicas, a_replica_that_is_wanted_again_stays)
 {
     struct cluster *cluster = form(2);
@@ -433,7 +437,8 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
     struct site *other = &cluster->sites[1 - first->place];
     raft_id replica = group_of(first)->replica.id;
     put_rows(cluster, "1");
-    other->holds_snapshots = true; /* it gets no table, so no replica can be removed */
+    /* The new replica cannot get its table, so the old replica cannot be removed. */
+    other->holds_snapshots = true;
     plan(cluster, bit(other));
     cluster_pass(cluster, CLUSTER_S);
     move(cluster, bit(first));
@@ -447,10 +452,10 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
 
 /* ---- votes and acknowledgements of replicas ---- */
 
-#define PROMISED 3u /* `joined` of the replica that has voted */
+#define PROMISED 3u /* the `joined` number that identifies the peer's replica that has voted */
 #define VOTE_TERM 900u
 
-/* A vote request, which shows its sender's term. */
+/* Delivers a vote request from the peer, from which the node learns the peer's term. */
 static void hear_vote(struct site *site, raft_id peer, uint64_t incarnation)
 {
     const struct raft_message message = {.type = RAFT_VOTE,
@@ -468,7 +473,7 @@ static void hear_vote(struct site *site, raft_id peer, uint64_t incarnation)
     buf_release(payload);
 }
 
-/* Whether a process is accepted whose disk has these replicas of the tablet. */
+/* Returns whether the node accepts a peer that reports the given replica on its disk. */
 static bool is_admitted(struct site *site, raft_id peer, uint64_t incarnation,
                         struct disk_state_replica replica)
 {

@@ -1,4 +1,4 @@
-/* node: reports, the members that are up, and awaited changes of the membership. */
+/* Tests of members' status reports, failure detection, and waiting for membership changes. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -54,7 +54,7 @@ Test(node_report, a_member_that_is_silent_is_up_for_five_seconds)
     cluster_form(cluster);
     struct site *silent = &cluster->sites[2];
     cluster_pass(cluster, CLUSTER_S);
-    silent->is_mute = true; /* its connections are there */
+    silent->is_mute = true; /* The node sends nothing, but its connections stay open. */
     cluster_pass(cluster, 4800 * CLUSTER_MS);
     cr_assert(is_up(&cluster->sites[0], silent));
     cr_assert(is_up(&cluster->sites[1], silent));
@@ -145,7 +145,8 @@ static void expect_members(const struct cluster *cluster, uint32_t count)
 
 Test(node_report, an_awaited_addition_ends_when_every_node_knows_the_voter)
 {
-    for (uint32_t asked = 0; asked < CLUSTER_NODES; asked++) { /* the leader is among them */
+    /* Try every node, so that the leader is covered too. */
+    for (uint32_t asked = 0; asked < CLUSTER_NODES; asked++) {
         struct cluster *cluster = cluster_create(CLUSTER_NODES);
         cluster_form(cluster);
         struct site *joiner = &cluster->sites[3];
@@ -196,7 +197,8 @@ Test(node_report, an_address_without_a_node_is_reported_at_the_deadline)
     cluster_destroy(cluster);
 }
 
-/* The node is a member already, and returns in time, or does not. */
+/* Adding an existing member that is down waits until the member returns or the request times
+ * out. */
 Test(node_report, an_awaited_addition_of_a_member_that_is_down_waits_for_it)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -218,8 +220,8 @@ Test(node_report, an_awaited_addition_of_a_member_that_is_down_waits_for_it)
     cluster_destroy(cluster);
 }
 
-/* An isolated node does not get the new placement, and counts as up for five seconds. So the change
- * is complete when the node counts as down, or has returned. */
+/* An isolated member counts as up for five seconds but cannot learn of a membership change. The
+ * change therefore completes only when that member counts as down or returns. */
 Test(node_report, an_awaited_addition_waits_for_every_member_that_is_up)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -262,7 +264,7 @@ Test(node_report, an_awaited_removal_ends_when_the_member_is_gone)
     cluster_destroy(cluster);
 }
 
-/* The reply is sent before the process ends. */
+/* A node that removes itself from the cluster must respond before its process exits. */
 Test(node_report, a_node_that_is_asked_to_remove_itself_replies)
 {
     for (uint32_t asked = 0; asked < CLUSTER_NODES; asked++) {
@@ -284,7 +286,8 @@ Test(node_report, an_awaited_change_that_is_not_complete_in_time_goes_on)
     cluster_form(cluster);
     struct site *joiner = &cluster->sites[3];
     site_wait_to_be_added(joiner);
-    joiner->is_raft_mute = true; /* it replies, and does not catch up */
+    /* The joiner replies to bootstrap requests, but cannot catch up on the log. */
+    joiner->is_raft_mute = true;
     site_start(joiner);
     struct request request;
     start(&request, &cluster->sites[0], NODE_CHANGE_ADD, joiner);
@@ -294,7 +297,8 @@ Test(node_report, an_awaited_change_that_is_not_complete_in_time_goes_on)
     cr_assert(report.is_changed);
     cr_assert_not(report.is_complete);
     joiner->is_raft_mute = false;
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) { /* it sends its position again */
+    /* Reconnect, so that the joiner reports its log position again. */
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cluster_flap(cluster, i, joiner->place, PEER_CLASS_RAFT);
     }
     start(&request, &cluster->sites[0], NODE_CHANGE_ADD, joiner);
@@ -336,7 +340,8 @@ static void on_done_cancel_other(struct node_change *change, enum tl_err err)
     node_change_cancel(change->node, &both[request == &both[0]].change);
 }
 
-/* Both end in the same turn, the first one by completion. */
+/* Two membership changes end in the same loop iteration, and the callback of the first cancels the
+ * second. */
 Test(node_report, a_completed_change_may_cancel_the_next_one)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -344,7 +349,8 @@ Test(node_report, a_completed_change_may_cancel_the_next_one)
     struct site *site = &cluster->sites[0];
     struct site *joiner = &cluster->sites[3];
     site_wait_to_be_added(joiner);
-    joiner->is_raft_mute = true; /* so that the changes wait for it */
+    /* Stall the joiner, so that both membership changes stay pending. */
+    joiner->is_raft_mute = true;
     site_start(joiner);
     for (uint32_t i = 0; i < 2; i++) {
         start(&both[i], site, NODE_CHANGE_ADD, joiner);

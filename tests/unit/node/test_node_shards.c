@@ -112,7 +112,8 @@ static void expect_keys(struct site *site, const char *value)
 
 /* ---- changes ---- */
 
-/* about: NULL when the change is about all members. */
+/* Requests a membership or shard change and returns its report. `about` is the affected node, or
+ * NULL for a cluster-wide change. */
 static struct node_change_report change(struct site *at, enum node_change_kind kind,
                                         const struct site *about, uint32_t shards)
 {
@@ -149,7 +150,7 @@ static struct cluster *form(uint32_t sites_count, uint16_t shards_count, uint16_
     return cluster;
 }
 
-/* Whether each node has exactly the replicas that the placement lists. */
+/* Returns whether each node has exactly the replicas that are assigned to it. */
 static bool is_quiet(void *context)
 {
     const struct cluster *cluster = context;
@@ -235,7 +236,6 @@ Test(node_shards, every_node_knows_how_many_replicas_are_still_to_be_filled)
     };
     struct request request;
     cr_assert_eq(request_change(&request, &cluster->sites[0], reshard, NULL), TL_OK);
-    /* Each tablet had three replicas, and gets a fourth one. */
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, is_filling, &filling));
     cr_assert_not(filling.is_settled);
     cr_assert_leq(filling.replicas_count, TABLETS_COUNT);
@@ -251,11 +251,13 @@ Test(node_shards, every_node_knows_how_many_replicas_are_still_to_be_filled)
 struct fill_watch {
     struct cluster *cluster;
     uint32_t rows_counts[TABLETS_COUNT + 1];
-    uint32_t unfilled_count; /* The counts are sums over all steps. */
+    /* The number of replicas seen without all their rows, summed over all steps. */
+    uint32_t unfilled_count;
     uint32_t leaving_count;
 };
 
-/* Checks all replicas after each step. It never ends the run. */
+/* Checks all replicas after each step of cluster_run(). Always returns false, so that the run
+ * continues. */
 static bool watch_filled(void *context)
 {
     struct fill_watch *watch = context;
@@ -288,7 +290,7 @@ Test(node_shards, a_replica_is_filled_only_when_it_has_all_rows)
         make_key(i, key);
         watch.rows_counts[tablet_of_key(bytes_of(key))]++;
     }
-    /* The first change adds replicas, and the second one removes some. */
+    /* Changing to one shard adds replicas, and changing to two shards removes replicas. */
     for (uint32_t shards = 1; shards <= 2; shards++) {
         struct request request;
         const struct node_change reshard = {.kind = NODE_CHANGE_RESHARD,
@@ -375,7 +377,8 @@ Test(node_shards, tablets_that_are_written_together_are_flushed_at_different_tim
     struct cluster *cluster = form(2, 1, 0);
     struct site *site = &cluster->sites[0];
     uint64_t age_ns = site->options.memtable_age_ns;
-    cluster_pass(cluster, 6 * age_ns); /* the preferred leaders lead, and all is flushed */
+    /* Wait until leadership is stable and all memtables are flushed. */
+    cluster_pass(cluster, 6 * age_ns);
     put_keys(site, "1");
     cluster_pass(cluster, age_ns / 4);
     uint32_t written_count = count_unflushed(site->node);
@@ -387,7 +390,8 @@ Test(node_shards, tablets_that_are_written_together_are_flushed_at_different_tim
     cluster_destroy(cluster);
 }
 
-/* Whether a node has cut a snapshot while the last one is not installed yet. */
+/* Returns whether a node has created its next snapshot before the previous snapshot was
+ * installed. */
 static bool has_cut_ahead(void *context)
 {
     const struct cluster *cluster = context;
@@ -404,7 +408,7 @@ static bool has_cut_ahead(void *context)
     return false;
 }
 
-/* Writes until the logs of most tablets have no entries up to this one. */
+/* Writes until at least half of the tablets have compacted their logs past `index`. */
 static void compact_past(struct site *site, raft_index index)
 {
     uint32_t count = 0;
@@ -457,7 +461,7 @@ Test(node_shards, the_next_snapshot_is_cut_while_the_last_one_is_sent)
 
 /* ---- without a quorum ---- */
 
-/* Writes the keys of tablets with which the node may go on alone. Returns how many there are. */
+/* Writes the keys for which the node accepts writes without a quorum. Returns their number. */
 static uint32_t keep_keys(struct site *site, const char *value)
 {
     uint32_t count = 0;
@@ -477,7 +481,8 @@ static bool has_sent_all(void *context)
     return ((struct site *)context)->node->outbox.entries.count == 0;
 }
 
-/* While a node is cut off its tablets go to others: what it has kept for them is sent there. */
+/* An isolated node's tablets move to other nodes. The writes that it accepted without a quorum must
+ * later reach the new replicas. */
 Test(node_shards, writes_that_were_kept_follow_their_tablets)
 {
     struct cluster *cluster = form(4, 2, 0);
@@ -541,7 +546,8 @@ Test(node_shards, a_paused_read_does_not_continue_on_a_new_replica)
 Test(node_shards, writes_go_around_a_broken_link)
 {
     struct cluster *cluster = form(5, 2, 0);
-    cluster_pass(cluster, 15 * CLUSTER_S); /* the first member of each shard leads */
+    /* Wait until the first member of each shard is its leader. */
+    cluster_pass(cluster, 15 * CLUSTER_S);
     struct site *site = &cluster->sites[0];
     cluster_cut(cluster, 0, 3);
     put_keys(site, "1");
@@ -592,7 +598,7 @@ Test(node_shards, no_tablet_is_returned_to_a_preferred_leader_of_an_older_versio
 
 /* ---- rates ---- */
 
-/* Each site gets 100 reads and 10 writes a second for tablet 5. */
+/* Simulates 100 reads and 10 writes per second for tablet 5 on each node. */
 static void count_requests(struct cluster *cluster, uint32_t sites_count)
 {
     for (uint32_t step = 0; step < 50; step++) {
@@ -631,7 +637,7 @@ Test(node_shards, the_rates_of_a_tablet_are_the_sums_of_the_members_that_report_
 
 /* ---- tentative writes of tablets that have moved ---- */
 
-/* Cuts off the fourth site, which then accepts a write for each key of its shard. */
+/* Isolates the fourth node, which then accepts a tentative write for each key of its shard. */
 static uint32_t isolate_and_keep(struct cluster *cluster)
 {
     cluster_isolate(cluster, 3);
@@ -639,8 +645,8 @@ static uint32_t isolate_and_keep(struct cluster *cluster)
     return keep_keys(&cluster->sites[3], "kept");
 }
 
-/* Returns a cluster whose fourth site has tentative writes, and whose other sites have moved all
- * replicas away from it. */
+/* Returns a cluster whose fourth node holds writes accepted without a quorum, and whose other nodes
+ * have taken over all its replicas. */
 static struct cluster *keep_and_move_away(void)
 {
     struct cluster *cluster = form(4, 1, 0);
@@ -667,11 +673,13 @@ static bool is_at_stage(void *context)
 static bool has_no_tablets(void *context)
 {
     struct site *site = context;
-    site->node->outbox.check_ns = site->cluster->now_ns + CLUSTER_S; /* nothing is sent before */
+    /* Keep the node from sending its tentative writes until its replicas are gone. */
+    site->node->outbox.check_ns = site->cluster->now_ns + CLUSTER_S;
     return site->node->groups_count == 1;
 }
 
-/* The site is interrupted at one stage of an entry, after its replicas are gone. */
+/* Interrupts a node at the given stage of sending a tentative write, after the node has lost its
+ * replicas. */
 static void interrupt_sending(enum outbox_stage stage, bool is_killed)
 {
     struct cluster *cluster = keep_and_move_away();
@@ -719,7 +727,8 @@ Test(node_shards, a_row_that_was_fetched_before_a_tentative_write_left_is_fetche
     cluster_destroy(cluster);
 }
 
-/* The second shard has two members, and each of its tablets a guest on one of the other two. */
+/* The second shard has only two members, so each of its tablets has a third replica in the first
+ * shard. */
 Test(node_shards, a_tablet_without_a_quorum_does_not_block_the_outbox)
 {
     struct cluster *cluster = form(4, 2, 0);
@@ -764,7 +773,8 @@ Test(node_shards, a_checkpoint_fails_if_a_hold_has_ended_before_its_release)
     site->holds_log = true;
     start_checkpoint(&checkpoint, site, 7);
     cluster_pass(cluster, 10 * CLUSTER_MS);
-    /* This is the RELEASE that the tablet's leader proposes when a hold lasts too long. */
+    /* Propose the RELEASE command with which a leader unblocks a tablet that a checkpoint has held
+     * for too long. */
     release.write = (struct node_write){
         .group = 1,
         .entry = command_encode(&(struct command){.type = COMMAND_RELEASE, .by = 7}),

@@ -14,8 +14,8 @@
 struct scene {
     struct cluster *cluster;
     uint32_t leader;
-    uint32_t other; /* the follower that stays */
-    uint32_t away;  /* the one that needs a snapshot */
+    uint32_t other; /* the index of the follower that stays connected */
+    uint32_t away;  /* the index of the follower that needs a snapshot */
 };
 
 static struct cluster *small_cluster(uint32_t nodes_count)
@@ -44,7 +44,7 @@ static raft_index last_of(struct site *site)
     return status.raft.last;
 }
 
-/* Writes until the other nodes have deleted the entries that the isolated one needs. */
+/* Writes until the connected nodes have deleted the log entries that the isolated node needs. */
 static void go_on_without(struct scene *scene, raft_index last)
 {
     put_rows(scene, 5, ROWS_COUNT);
@@ -110,7 +110,8 @@ static const struct node_metrics *metrics_of(const struct scene *scene, uint32_t
     return node_get_metrics(scene->cluster->sites[place].node);
 }
 
-/* Bytes that the receiver has stored; UINT64_MAX: no transfer is under way. */
+/* Returns how many bytes of the snapshot the receiver has stored, or UINT64_MAX if no transfer is
+ * running. */
 static uint64_t received_bytes(const struct scene *scene)
 {
     const struct site *away = &scene->cluster->sites[scene->away];
@@ -169,7 +170,8 @@ Test(node_snapshot, a_broken_connection_costs_no_chunk_twice_over)
     cluster_destroy(scene.cluster);
 }
 
-/* Interrupts the transfer half way, and returns it. No flush is due. */
+/* Isolates the receiver halfway through a snapshot transfer, and returns the sender's transfer
+ * state. */
 static const struct node_sending *stall(struct scene *scene)
 {
     cluster_heal(scene->cluster);
@@ -322,7 +324,8 @@ Test(node_snapshot, a_flush_that_runs_is_waited_for)
 {
     struct scene scene = formed();
     struct site *away = &scene.cluster->sites[scene.away];
-    cluster_pass(scene.cluster, 500 * CLUSTER_MS); /* flushes the entries of the bootstrap */
+    /* Wait until the cluster's initial entries are flushed. */
+    cluster_pass(scene.cluster, 500 * CLUSTER_MS);
     away->holds_flush = true;
     put_rows(&scene, 0, 5);
     cluster_pass(scene.cluster, 200 * CLUSTER_MS);
@@ -340,7 +343,8 @@ Test(node_snapshot, a_flush_that_runs_is_waited_for)
     cluster_destroy(scene.cluster);
 }
 
-/* A new term makes the commit index durable, so that the next start replays up to it. */
+/* Forces a change of leader. The new term makes the commit index durable, so that a restart replays
+ * the log up to that index. */
 static struct scene change_leader(struct scene scene)
 {
     scene.other = scene.leader;
@@ -353,8 +357,8 @@ static struct scene change_leader(struct scene scene)
     return scene;
 }
 
-/* The follower is away and returns while it waits for entries that it reads from its log to apply.
- */
+/* Sets up a follower that needs a snapshot while it still waits for a read of log entries to
+ * apply. */
 static struct scene leave_reading(void)
 {
     struct scene scene = formed();
@@ -364,7 +368,7 @@ static struct scene leave_reading(void)
     scene = change_leader(scene);
     struct site *away = &scene.cluster->sites[scene.away];
     cluster_isolate(scene.cluster, scene.away);
-    site_kill(away); /* what is applied is not flushed */
+    site_kill(away); /* The crash loses applied entries that were not flushed. */
     for (uint32_t i = 0; i < 3; i++) scene.cluster->sites[i].holds_flush = false;
     away->holds_reads = true;
     site_start(away);
@@ -466,7 +470,8 @@ static bool is_finishing(void *context)
     return away->snapshots_count > 0 && away->snapshots[0]->kind == SNAPSHOT_JOB_FINISH;
 }
 
-/* Executes the job with a failure of the n-th call into LMDB; false: there were fewer calls. */
+/* Runs the pending snapshot job with its n-th LMDB call failing. Returns false if the job made
+ * fewer calls. */
 static bool finish_with_failing_call(struct site *site, uint32_t n)
 {
     struct node_snapshot_job *job = site->snapshots[0];
@@ -711,8 +716,8 @@ static uint64_t count_delegated(const struct scene *scene)
     return count;
 }
 
-/* Lets two learners join while the leader's snapshot thread is stalled, so that the leader's only
- * transfer of the group is taken. The followers have these features. */
+/* Lets two learners join while the leader's snapshot thread is stalled, so that the leader cannot
+ * start a second transfer. The followers announce `features`. */
 static struct scene join_two_at_a_busy_leader(uint32_t features, bool holds_followers)
 {
     struct scene scene = {.cluster = small_cluster(CLUSTER_NODES)};

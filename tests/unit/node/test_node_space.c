@@ -1,5 +1,4 @@
-/* node: the writes that a leader without free space refuses, its transfers, and the errors that it
- * sends. */
+/* Tests of a leader with a full disk: refused writes, leadership transfers and error codes. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -10,8 +9,8 @@
 
 #define MIB (1024ull * 1024)
 #define AMPLE (1024 * MIB)
-#define LITTLE (100 * MIB) /* below free_bytes_min */
-#define RESERVE (20 * MIB) /* below the last reserve */
+#define LITTLE (100 * MIB) /* an amount of free disk space below free_bytes_min */
+#define RESERVE (20 * MIB) /* an amount of free disk space below even the emergency reserve */
 
 static enum tl_err end_of(struct site *site, struct buf *entry)
 {
@@ -28,7 +27,8 @@ static enum tl_err delete(struct site *site, const char *key) {
     return end_of(site, command_encode(&command));
 }
 
-/* Reads "a", and writes or deletes "b". */
+/* Runs a transaction that reads the key "a", and writes or deletes the key "b" in the given
+ * branch. */
 static enum tl_err transact(struct site *site, enum command_type type, enum txn_branch branch)
 {
     struct txn *txn = txn_create(0, 3, 1);
@@ -71,7 +71,7 @@ Test(node_space, a_leader_without_space_hands_over_and_no_write_is_refused)
     struct cluster *cluster = form_with(AMPLE, &leader);
     struct site *full = &cluster->sites[leader];
     full->free_bytes = LITTLE;
-    cluster_pass(cluster, 1100 * CLUSTER_MS); /* it checks once a second */
+    cluster_pass(cluster, 1100 * CLUSTER_MS); /* A node checks its free space once a second. */
     cr_assert_neq(cluster_await_leader(cluster), leader, "it leads on");
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cr_assert_eq(site_put(&cluster->sites[i], "a", "1", NULL), TL_OK);
@@ -97,7 +97,7 @@ Test(node_space, a_write_that_comes_in_that_moment_is_done_by_the_next_leader)
     struct site *full = &cluster->sites[leader];
     cluster_pass(cluster, 1100 * CLUSTER_MS);
     full->free_bytes = LITTLE;
-    cluster->now_ns += CLUSTER_S; /* so that the turn with the write checks the space */
+    cluster->now_ns += CLUSTER_S; /* Make the free space check due when the write arrives. */
     cr_assert_eq(site_put(full, "a", "1", NULL), TL_OK);
     cr_assert_neq(cluster_await_leader(cluster), leader);
     cluster_destroy(cluster);
@@ -127,10 +127,10 @@ Test(node_space, a_transfer_to_a_node_without_space_is_refused)
     pass(cluster);
     struct handover handover = transfer(&cluster->sites[leader], full);
     expect_refused(&handover, "no_space");
-    handover = transfer(other, full); /* forwarded */
+    handover = transfer(other, full); /* A follower forwards this transfer request. */
     expect_refused(&handover, "no_space");
     cr_assert_eq(cluster_await_leader(cluster), leader);
-    handover = transfer(full, NULL); /* any voter */
+    handover = transfer(full, NULL); /* Let the leader choose the transfer's target. */
     cr_assert(handover.transfer.report.is_changed);
     cr_assert_eq(handover.transfer.report.to, other->id);
     cluster_destroy(cluster);
@@ -201,7 +201,7 @@ Test(node_space, leadership_does_not_go_back_and_forth_near_the_limit)
     cluster_destroy(cluster);
 }
 
-/* Of one page each, and more. */
+/* Puts a value of 64 KiB under the key "k<number>". */
 static void put_large(struct site *site, uint32_t number, enum tl_err *out_err)
 {
     static char value[64 * 1024];
@@ -230,8 +230,8 @@ Test(node_space, a_table_at_its_limit_takes_deletions_and_opens_again)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cluster->sites[i].options.table_map_bytes = 2 * MIB;
-        cluster->sites[i].options.bootstrap_formats =
-            FORMATS_BACKUP; /* a history would fill the table */
+        /* Use a format without a history, which would fill the table with old values. */
+        cluster->sites[i].options.bootstrap_formats = FORMATS_BACKUP;
         cluster->sites[i].options.memtable_age_ns = 10 * CLUSTER_MS;
     }
     uint32_t leader = cluster_form(cluster);

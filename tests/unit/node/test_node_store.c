@@ -55,7 +55,7 @@ Test(node_store, restart_replays_only_what_was_not_flushed)
     struct site *site = &cluster->sites[0];
     cluster_form(cluster);
     put_many(site, 0, 300);
-    cluster_pass(cluster, 6 * CLUSTER_S); /* the memtable's age */
+    cluster_pass(cluster, 6 * CLUSTER_S); /* Wait until the memtable is old enough to be flushed. */
     cr_assert_eq(flushed(site), site_applied(site));
     put_many(site, 300, 10);
     cr_assert_eq(flushed(site) + 10, site_applied(site));
@@ -75,7 +75,7 @@ Test(node_store, restart_replays_only_what_was_not_flushed)
     cluster_destroy(cluster);
 }
 
-/* The core keeps fewer entries at a restart, so the log is read in parts. */
+/* After a restart, not all entries to replay fit in memory, so the log is read in parts. */
 Test(node_store, replay_reads_the_log_when_entries_are_not_in_memory)
 {
     struct cluster *cluster = cluster_create(1);
@@ -180,7 +180,8 @@ Test(node_store, leader_refuses_when_no_more_can_be_frozen)
     site_status(site, &status);
     cr_assert_eq(status.frozen_count, VIEW_FROZEN_MAX);
     cr_assert_lt(status.state.index, status.raft.commit, "apply waits, the log does not");
-    for (uint32_t i = 0; i < CLUSTER_NODES; i++) { /* at every node: it is the leader's */
+    /* The leader's refusal reaches the clients of every node. */
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         struct effort refused;
         struct buf *entry = effort_entry("refused", "1", false, 0, 0);
         cr_assert_eq(effort_start(&refused, &cluster->sites[i], entry, 5 * CLUSTER_S), TL_OK);
@@ -205,8 +206,8 @@ Test(node_store, log_error_ends_the_process_and_nothing_is_acknowledged)
     struct buf *entry = effort_entry("a", "1", false, 0, 0);
     cr_assert_eq(effort_start(&effort, site, entry, 2 * CLUSTER_S), TL_OK);
     site->log_err = TL_ERR_IO;
-    cluster_step(cluster); /* hands the batch over */
-    cluster_step(cluster); /* it fails */
+    cluster_step(cluster); /* The node submits the log batch. */
+    cluster_step(cluster); /* The log commit fails. */
     cr_assert_eq(site->failures_count, 1);
     cr_assert_eq(site->exit_code, 4);
     uint32_t frames_count = site->frames_count;
@@ -271,7 +272,8 @@ Test(node_store, log_commit_that_never_ends_ends_the_process)
     cluster_destroy(cluster);
 }
 
-/* Timers run before completions of the disk from the time of the pause. */
+/* After a long pause of the process, timers fire before disk completions are delivered. The node
+ * must not take that for a hung disk. */
 Test(node_store, process_that_was_stopped_for_long_hears_what_became_of_its_log_commit)
 {
     struct cluster *cluster = cluster_create(1);
@@ -290,7 +292,8 @@ Test(node_store, process_that_was_stopped_for_long_hears_what_became_of_its_log_
     cluster_destroy(cluster);
 }
 
-/* ... after each pause. A commit that does not end while the process runs ends the process. */
+/* Each pause of the process restarts the timeout of a log commit. The timeout is fatal only if it
+ * expires while the process runs. */
 Test(node_store, process_that_is_stopped_again_and_again_waits_anew_for_its_log_commit)
 {
     struct cluster *cluster = cluster_create(1);
@@ -364,7 +367,8 @@ Test(node_store, table_ahead_of_the_log_is_refused)
     cluster_destroy(cluster);
 }
 
-/* The other nodes know the identity, but the votes and acknowledgements of that member are lost. */
+/* A member that has kept its identity but lost its log must not rejoin, because it has forgotten
+ * its votes and acknowledgements. */
 Test(node_store, member_whose_log_was_removed_does_not_come_back)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

@@ -1,4 +1,5 @@
-/* node: requests of the causal families without a quorum, and what becomes of their writes. */
+/* Tests of tentative writes, which /key-value-store and /kvs accept without a quorum and commit
+ * later. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -10,7 +11,7 @@ TestSuite(node_tentative, .timeout = 600);
 #define ALONE_NS (NODE_TENTATIVE_AFTER_NS + 100 * CLUSTER_MS)
 #define WAIT_NS (5 * CLUSTER_S)
 
-/* Two or three nodes with the option; the last one is cut off in each test. */
+/* Forms a cluster whose nodes accept tentative writes when they have no quorum. */
 static struct cluster *form(uint32_t seeds_count)
 {
     struct cluster *cluster = cluster_create(seeds_count);
@@ -39,7 +40,7 @@ static void on_written(struct node_write *write, enum tl_err err, const struct k
     if (result != NULL) effort->result = *result;
 }
 
-/* value NULL: a deletion. */
+/* Starts a put that may be accepted without a quorum, or a delete if `value` is NULL. */
 static void begin(struct effort *effort, struct site *site, const char *key, const char *value,
                   uint64_t seen_us)
 {
@@ -80,7 +81,8 @@ static void keep(struct site *site, const char *key, const char *value, enum kv_
     (void)write_one(site, key, value, status, true);
 }
 
-/* The key as the families see it, "-" when it is absent; is_causal false: as /v1 does. */
+/* Returns a key's value, or "-" if the key is absent. The last parameter selects whether tentative
+ * writes are visible. */
 static const char *look(struct site *site, const char *key, bool is_causal)
 {
     static char text[64];
@@ -226,7 +228,8 @@ Test(node_tentative, without_the_option_nothing_is)
     cluster_destroy(cluster);
 }
 
-/* It does not know whether the others have gone on since before it was started. */
+/* A node that restarts in isolation cannot know how stale its data is, so its requests wait for a
+ * quorum. */
 Test(node_tentative, node_that_was_started_alone_waits)
 {
     struct cluster *cluster = form(CLUSTER_NODES);
@@ -262,7 +265,7 @@ Test(node_tentative, full_outbox_refuses)
     cluster_destroy(cluster);
 }
 
-/* ---- both sides ---- */
+/* ---- writes on both sides of a partition ---- */
 
 Test(node_tentative, what_a_quorum_has_written_wins)
 {
@@ -290,7 +293,7 @@ Test(node_tentative, what_a_quorum_has_written_wins)
     cluster_destroy(cluster);
 }
 
-/* Sent at once it would overtake them. */
+/* A new write must not overtake the queued tentative writes of the same key. */
 Test(node_tentative, later_write_of_the_key_waits_for_the_earlier_ones)
 {
     struct cluster *cluster = form(CLUSTER_NODES);
@@ -306,9 +309,10 @@ Test(node_tentative, later_write_of_the_key_waits_for_the_earlier_ones)
     cluster_destroy(cluster);
 }
 
-/* ---- once ---- */
+/* ---- each tentative write takes effect only once ---- */
 
-/* Kills the node after so many steps of sending, and starts it again. */
+/* Kills and restarts the node at various points while it sends its tentative writes to the
+ * leader. */
 Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
 {
     for (uint32_t steps = 0; steps < 60; steps += 3) {
@@ -322,7 +326,8 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
         for (uint32_t i = 0; i < steps; i++) cluster_step(cluster);
         site_kill(site);
         cluster_pass(cluster, CLUSTER_S);
-        site->options.has_tentative_writes = false; /* what is left is sent all the same */
+        /* Stored tentative writes are sent even after the option is turned off. */
+        site->options.has_tentative_writes = false;
         site_start(site);
         heal(site);
         expect_everywhere(cluster, "a", "2");
@@ -335,8 +340,8 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
     }
 }
 
-/* The node has sent a creation and does not hear its reply; another client deletes the key; the
- * record of the request goes. A repeat would bring the key back. */
+/* Lets the node send a tentative write that creates a key, and drops the reply. Once the key is
+ * deleted and the idempotency record is evicted, a retry would bring the key back. */
 static void lose_reply(struct cluster *cluster, struct site *site)
 {
     keep(site, "a", "1", KV_CREATED);
@@ -370,7 +375,7 @@ Test(node_tentative, deleted_key_is_not_created_again_when_the_record_has_gone)
     struct site *site = isolate(cluster);
     lose_reply(cluster, site);
     cluster_pass(cluster, 400 * CLUSTER_S);
-    struct effort effort; /* takes the place of the record */
+    struct effort effort; /* a write that evicts the tentative write's idempotency record */
     struct buf *entry = effort_entry("b", "1", false, 77, 0);
     cr_assert_eq(effort_start(&effort, &cluster->sites[0], entry, WAIT_NS), TL_OK);
     cr_assert(cluster_run(cluster, WAIT_NS, effort_is_over, &effort));

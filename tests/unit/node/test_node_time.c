@@ -22,7 +22,7 @@ static void set_clocks(struct cluster *cluster, int64_t offset_us)
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].clock_offset_us = offset_us;
 }
 
-/* Expects that log time rises within its speed limits for some seconds. */
+/* Asserts that log entry timestamps advance within their rate limits for several seconds. */
 static void expect_steady(struct cluster *cluster)
 {
     struct site *leader = &cluster->sites[cluster_await_leader(cluster)];
@@ -55,7 +55,7 @@ Test(node_time, a_leader_that_is_slow_neither_stops_log_time_nor_makes_it_jump)
     cluster_destroy(cluster);
 }
 
-/* A slow follower's clock is the median of two while the third node is down. */
+/* While one of three nodes is down, a follower's slow clock becomes the cluster's median clock. */
 Test(node_time, a_slow_median_and_then_a_right_one_do_not_make_log_time_jump)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -95,7 +95,7 @@ Test(node_time, clocks_that_are_set_forward_by_a_day_and_back_do_not_move_log_ti
     cluster_destroy(cluster);
 }
 
-/* The genesis' time is the clock of the node that formed the cluster. */
+/* The first log entry takes its timestamp from the clock of the node that formed the cluster. */
 Test(node_time, a_cluster_whose_first_node_was_a_day_ahead_goes_on_from_there)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -140,9 +140,8 @@ static enum tl_err read_with_token(struct cluster *cluster, struct site *site,
     return glance.err;
 }
 
-/* The time of an entry is not below its client's token, and log time reaches the token without a
- * jump.
- */
+/* A write's timestamp must not be below its causal token, so the write waits until log time has
+ * gradually reached the token. */
 Test(node_time, a_write_waits_until_log_time_has_reached_its_token)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -157,7 +156,7 @@ Test(node_time, a_write_waits_until_log_time_has_reached_its_token)
         cr_assert_geq(result.time_us, before_us + 7 * S_US);
         uint64_t waited_us = (cluster->now_ns - began_ns) / 1000;
         cr_assert_leq(result.time_us - before_us, 2 * waited_us + S_US / 10);
-        cluster_pass(cluster, 10 * CLUSTER_S); /* the clocks catch up */
+        cluster_pass(cluster, 10 * CLUSTER_S); /* Let the nodes' clocks catch up with log time. */
     }
     cluster_destroy(cluster);
 }
@@ -174,8 +173,8 @@ Test(node_time, a_write_whose_token_is_not_reached_in_time_is_not_executed)
     cluster_destroy(cluster);
 }
 
-/* Tokens that are not the time of an entry are refused on every node, and do not affect log time.
- */
+/* Every node refuses causal tokens from far in the future, and such tokens do not advance log
+ * time. */
 Test(node_time, tokens_far_ahead_are_refused_and_leave_log_time_alone)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -199,14 +198,15 @@ Test(node_time, tokens_far_ahead_are_refused_and_leave_log_time_alone)
     cluster_destroy(cluster);
 }
 
-/* Every node accepts the token of an entry, with any clock and with any lag. */
+/* Every node accepts a causal token that the cluster has issued, however wrong its clock or stale
+ * its replica. */
 Test(node_time, tokens_of_the_clusters_own_making_are_never_refused)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     set_clocks(cluster, DAY_US);
     uint32_t leader = cluster_form(cluster);
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
-    set_clocks(cluster, 0); /* a day before all tokens */
+    set_clocks(cluster, 0); /* The clocks are now a day behind all issued tokens. */
     site_kill(follower);
     for (uint32_t i = 0; i < 20; i++) {
         (void)put_time(&cluster->sites[leader]);
@@ -214,7 +214,7 @@ Test(node_time, tokens_of_the_clusters_own_making_are_never_refused)
     }
     site_start(follower);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
-    follower->holds_log = true; /* nothing new is applied there meanwhile */
+    follower->holds_log = true; /* Keep the follower from applying new entries. */
     uint64_t causal_token_us = 0;
     for (uint32_t i = 0; i < 20; i++) {
         causal_token_us = put_time(&cluster->sites[leader]);
@@ -228,7 +228,8 @@ Test(node_time, tokens_of_the_clusters_own_making_are_never_refused)
     cluster_destroy(cluster);
 }
 
-/* A node without a leader cannot decide about a token: the request ends without a refusal. */
+/* A node without a leader cannot validate a causal token, so the request must not fail as having an
+ * invalid token. */
 Test(node_time, a_node_that_is_cut_off_does_not_call_a_token_wrong)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

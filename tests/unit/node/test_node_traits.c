@@ -24,8 +24,7 @@ static void set_zone(struct site *site, const char *zone)
     snprintf(site->options.zone, sizeof site->options.zone, "%s", zone);
 }
 
-/* Returns the members as the site sees them: their zones, with a star for those that do not
- * vote. */
+/* Returns the zones of the members that the node knows, with an asterisk for each non-voter. */
 static const char *traits_at(const struct site *site)
 {
     static char text[256];
@@ -68,8 +67,8 @@ static bool is_as_expected(void *context)
     return true;
 }
 
-/* Runs until all running sites have these members and configurations. Checks that nothing changes
- * afterwards, and that the sites are ready. */
+/* Waits until all running nodes have the given members and Raft configurations. Then checks that
+ * the nodes are ready and that nothing changes. */
 static void await_members(struct cluster *cluster, const char *traits, uint32_t voters_count,
                           uint32_t learners_count)
 {
@@ -89,7 +88,7 @@ static void expect_waiting(struct site *site, const char *reason)
     cr_assert_not_null(strstr(status->waits_for, reason), "%s", status->waits_for);
 }
 
-/* Returns a cluster whose view is in the zones a, b and c. No site is started. */
+/* Creates a cluster with initial members in the zones a, b and c, without starting them. */
 static struct cluster *create_in_zones(uint16_t shards_count, uint8_t formats)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -197,7 +196,7 @@ Test(node_traits, older_formats_store_no_zones_and_need_all_to_vote)
 
 /* ---- joining ---- */
 
-/* Forms a cluster, and returns a non-voting site in the zone d that is not started. */
+/* Forms a cluster, and returns an unstarted node that will join as a non-voter in zone d. */
 static struct site *form_with_joiner(uint16_t shards_count, uint8_t formats)
 {
     struct cluster *cluster = create_in_zones(shards_count, formats);
@@ -209,7 +208,7 @@ static struct site *form_with_joiner(uint16_t shards_count, uint8_t formats)
     return joiner;
 }
 
-/* Returns the code with which the change is refused, or NULL. */
+/* Requests a membership change. Returns the refusal code, or NULL if the change is accepted. */
 static const char *change_member(struct site *site, enum node_change_kind kind)
 {
     static struct request request;
@@ -282,7 +281,7 @@ Test(node_traits, cluster_with_older_formats_admits_a_joiner_only_without_non_vo
     expect_non_voting_refused(0, FORMATS_ZONES - 1, ",,,");
 }
 
-/* Adds members to a copy of a sharded cluster's placement until it is full. */
+/* Checks a sharded cluster's limits on members and voters by filling a copy of its member list. */
 static void expect_limits(uint8_t formats, uint32_t members_count, uint32_t voters_count)
 {
     struct cluster *cluster = form_with_joiner(1, formats)->cluster;

@@ -1,5 +1,5 @@
-/* node: the limits of watches, which the simulator does not reach, their end at a stop, and
- * resumption below the history. */
+/* Tests of watches: resource limits, shutdown, and resuming from a revision older than the event
+ * history. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -30,7 +30,7 @@ static void on_end(struct node_watch *watch, enum tl_err err)
     tally->err = err;
 }
 
-/* Watches all keys of a cluster from its bootstrap on. */
+/* Opens a watch on all keys, starting from the cluster's first revision. */
 static enum tl_err watch_open(struct node_watch *watch, struct site *site, struct tally *tally)
 {
     const uint64_t position = 1;
@@ -114,7 +114,7 @@ Test(node_watch, a_stopping_node_ends_its_watches)
     cluster_destroy(cluster);
 }
 
-/* ---- resumption below the history ---- */
+/* ---- resuming from a revision older than the event history ---- */
 
 #define RANGE_KEYS_COUNT 100u
 
@@ -135,7 +135,7 @@ static uint64_t execute(enum command_type type, const char *key)
     return effort.result.group_revision;
 }
 
-/* Pushes all earlier events out of the history. */
+/* Creates and deletes an unrelated key `count` times, to push earlier events out of the history. */
 static void delete_other_keys(uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++) {
@@ -149,7 +149,8 @@ static void begin_old(void)
     old_cluster = cluster_create(1);
     old_site = &old_cluster->sites[0];
     old_site->options.history_bytes = 1;
-    old_site->options.limits_divisor = 1024; /* leaves space for about 1,000 deletions */
+    /* Lower the limits so that the node remembers only about 1,000 deletions. */
+    old_site->options.limits_divisor = 1024;
     (void)cluster_form(old_cluster);
     for (uint32_t i = 0; i < RANGE_KEYS_COUNT; i++) {
         char key[8];
