@@ -111,8 +111,8 @@ Test(node_write, losing_leadership_completes_nothing_and_another_entry_means_rep
     cluster_destroy(cluster);
 }
 
-/* The new leader's log is shorter than the old one's. Because terms never fall along a log, its
- * first entry shows that the old entries at higher indexes are lost, too. */
+/* The new leader's log is shorter than the old leader's. Terms never decrease along a log, so the
+ * new leader's first entry proves that the old leader's later entries are lost. */
 Test(node_write, a_newer_term_below_its_index_means_replaced_too)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -138,9 +138,8 @@ static bool another_leads(void *context)
     return cluster_leader(cluster) != CLUSTER_NONE;
 }
 
-/* There are three leaders. The second one, of a newer term, has proposed entries at the same
- * indexes that no other node has received, and the entries of the first one are committed in the
- * end. Found by the simulator. */
+/* A second leader proposes entries that reach no other node. A third leader then commits the first
+ * leader's older entries at the same indexes, so the second leader's writes are lost. */
 Test(node_write, an_older_term_at_its_index_means_replaced_too)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -153,7 +152,8 @@ Test(node_write, an_older_term_at_its_index_means_replaced_too)
             TL_OK);
     }
     cluster_pass(cluster, CLUSTER_S / 10);
-    site_kill(&cluster->sites[first]); /* its disk has them */
+    /* The first leader's uncommitted entries stay on its disk. */
+    site_kill(&cluster->sites[first]);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, another_leads, cluster));
     uint32_t second = cluster_leader(cluster);
     cluster_isolate(cluster, second);
@@ -184,7 +184,7 @@ Test(node_write, proposed_one_that_comes_through_is_completed_by_the_old_leader)
     struct site *old = &cluster->sites[leader];
     struct effort effort;
     start_put(&effort, old, "a", "1");
-    /* The entry is delivered, the acknowledgements are lost. */
+    /* The followers receive the entry, but their acknowledgements are lost. */
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].is_mute = i != leader;
     cluster_pass(cluster, 20 * CLUSTER_MS);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].is_mute = false;
@@ -216,7 +216,8 @@ Test(node_write, deadline_of_a_forwarded_one_returns_unknown)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
-    cluster->sites[leader].is_mute = true; /* receives messages, and its replies are lost */
+    /* The leader receives messages, but its replies are lost. */
+    cluster->sites[leader].is_mute = true;
     struct effort effort;
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
     cr_assert_eq(effort_start(&effort, follower, put_entry("a", "1"), 2 * CLUSTER_S), TL_OK);
@@ -244,7 +245,8 @@ Test(node_write, without_a_leader_it_is_refused_within_the_wait)
     cluster_destroy(cluster);
 }
 
-/* An election timeout ends up to twice as long after the leader's last message. */
+/* A follower must stop forwarding writes to a silent leader even before its election timer fires,
+ * which can take twice the election timeout. */
 Test(node_write, is_not_sent_to_a_silent_leader)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -265,7 +267,7 @@ Test(node_write, patient_one_waits_for_a_quorum)
     uint32_t leader = cluster_form(cluster);
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
     cluster_isolate(cluster, (leader + 1) % CLUSTER_NODES);
-    cluster_pass(cluster, CLUSTER_S); /* it has no leader any more */
+    cluster_pass(cluster, CLUSTER_S); /* Wait until the node has given up on its leader. */
     struct effort effort;
     start_put(&effort, follower, "a", "1");
     effort.write.awaits_leader = true;
@@ -297,7 +299,8 @@ Test(node_write, unkeyed_one_whose_link_is_lost_is_unknown)
     struct buf *entry = effort_entry("list", "x", true, 0, 0);
     cr_assert_eq(effort_start(&effort, follower, entry, 5 * CLUSTER_S), TL_OK);
     node_turn(follower->node);
-    cluster->sites[leader].is_mute = true; /* it is executed, the reply is lost */
+    /* The leader executes the write, but its reply is lost. */
+    cluster->sites[leader].is_mute = true;
     cluster_step(cluster);
     cluster->sites[leader].is_mute = false;
     cluster_cut(cluster, leader, follower->place);
@@ -319,7 +322,8 @@ Test(node_write, keyed_one_is_sent_again_after_a_lost_link_and_happens_once)
     struct buf *entry = effort_entry("list", "x", true, 42, 0);
     cr_assert_eq(effort_start(&effort, follower, entry, 5 * CLUSTER_S), TL_OK);
     node_turn(follower->node);
-    cluster->sites[leader].is_mute = true; /* it is executed, the reply is lost */
+    /* The leader executes the write, but its reply is lost. */
+    cluster->sites[leader].is_mute = true;
     cluster_step(cluster);
     cluster->sites[leader].is_mute = false;
     cluster_cut(cluster, leader, follower->place);
@@ -345,7 +349,8 @@ Test(node_write, keyed_one_leaves_a_leader_that_hangs)
     cluster_destroy(cluster);
 }
 
-/* After a connection was lost with the write, only its result is a certain outcome. */
+/* A write that was sent over a lost connection may have been executed. Its outcome stays unknown
+ * unless a retry returns its result. */
 Test(node_write, keyed_one_that_may_have_happened_never_ends_as_not_executed)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -382,7 +387,7 @@ Test(node_write, follower_refuses_a_forward_and_the_asker_tries_again)
     cluster_pass(cluster, 100 * CLUSTER_MS);
     cr_assert_null(site_get(follower, "a"));
 
-    /* The forwarding node's own write gets such a refusal. */
+    /* Now test how the forwarding node handles a refusal of its own write. */
     struct effort effort;
     start_put(&effort, asker, "b", "1");
     node_turn(asker->node);
@@ -494,7 +499,8 @@ Test(node_write, is_refused_while_the_leader_is_short_of_space)
     start_put(&effort, &cluster->sites[leader], "a", "1");
     expect_end(cluster, &effort, TL_ERR_NO_SPACE);
     start_put(&effort, follower, "a", "1");
-    expect_end(cluster, &effort, TL_ERR_NO_SPACE); /* certain also if it was forwarded */
+    /* A forwarded write also gets a definite refusal. */
+    expect_end(cluster, &effort, TL_ERR_NO_SPACE);
     cr_assert_null(site_get(follower, "a"), "nothing was executed");
     cluster_destroy(cluster);
 }
@@ -535,7 +541,8 @@ Test(node_write, queue_is_bounded_in_bytes)
     cluster_destroy(cluster);
 }
 
-/* A pass of apply ends after about a millisecond; the next passes apply the other entries. */
+/* A node applies entries for about a millisecond at a time, and leaves the rest for later
+ * passes. */
 Test(node_write, large_ones_are_applied_a_few_at_a_time)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -558,7 +565,8 @@ Test(node_write, large_ones_are_applied_a_few_at_a_time)
     cluster_destroy(cluster);
 }
 
-/* Every turn proposes or forwards writes up to its limit; the next turn follows at once. */
+/* Checks that each loop iteration proposes or forwards a limited number of bytes, and that the next
+ * iteration follows without delay. */
 static void expect_share_of_a_turn(bool is_at_leader)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -600,7 +608,8 @@ Test(node_write, a_turn_forwards_its_share_of_bytes)
     expect_share_of_a_turn(false);
 }
 
-/* The test makes the command invalid meanwhile, so that decoding it would end the process. */
+/* The test corrupts a write while it waits for its causal token, so that decoding the write again
+ * would be fatal. */
 Test(node_write, one_that_waits_for_its_token_is_not_decoded_in_each_pass)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -628,7 +637,7 @@ Test(node_write, one_that_waits_for_its_token_is_not_decoded_in_each_pass)
     cluster_destroy(cluster);
 }
 
-/* In every state; the memory is poisoned right after, as a request pool's would be. */
+/* Cancels a write in each of its states, and overwrites its memory to detect any later use. */
 Test(node_write, can_be_canceled_at_any_time)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -692,8 +701,8 @@ Test(node_write, on_done_may_start_and_cancel_requests)
                                .deadline_ns = cluster->now_ns + 60 * CLUSTER_S,
                                .on_done = on_chain_done};
     cr_assert_eq(node_write(chain_site->node, &write), TL_OK);
-    /* Causal on a far future: it is still waiting when the first write is done, if its round is
-     * held up by followers that do not reply. */
+    /* A causal read with a token in the future, meant to be still pending when the first write
+     * completes. */
     chain_read = (struct node_read){.group = NODE_DATA_GROUP,
                                     .consistency = NODE_CAUSAL,
                                     .causal_token_us = UINT64_MAX,
@@ -703,7 +712,8 @@ Test(node_write, on_done_may_start_and_cancel_requests)
     cluster_destroy(cluster);
 }
 
-/* One node's clock is a day ahead. That must not affect log time, and so no expiry. */
+/* One node's clock is a day ahead. That must affect neither the timestamps of log entries nor
+ * expiry. */
 Test(node_write, one_wrong_clock_does_not_move_the_logs_time)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -735,7 +745,7 @@ Test(node_write, garbage_from_a_peer_is_logged_and_counted)
     cr_assert_eq(node_on_frame(site->node, 12345, FRAME_RAFT, bytes), TL_ERR_INVALID, "no member");
     cr_assert_eq(node_get_metrics(site->node)->frames_invalid_count, 5);
 
-    /* Messages of a connection must come from the node that its hello has named. */
+    /* A message must come from the node that the connection's handshake has named. */
     const struct raft_message message = {.type = RAFT_HEARTBEAT,
                                          .group = NODE_DATA_GROUP,
                                          .from = cluster->sites[2].id,

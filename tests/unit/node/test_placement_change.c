@@ -1,4 +1,5 @@
-/* placement_change: changes, and the configurations derived from them, with crashes at any time. */
+/* Tests of membership changes and of the Raft configurations derived from them, with crashes at any
+ * point. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -21,7 +22,7 @@ static struct member make_member(uint32_t number, char address)
     return member;
 }
 
-/* Members 1, 2, 3 ... at a, b, c ... */
+/* Creates a cluster whose members 1, 2, 3 and so on have the addresses a, b, c and so on. */
 static void start(uint32_t members_count)
 {
     static struct genesis genesis;
@@ -123,7 +124,7 @@ Test(placement_change, limits_are_refused)
     cr_assert_eq(placement_remove(&placement, "b:1"), PLACEMENT_LAST);
 }
 
-/* A node that loses its disk at every start always has a new store. */
+/* A node that loses its disk at every start joins with a new store id each time. */
 Test(placement_change, any_number_of_stores_come_and_go)
 {
     start(1);
@@ -164,7 +165,7 @@ Test(placement_change, addresses_stand_in_the_order_in_which_they_came)
     expect_order("acdb");
 }
 
-/* Ids below the number that the context points to reply. */
+/* Reports a member as reachable if its id is below the number that `context` points to. */
 static bool is_below(const void *context, raft_id id)
 {
     return id < *(const uint32_t *)context;
@@ -203,7 +204,7 @@ Test(placement_change, tablets_can_lose_fewer_than_the_members)
 /* The committed configuration of each group of a cluster, and whether it is joint. */
 struct world {
     struct raft_conf confs[GROUPS_COUNT];
-    bool is_ready; /* every learner has caught up */
+    bool is_ready; /* whether every learner has caught up */
 };
 
 static void world_start(struct world *world)
@@ -344,7 +345,8 @@ Test(placement_follow, a_seat_changes_hands_in_one_step)
     cr_assert_eq(target.voters_count, 3);
 }
 
-/* Before the fourth node votes, only two voters of three would remain. */
+/* A replaced member must stay until its successor is a voter, or only two of three voters would
+ * remain. */
 Test(placement_follow, no_store_leaves_before_its_successor_votes)
 {
     struct world world;
@@ -365,8 +367,8 @@ Test(placement_follow, no_store_leaves_before_its_successor_votes)
     cr_assert_eq(target.voters_count, 3);
 }
 
-/* No known configuration of the data group contains it, but a leader that does not know yet that it
- * leaves could still add it. */
+/* A leaving store cannot be dropped just because no configuration contains it: a leader that has
+ * not yet learned of the removal could still add the store. */
 Test(placement_follow, no_store_is_gone_before_every_group_knows_that_it_leaves)
 {
     struct world world;
@@ -388,8 +390,8 @@ Test(placement_follow, no_store_is_gone_before_every_group_knows_that_it_leaves)
     cr_assert(placement_is_gone(&placement, 4, known, GROUPS_COUNT));
 }
 
-/* The leader of group 0 has to know the configurations of the data groups. It does if it stays a
- * member of them. */
+/* Returns whether some remaining member votes in both group 0 and `group`. Group 0 needs such a
+ * leader, because its leader must know the configurations of the data groups. */
 static bool has_successor(const struct world *world, uint32_t group)
 {
     for (uint32_t i = 0; i < placement.members_count; i++) {
@@ -400,7 +402,8 @@ static bool has_successor(const struct world *world, uint32_t group)
     return false;
 }
 
-/* Returns whether a store that stays could lead group 0 at any time. */
+/* Replaces all three members. Returns whether, at every step, some remaining member could have led
+ * group 0. */
 static bool replace_all(struct world *world)
 {
     struct raft_conf target;
@@ -456,7 +459,7 @@ static enum placement_verdict add_non_voting(uint32_t number, char address)
     return placement_add(&placement, &member);
 }
 
-/* Commits the steps of all groups until none is left. */
+/* Commits configuration changes in all Raft groups until no further change is needed. */
 static void follow_all(struct world *world)
 {
     for (uint32_t round = 0; round < 20; round++) {
@@ -567,7 +570,7 @@ static struct raft_conf start_sharded(uint32_t members_count, uint32_t voters_co
     return conf;
 }
 
-/* Commits the next step of group 0, if there is one. */
+/* Commits the next configuration change of Raft group 0. Returns false if none is needed. */
 static bool step_group_0(struct raft_conf *conf, bool are_learners_ready)
 {
     struct world world = {.is_ready = are_learners_ready, .confs = {*conf}};
@@ -623,7 +626,7 @@ Test(placement_follow, a_voter_is_demoted_only_together_with_the_promotion_of_an
     cr_assert_not(step_group_0(&conf, true));
 }
 
-/* The old and the new voters are 22 members together. */
+/* While 15 voters are exchanged for 7 others, the group has 22 members. */
 Test(placement_follow, fifteen_voters_are_exchanged_for_seven_others)
 {
     struct raft_conf conf = start_sharded(22, 15);
@@ -639,10 +642,12 @@ Test(placement_follow, fifteen_voters_are_exchanged_for_seven_others)
 struct history {
     struct prng prng;
     struct world world;
-    struct raft_conf pending[GROUPS_COUNT]; /* proposed, not committed; voters_count 0: none */
-    struct raft_conf heard[GROUPS_COUNT];   /* committed, as last known to the leader of group 0 */
+    /* Each group's uncommitted configuration; voters_count is 0 if there is none. */
+    struct raft_conf pending[GROUPS_COUNT];
+    /* Each group's committed configuration, as last known to the leader of group 0. */
+    struct raft_conf heard[GROUPS_COUNT];
     uint32_t next_number;
-    struct placement *old; /* that of a lagging leader */
+    struct placement *old; /* the outdated placement that a lagging leader sees */
 };
 
 static void change_at_random(struct history *history)
@@ -679,8 +684,8 @@ static void change_at_random(struct history *history)
     cr_assert(placement_is_valid(&placement));
 }
 
-/* The target must not be one that the core refuses, nor one that tolerates fewer failures than the
- * configurations before and after it. */
+/* Asserts that Raft would accept the target configuration, and that it does not tolerate fewer
+ * failures than the configurations before and after it. */
 static void expect_possible(const struct placement *seen, const struct raft_conf *conf,
                             const struct raft_conf *target)
 {
@@ -697,14 +702,15 @@ static void expect_possible(const struct placement *seen, const struct raft_conf
     }
 }
 
-/* A leader, possibly a lagging one, takes a step, which is committed or lost in a crash. */
+/* Lets a random, possibly lagging leader propose a configuration change, or lets its pending change
+ * be committed or lost. */
 static void step_at_random(struct history *history)
 {
     uint32_t group = (uint32_t)prng_below(&history->prng, GROUPS_COUNT);
     struct raft_conf *pending = &history->pending[group];
     if (pending->voters_count > 0) {
         if (prng_below(&history->prng, 4) > 0) history->world.confs[group] = *pending;
-        pending->voters_count = 0; /* committed, or truncated */
+        pending->voters_count = 0; /* The pending change is now either committed or lost. */
         return;
     }
     bool is_lagging = prng_below(&history->prng, 8) == 0;
@@ -713,7 +719,8 @@ static void step_at_random(struct history *history)
     const struct placement *seen = is_lagging ? history->old : &placement;
     struct raft_conf target;
     if (!follow_with(&history->world, seen, group, unknown, &target)) return;
-    if (target.epoch < history->world.confs[group].epoch) return; /* stale: the core refuses it */
+    /* Raft refuses a configuration with an older epoch. */
+    if (target.epoch < history->world.confs[group].epoch) return;
     expect_possible(seen, &history->world.confs[group], &target);
     *pending = target;
 }
@@ -726,7 +733,8 @@ static bool is_as_wanted(const struct world *world)
         for (uint32_t i = 0; i < placement.members_count; i++) {
             const struct placement_member *member = &placement.members[i];
             raft_id id = store_id_raft(&member->member.store_id);
-            if (member->role == MEMBER_LEAVING) return false; /* settled at the end */
+            /* No member may still be leaving in the final state. */
+            if (member->role == MEMBER_LEAVING) return false;
             if (votes(conf, id) != placement_member_votes(member)) return false;
             if (learns(conf, id) == placement_member_votes(member)) return false;
             members_count++;
@@ -736,7 +744,8 @@ static bool is_as_wanted(const struct world *world)
     return true;
 }
 
-/* The process of a removed store ends, so a group that needs its vote could stop. */
+/* Asserts that no Raft group contains a removed store. Such a store shuts down, so a group that
+ * needed its vote could stall. */
 static void expect_none_removed(const struct history *history, uint64_t seed)
 {
     for (uint32_t i = 0; i < placement.removed_count; i++) {
@@ -750,7 +759,7 @@ static void expect_none_removed(const struct history *history, uint64_t seed)
     }
 }
 
-/* No more changes and no more crashes: leaders take steps until none is left. */
+/* Lets the leaders finish all configuration changes, without further requests or crashes. */
 static void settle(struct history *history)
 {
     struct world *world = &history->world;

@@ -1,4 +1,4 @@
-/* placement_plan: shards, tablets and replicas in sequences of changes, and invariants. */
+/* Tests of the planner that assigns members to shards and replicas to members. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -8,11 +8,11 @@
 #include "trilith/node/placement_plan.h"
 #include "trilith/base/prng.h"
 
-/* Members are numbered from 1; the address of the first one begins with a. */
+/* The first letter of each member's address, indexed by the member number, which starts at 1. */
 static const char letters[] = "?abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 #define MEMBERS_LAST (sizeof letters - 2)
 
-/* The limit of a sharded cluster in which all members vote, as they do here. */
+/* The maximum size of a sharded cluster in which all members vote. */
 #define VOTERS_MAX (RAFT_MEMBERS_MAX - 1)
 
 #define SEQUENCES_COUNT 300u
@@ -103,8 +103,8 @@ static bool is_replica_gone(const void *context, raft_group tablet,
     return true;
 }
 
-/* All tablets have the configuration of the placement, and members without replicas leave group 0.
- */
+/* Simulates the completion of all replica moves, and drops the leaving members that have no
+ * replicas. */
 static void settle(void)
 {
     (void)placement_forget(&placement, is_replica_gone, NULL);
@@ -157,7 +157,8 @@ static bool holds(raft_group tablet, const struct placement_member *member)
     return replica != NULL && replica->left == 0;
 }
 
-/* Up to three replicas are up if possible, and there are guests only if they are needed. */
+/* Checks that a tablet has up to three running replicas where possible, and has replicas outside
+ * its shard only if necessary. */
 static void check_replicas(raft_group tablet)
 {
     uint32_t up_count = 0;
@@ -181,8 +182,8 @@ static void check_replicas(raft_group tablet)
     cr_assert(guests_count == 0 || (has_guests && holders_up_count <= 3));
 }
 
-/* The numbers of tablets of two shards differ by at most one, and one member of a shard leads
- * all of its tablets. */
+/* Checks that shard sizes differ by at most one tablet, and that one member leads all tablets of
+ * the shard. */
 static void check_spread(uint32_t shard)
 {
     uint32_t tablets_count = 0;
@@ -200,7 +201,8 @@ static void check_spread(uint32_t shard)
     for (uint32_t i = 0; i < placement.members_count; i++) {
         own_count += placement.members[i].shard == shard;
     }
-    if (own_count > TABLET_REPLICAS_MAX) return; /* some hold nothing */
+    /* In a shard this large, some members hold no replica. */
+    if (own_count > TABLET_REPLICAS_MAX) return;
     for (uint32_t i = 0; i < placement.members_count; i++) {
         const struct placement_member *member = &placement.members[i];
         uint32_t count = leads_counts[number_of(store_id_raft(&member->member.store_id))];
@@ -221,10 +223,11 @@ static void check_plan(void)
 
 struct step {
     enum { FORM_SHARDS, FORM_REPLICAS, JOIN, REMOVE, ASSIGN, RESHARD, DIE, LIVE } change;
-    uint32_t member; /* FORM: how many there are */
-    uint32_t shard;  /* or the number of shards or replicas */
-    /* The shard of each member; then the tablets in their order: shard and members, "2*" before two
-     * that are alike. */
+    uint32_t member; /* the affected member, or the number of members when a cluster is formed */
+    /* The target shard, or the number of shards or replicas, depending on the change. */
+    uint32_t shard;
+    /* The expected placement as text: the shard of each member, then the shard and members of each
+     * tablet. The prefix "2*" stands for two consecutive equal tablets. */
     const char *expected;
 };
 
@@ -298,7 +301,7 @@ static void take_step(const struct step *step)
     case DIE:
     case LIVE:
         is_dead[step->member] = step->change == DIE;
-        return; /* moves nothing */
+        return; /* A member's failure or return does not move replicas by itself. */
     }
     cr_assert(result.verdict == PLAN_CHANGED || result.verdict == PLAN_SAME);
     check_plan();
@@ -427,7 +430,8 @@ Test(placement_plan, a_replica_that_is_wanted_again_is_the_same_until_it_is_gone
 
 Test(placement_plan, a_new_disk_gets_the_shard_and_new_replicas_of_the_old_one)
 {
-    form(5, 2, 0); /* 3 and 2 members: the first shard's are guests of the second */
+    /* The shards have 3 and 2 members, so the first shard also holds replicas for the second. */
+    form(5, 2, 0);
     bool held[TABLETS_COUNT + 1];
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         held[tablet] = replica_on(tablet, 1) != NULL;
@@ -525,7 +529,7 @@ Test(placement_plan, the_last_member_of_a_shard_is_replaced_or_stays)
     check_plan();
 }
 
-/* With --replicas there are always as few shards as have capacity for all members. */
+/* Checks that a cluster formed with --replicas has the fewest shards that can hold all members. */
 static void check_packed(void)
 {
     uint32_t capacity = placement.genesis.replicas_count;
@@ -596,7 +600,7 @@ Test(placement_plan, any_sequence_of_changes_keeps_the_cluster_balanced)
     }
 }
 
-/* A store with an emptied disk, number `next`, takes the seat of another one. */
+/* Replaces member `number` with the new store `next` at the same address, as after a disk loss. */
 static struct plan_result change_disk(uint32_t number, uint32_t next)
 {
     struct member disk = make_member(next);
@@ -637,7 +641,8 @@ static struct plan_result change_anything(struct prng *prng, uint32_t *last_memb
     }
 }
 
-/* A refused plan changes nothing, and a tablet without a quorum gets no other replicas. */
+/* Checks that a refused plan changes nothing, and that a tablet without a quorum keeps its
+ * replicas. */
 static void check_change(const struct placement *before, struct plan_result result)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
@@ -653,8 +658,8 @@ static void check_change(const struct placement *before, struct plan_result resu
     }
 }
 
-/* Replicas that were taken away are deleted at random times, members that are down are assigned,
- * and so on. Every plan asserts that the resulting placement is valid. */
+/* Runs random membership and shard changes, including changes for members that are down. The
+ * planner itself asserts that every resulting placement is valid. */
 Test(placement_plan, any_mixture_of_changes_is_planned_or_refused)
 {
     uint64_t seed = (uint64_t)time(NULL);

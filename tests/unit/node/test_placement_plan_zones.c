@@ -1,4 +1,5 @@
-/* placement_plan with zones and in large clusters: spread, voters of group 0, and replacement. */
+/* Tests of replica placement with zones and in large clusters: spreading over zones, choosing the
+ * voters of group 0, and replacing members. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -8,9 +9,9 @@
 #include "trilith/node/placement_plan.h"
 #include "trilith/wire/formats.h"
 
-#define NUMBERS_MAX 256u /* members are numbered from 1 */
-#define NO_ZONE '-'      /* zones are single letters */
-#define SMALL_MAX 10u    /* the most members for an exhaustive search */
+#define NUMBERS_MAX 256u /* the limit on member numbers, which start at 1 */
+#define NO_ZONE '-'      /* the character for a member without a zone; zones are single letters */
+#define SMALL_MAX 10u    /* the largest cluster that the tests search exhaustively */
 
 static struct placement placement;
 static struct placement before;
@@ -214,7 +215,8 @@ static void random_zones(struct prng *prng, char *zones, uint32_t count)
 
 /* ---- exhaustive search ---- */
 
-/* Returns the size of the largest group of at most seven members that survives, or 0. */
+/* Returns the size of the largest group of at most seven members that keeps a majority after the
+ * loss of any zone, or 0 if there is no such group. */
 static size_t search_group(const char *zones)
 {
     size_t largest = 0;
@@ -229,8 +231,8 @@ static size_t search_group(const char *zones)
     return largest;
 }
 
-/* Returns whether the members can fill the free places of the shards so that no shard needs a
- * guest. `shards` contains the zones of the members that each shard has so far. */
+/* Returns whether the members can be divided among the shards so that no shard needs a replica
+ * outside itself. `shards` holds the zones of the members assigned so far. */
 static bool search_division(const char *zones, char shards[][SMALL_MAX + 1], const size_t *sizes)
 {
     if (*zones == '\0') return true;
@@ -283,8 +285,8 @@ Test(placement_zones, small_clusters_match_an_exhaustive_search)
 
 /* ---- random sequences ---- */
 
-/* Checks a change that may only exchange replicas: of the member `dead`, or, if that is
- * RAFT_ID_NONE, of guests. */
+/* Checks that a change has only replaced the replicas on the member `dead`. If `dead` is
+ * RAFT_ID_NONE, only replicas outside their tablet's shard may have been replaced. */
 static void check_exchange(raft_id dead)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
@@ -327,7 +329,8 @@ static void check_voters(void)
     }
 }
 
-/* Makes a random change. Returns true if the change has planned all tablets. */
+/* Makes a random change to the cluster. Returns true if the change has recomputed the replicas of
+ * all tablets. */
 static bool change_randomly(struct prng *prng, uint32_t number, char zone)
 {
     uint32_t at = (uint32_t)prng_below(prng, placement.members_count);
@@ -459,8 +462,9 @@ Test(placement_zones, a_join_keeps_replicas_that_only_the_planning_node_cannot_r
     form("abcababcab", 2, 0);
     before = placement;
     for (uint32_t i = 0; i < placement.members_count; i++) {
-        is_dead[i + 1] =
-            placement.members[i].shard == 1 && i > 0; /* the tablets keep their quorum */
+        /* Members of shard 1 seem dead to the planner, although their tablets still have a
+         * quorum. */
+        is_dead[i + 1] = placement.members[i].shard == 1 && i > 0;
     }
     (void)join(11, 'c');
     cr_assert_eq(placement.members_count, 11);

@@ -27,19 +27,20 @@ struct listed {
 };
 
 struct store {
-    uint8_t applied; /* epoch of the placement */
-    uint8_t flushed; /* what a restart finds */
+    uint8_t applied; /* the epoch of the placement that the store has applied */
+    uint8_t flushed; /* the epoch of the placement that the store has after a restart */
     uint8_t is_held;
     uint8_t joined;
     uint8_t is_filled;
     uint8_t has_destroyed;
     uint8_t destroyed;
-    uint8_t role; /* in the configuration: 0 none, 1 learner, 2 voter */
+    uint8_t role; /* the store's Raft role: 0 for none, 1 for learner, 2 for voter */
     uint8_t role_joined;
-    uint8_t is_ready; /* as a learner, for all that leaders know */
+    uint8_t is_ready; /* whether leaders believe that this learner has caught up */
 };
 
-/* Bytes only: states are compared as such. */
+/* A state of the model. All fields are single bytes, so that states can be compared as raw
+ * memory. */
 struct state {
     uint8_t epoch;
     uint8_t plans_count;
@@ -47,23 +48,25 @@ struct state {
     uint8_t conf_epoch;
     struct listed rows[EPOCHS_MAX][STORES_COUNT];
     struct store stores[STORES_COUNT];
-    /* The newest configuration known without the replica, by `joined`; its epoch + 1. */
+    /* For each store and join epoch, 1 + the epoch of the newest configuration that is known to
+     * exclude that replica. */
     uint8_t without[STORES_COUNT][EPOCHS_MAX];
 };
 
 struct search {
-    const uint8_t *plans; /* sets of stores */
+    const uint8_t *plans; /* the successive replica assignments, each a bit set of stores */
     uint32_t plans_count;
     struct state *states;
-    uint32_t *table; /* of states, + 1; 0: free */
+    uint32_t *table; /* a hash table of state indexes plus 1; 0 marks a free slot */
     uint32_t states_count;
     uint32_t (*edges)[2];
     uint32_t edges_count;
-    uint32_t at; /* the state whose steps are taken */
+    uint32_t at; /* the index of the state that is being expanded */
     bool is_broken;
 };
 
-static struct placement scratch; /* only the tablet and the epoch are set */
+/* A temporary placement in which only the test's tablet and the epoch are set. */
+static struct placement scratch;
 
 static raft_id id_of(uint32_t store)
 {
@@ -118,7 +121,8 @@ static void add_row(struct search *search, struct state next, const struct liste
     reach(search, &next);
 }
 
-/* As placement_plan.c: what is wanted again before it is forgotten is the same replica. */
+/* Applies the next replica assignment. As in placement_plan.c, a replica keeps its identity if it
+ * is assigned again before its removal is complete. */
 static void plan(struct search *search, const struct state *state)
 {
     if (state->plans_count == search->plans_count) return;
@@ -189,7 +193,7 @@ static void set_roles(struct state *next, const raft_id *ids, uint32_t ids_count
     }
 }
 
-/* What a leader reports of its configuration. */
+/* Records which replicas the current configuration excludes, as a leader's report would. */
 static void note_excluded_replicas(struct state *next)
 {
     for (uint32_t i = 0; i < STORES_COUNT; i++) {
@@ -226,7 +230,8 @@ static void lead(struct search *search, const struct state *state, const struct 
         .group = TABLET, .conf = &conf, .is_ready = is_ready, .context = state};
     struct raft_conf target;
     if (!placement_follow_tablet(placement_at(state, leader->applied), &outlook, &target)) return;
-    if (target.epoch >= conf.epoch) change_conf(search, state, &target); /* as the core */
+    /* Like Raft itself, ignore a configuration with an older epoch. */
+    if (target.epoch >= conf.epoch) change_conf(search, state, &target);
 }
 
 static void create(struct search *search, const struct state *state, uint32_t i)
@@ -285,7 +290,7 @@ static void step_store(struct search *search, const struct state *state, uint32_
     destroy(search, state, i);
 }
 
-/* ---- what must hold ---- */
+/* ---- invariants ---- */
 
 static bool is_safe(const struct state *state)
 {
@@ -298,7 +303,7 @@ static bool is_safe(const struct state *state)
     return true;
 }
 
-/* Whether exactly the wanted stores have a replica and vote, and no other replica is left. */
+/* Returns whether exactly the assigned stores have a replica, and all of them vote. */
 static bool is_settled(const struct search *search, const struct state *state)
 {
     if (state->plans_count < search->plans_count) return false;
@@ -313,7 +318,7 @@ static bool is_settled(const struct search *search, const struct state *state)
     return true;
 }
 
-/* How many states lead to no settled one. */
+/* Returns the number of states from which the replica moves can never complete. */
 static uint32_t count_stuck(const struct search *search)
 {
     bool *is_good = calloc(search->states_count, sizeof *is_good);
@@ -321,7 +326,8 @@ static uint32_t count_stuck(const struct search *search)
     for (uint32_t i = 0; i < search->states_count; i++) {
         is_good[i] = is_settled(search, &search->states[i]);
     }
-    /* Most edges lead to later states, so a few walks from the end are enough. */
+    /* Most transitions lead to states with higher indexes, so a few backward passes reach a fixed
+     * point. */
     for (bool has_changed = true; has_changed;) {
         has_changed = false;
         for (uint32_t i = search->edges_count; i-- > 0;) {
@@ -335,7 +341,8 @@ static uint32_t count_stuck(const struct search *search)
     return stuck_count;
 }
 
-/* Whether every state is safe and can settle. */
+/* Explores all reachable states. Returns whether each is safe and can still complete the replica
+ * moves. */
 static bool holds(uint8_t first, const uint8_t *plans, uint32_t plans_count)
 {
     struct search search = {.plans = plans, .plans_count = plans_count};

@@ -12,7 +12,8 @@ static void commits(struct send_rate *rate, uint32_t count, uint64_t spent_us, b
     for (uint32_t i = 0; i < count; i++) send_rate_record_commit(rate, spent_us, is_sending);
 }
 
-/* A transfer at the highest rate at time 0, on a node whose commits usually take 10 ms. */
+/* Returns the rate limiter of a snapshot transfer at full speed, on a node whose log commits
+ * usually take 10 ms. */
 static struct send_rate at_full_rate(void)
 {
     struct send_rate rate = {0};
@@ -61,7 +62,8 @@ Test(send_rate, takes_no_cluster_event_of_as_many_slow_commits_as_there_always_a
 
 Test(send_rate, settles_where_clients_keep_nearly_four_fifths)
 {
-    const uint64_t disk_bytes_per_s = 2 * SEND_RATE_MAX; /* shared by the log and the snapshot */
+    /* The disk bandwidth that the log and the snapshot share. */
+    const uint64_t disk_bytes_per_s = 2 * SEND_RATE_MAX;
     struct send_rate rate = at_full_rate();
     uint64_t kept_percent = 0;
     for (uint64_t i = 1; i < 30; i++) {
