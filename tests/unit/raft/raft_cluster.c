@@ -1,4 +1,5 @@
-/* raft_cluster.c - executes the outputs of cores at the times that the test chooses. */
+/* raft_cluster.c - sends the messages and performs the writes of Raft instances when a test says
+ * so. */
 
 #include "raft_cluster.h"
 
@@ -7,7 +8,7 @@
 #include <stdarg.h>
 #include <stdlib.h>
 
-#define CONF_TEXT_BYTES 1024u /* for the text of the largest configuration */
+#define CONF_TEXT_BYTES 1024u /* the buffer size for the largest Raft configuration as text */
 
 static const char *const role_names[] = {"follower", "precandidate", "candidate", "leader"};
 
@@ -130,9 +131,9 @@ void cluster_fill(struct cluster *cluster, raft_id id, const raft_term *terms, u
     node->hard_state.term = count > 0 ? TL_MAX(term, terms[count - 1]) : term;
 }
 
-/* ---- life ---- */
+/* ---- starting and stopping nodes ---- */
 
-/* Reports the result of a snapshot to the core that has requested it. */
+/* Tells the Raft instance that has sent a snapshot whether the snapshot was installed. */
 static void tell_sender(struct cluster *cluster, struct cluster_snapshot *snapshot,
                         bool is_installed)
 {
@@ -209,7 +210,7 @@ void cluster_destroy(struct cluster *cluster)
     cr_assert_null(violation, "%s", violation);
 }
 
-/* ---- the end of a turn ---- */
+/* ---- processing Raft's output ---- */
 
 static void tell_entries(struct cluster *cluster, struct buf *const *entries, uint32_t count)
 {
@@ -227,7 +228,7 @@ static void tell_entries(struct cluster *cluster, struct buf *const *entries, ui
     }
 }
 
-/* Tokens count up from a random number; the trace shows them as 1, 2, ... */
+/* Maps a node's read tokens, which start at a random number, to 1, 2, 3 and so on for the trace. */
 static uint64_t trace_token(struct cluster *cluster, raft_id asker, uint64_t token)
 {
     struct cluster_node *node = cluster_at(cluster, asker);
@@ -372,7 +373,8 @@ static void apply(struct cluster *cluster, struct cluster_node *node, raft_index
     tell(cluster, "  %" PRIu64 " applies %" PRIu64 "..%" PRIu64 "\n", node->id, node->applied + 1,
          to);
     for (raft_index i = node->applied + 1; i <= to; i++) {
-        struct buf *entry = disk_entry(node, i); /* committed and durable: so it is there */
+        /* An entry to apply is durable, so it must be on the disk. */
+        struct buf *entry = disk_entry(node, i);
         struct buf *in_memory = raft_entry(node->raft, i);
         if (in_memory != NULL && !hash_equal(entry_hash(in_memory), entry_hash(entry))) {
             cluster->violation = "an entry to apply is not the one on disk";
@@ -446,7 +448,7 @@ static bool is_same_conf(const struct raft_conf *a, const struct raft_conf *b)
     return strcmp(a_text, b_text) == 0;
 }
 
-/* Without ops in flight the disk has the same configuration as the core, which must be in force. */
+/* Checks that Raft's current configuration matches the node's disk, unless writes are pending. */
 static void check_conf(struct cluster *cluster, struct cluster_node *node)
 {
     if (node->ops_count > 0) {
@@ -519,7 +521,7 @@ void cluster_timeout(struct cluster *cluster, raft_id id)
     struct cluster_node *node = cluster_at(cluster, id);
     uint64_t started_count = cluster_status(cluster, id).elections_started_count;
     for (uint32_t i = 0;; i++) {
-        TL_ASSERT(i < 10); /* it never campaigns */
+        TL_ASSERT(i < 10); /* Fail if the node never starts an election. */
         TL_ASSERT(node->output.deadline_ns != UINT64_MAX);
         cluster_advance(cluster, id, node->output.deadline_ns - node->now_ns);
         if (node->role == RAFT_PRECANDIDATE || node->role == RAFT_LEADER ||
@@ -567,7 +569,7 @@ uint32_t cluster_deliver(struct cluster *cluster, raft_id from, raft_id to, uint
 {
     uint32_t delivered_count = 0;
     uint32_t at = 0;
-    uint32_t end = cluster->messages_count; /* not what is sent in reply */
+    uint32_t end = cluster->messages_count; /* Do not deliver the replies that this call causes. */
     while (at < end && delivered_count < count_max) {
         if (!matches(&cluster->messages[at], from, to)) {
             at++;
@@ -597,7 +599,7 @@ uint32_t cluster_drop(struct cluster *cluster, raft_id from, raft_id to)
     return dropped_count;
 }
 
-/* As sets: each id is in a part once. */
+/* Returns whether two lists of distinct ids have the same elements, in any order. */
 static bool is_same_part(const raft_id *a, uint32_t a_count, const raft_id *b, uint32_t b_count)
 {
     uint32_t both_count = 0;
@@ -607,8 +609,8 @@ static bool is_same_part(const raft_id *a, uint32_t a_count, const raft_id *b, u
     return a_count == b_count && both_count == a_count;
 }
 
-/* Quorums of a configuration and of its predecessor must intersect: voters change through a joint
- * configuration. */
+/* Checks that voters change only through a joint configuration, so that successive quorums
+ * intersect. */
 static void check_succession(struct cluster *cluster, const struct cluster_node *node,
                              const struct buf *entry)
 {
@@ -627,7 +629,7 @@ static void check_succession(struct cluster *cluster, const struct cluster_node 
     }
 }
 
-/* The switch to a snapshot: table, base and log at once. */
+/* Installs a snapshot on the simulated disk, updating the table and the log atomically. */
 static void disk_install(struct cluster *cluster, struct cluster_node *node,
                          const struct raft_install *install)
 {
@@ -635,7 +637,8 @@ static void disk_install(struct cluster *cluster, struct cluster_node *node,
     raft_index kept_from = base->index + 1;
     raft_index last = node->base.index + node->entries_count;
     TL_ASSERT(base->index > node->applied);
-    TL_ASSERT(base->index > node->hard_state.commit); /* as the log store does */
+    /* The real log store also requires a snapshot to be beyond the commit index. */
+    TL_ASSERT(base->index > node->hard_state.commit);
     if (!install->keeps_suffix || kept_from > last) {
         disk_truncate(node, node->base.index + 1);
     } else {

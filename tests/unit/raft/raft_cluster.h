@@ -16,16 +16,16 @@
 
 #define CLUSTER_NODES_MAX CLUSTER_MEMBERS_MAX
 #define CLUSTER_GROUP 7u
-#define CLUSTER_T_NS 300000000ull /* election timeout */
+#define CLUSTER_T_NS 300000000ull /* the election timeout of all test nodes */
 #define CLUSTER_BEAT_NS 50000000ull
 #define CLUSTER_OPS_MAX RAFT_OPS_IN_FLIGHT_MAX
 #define MS 1000000ull
 
-/* A log writer's copy of an op, because the core's op is only borrowed. */
+/* A copy of a pending log write. Raft's own description of the write is only valid temporarily. */
 struct cluster_op {
     uint64_t sequence;
     raft_index truncate_from;
-    raft_index first; /* of the entries; valid if entries_count > 0 */
+    raft_index first; /* the index of the first entry to write, if entries_count > 0 */
     uint32_t entries_count;
     struct buf **entries;
     bool has_hard_state;
@@ -37,20 +37,20 @@ struct cluster_op {
 /* A snapshot that is being sent. */
 struct cluster_snapshot {
     raft_id from;
-    raft_id to; /* RAFT_ID_NONE: none */
+    raft_id to; /* the snapshot's receiver, or RAFT_ID_NONE if there is no snapshot */
     struct raft_base base;
     struct raft_conf conf;
 };
 
 struct cluster_node {
     raft_id id;
-    struct raft *raft; /* NULL: down */
+    struct raft *raft; /* the Raft instance, or NULL while the node is down */
     uint64_t now_ns;
-    struct raft_conf conf; /* at its base */
+    struct raft_conf conf; /* the Raft configuration at the start of the node's log */
     uint64_t starts_count;
-    uint64_t token_first; /* of its reads; the trace shows it as 1 */
+    uint64_t token_first; /* the node's first read token, which the trace shows as 1 */
 
-    /* The disk: what a restart finds. */
+    /* The following fields are the simulated disk, which survives a restart. */
     struct raft_hard_state hard_state;
     struct raft_base base;
     struct buf **entries; /* entries[i] has index base.index + 1 + i */
@@ -58,87 +58,98 @@ struct cluster_node {
     uint32_t entries_capacity;
     raft_index applied;
 
-    struct cluster_op ops[CLUSTER_OPS_MAX]; /* in flight, oldest first */
+    struct cluster_op ops[CLUSTER_OPS_MAX]; /* the pending log writes, oldest first */
     uint32_t ops_count;
-    struct cluster_snapshot installing; /* the core of its sender gets the result */
-    bool holds_apply;                   /* its table is slow: nothing is applied */
-    bool holds_log_reads;               /* false: served in the turn of the request */
+    /* The snapshot being installed, kept so that its sender can be notified. */
+    struct cluster_snapshot installing;
+    bool holds_apply;     /* whether the node stops applying entries, as with a slow table */
+    bool holds_log_reads; /* whether log reads stay pending instead of being served at once */
     struct raft_log_read log_read;
     bool has_log_read;
 
-    struct raft_output output; /* the last one, without the executed parts */
-    enum raft_role role;       /* as last traced */
+    struct raft_output output; /* Raft's last output, without the parts that have been executed */
+    enum raft_role role;       /* the role last written to the trace */
     raft_term term;
     raft_index commit;
 
-    struct raft_conf checked_conf; /* the core's configuration at the last check against the disk */
-    bool is_conf_checked;          /* false after a write or a start */
+    /* Raft's configuration when it was last compared with the disk. */
+    struct raft_conf checked_conf;
+    bool is_conf_checked; /* whether checked_conf is current; cleared by a write or a restart */
 };
 
 struct cluster {
     uint32_t nodes_count;
-    struct cluster_node nodes[CLUSTER_NODES_MAX]; /* ids 1, 2, ... */
+    struct cluster_node nodes[CLUSTER_NODES_MAX]; /* the nodes; nodes[i] has the id i + 1 */
     uint64_t seed;
-    struct raft_conf first_conf; /* as in a genesis entry */
-    uint32_t append_entries_max; /* as in raft_options; 0: default */
+    struct raft_conf first_conf; /* the cluster's initial Raft configuration */
+    uint32_t append_entries_max; /* the maximum number of entries per append; 0 for the default */
     uint32_t inflight_messages_max;
     uint64_t cache_bytes_max;
-    bool is_cut[CLUSTER_NODES_MAX + 1][CLUSTER_NODES_MAX + 1]; /* [from][to]: dropped when sent */
+    /* Whether messages are dropped, indexed by sender and receiver. */
+    bool is_cut[CLUSTER_NODES_MAX + 1][CLUSTER_NODES_MAX + 1];
 
-    struct raft_message *messages; /* under way, oldest first */
+    struct raft_message *messages; /* the undelivered messages, oldest first */
     uint32_t messages_count;
     uint32_t messages_capacity;
 
-    bool sends_snapshots; /* cut when a core asks for one, delivered by cluster_settle() */
+    /* Whether the harness creates the snapshots that Raft requests; cluster_settle() delivers
+     * them. */
+    bool sends_snapshots;
     struct cluster_snapshot snapshots[64];
     uint32_t snapshots_count;
 
-    raft_id leaders[1024];   /* of each term */
-    struct hash128 *applied; /* of each index, as first applied anywhere */
+    raft_id leaders[1024]; /* the leader of each term */
+    /* For each index, the hash of the entry that was first applied there. */
+    struct hash128 *applied;
     uint32_t applied_capacity;
-    const char *violation; /* the first safety property seen broken, or NULL */
+    const char *violation; /* the first violated safety property, or NULL */
 
-    FILE *trace; /* events are written to it; NULL: they are not written */
+    FILE *trace; /* the stream to which events are logged, or NULL */
 };
 
-/* `voters_count` voters 1, 2, ... and then learners. Nothing is started. */
+/* Creates a cluster without starting it. Voters get the ids from 1, followed by the learners. */
 struct cluster *cluster_create(uint32_t voters_count, uint32_t learners_count);
 /* Adds nodes that belong to no configuration and wait to be added. */
 void cluster_add_spares(struct cluster *cluster, uint32_t count);
 struct raft_conf cluster_conf(uint32_t voters_count, uint32_t learners_count);
-/* Stops the test if a safety property was broken and violation was not cleared. */
+/* Frees the cluster. Aborts if a safety violation was recorded and the test has not cleared it. */
 void cluster_destroy(struct cluster *cluster);
 struct cluster_node *cluster_at(struct cluster *cluster, raft_id id);
 
-/* Fills the disk of a node that is down: entries 1, 2, ... with these terms; equal prefixes of
- * terms give equal entries. The hard state's term is the last one's, unless `term` is larger. */
+/* Writes a log with the given entry terms to a stopped node's disk. Equal prefixes of terms give
+ * identical entries. The node's term becomes the larger of `term` and the last entry's term. */
 void cluster_fill(struct cluster *cluster, raft_id id, const raft_term *terms, uint32_t count,
                   raft_term term);
 void cluster_start(struct cluster *cluster, raft_id id);
 void cluster_start_all(struct cluster *cluster);
-void cluster_crash(struct cluster *cluster, raft_id id); /* writes in flight are lost */
+/* Stops a node and discards its pending writes. */
+void cluster_crash(struct cluster *cluster, raft_id id);
 
-/* The end of a turn: executes the output, except deliveries and writes. */
+/* Processes a node's Raft output. Messages and disk writes are only queued. */
 void cluster_turn(struct cluster *cluster, raft_id id);
 
-/* Advances a node's clock, and runs a turn. */
+/* Advances a node's clock, and processes the node's Raft output. */
 void cluster_advance(struct cluster *cluster, raft_id id, uint64_t by_ns);
-/* Advances the node's clock to its deadlines until it campaigns. */
+/* Advances a node's clock until the node starts an election. */
 void cluster_timeout(struct cluster *cluster, raft_id id);
 /* Advances all clocks in steps of 1 ms, with all deliveries and writes in between. */
 void cluster_run(struct cluster *cluster, uint64_t by_ns);
 
-/* 0 matches any id. Return how many. */
+/* These functions deliver or drop queued messages, and return their number. An id of 0 matches any
+ * node. */
 uint32_t cluster_deliver(struct cluster *cluster, raft_id from, raft_id to, uint32_t count_max);
 uint32_t cluster_drop(struct cluster *cluster, raft_id from, raft_id to);
-uint32_t cluster_write(struct cluster *cluster, raft_id id, uint32_t count_max); /* finish ops */
+/* Completes up to count_max of a node's pending disk writes, and returns their number. */
+uint32_t cluster_write(struct cluster *cluster, raft_id id, uint32_t count_max);
 void cluster_reply_log_read(struct cluster *cluster, raft_id id);
-void cluster_settle(struct cluster *cluster); /* delivers and writes until nothing is left */
+/* Delivers messages and completes disk writes until none are left. */
+void cluster_settle(struct cluster *cluster);
 void cluster_isolate(struct cluster *cluster, raft_id id, bool is_cut);
 
-/* Queues a message that no core has sent; taken. */
+/* Injects a message that the test has built, and takes ownership of its entries. */
 void cluster_inject(struct cluster *cluster, struct raft_message *message);
-/* The newest undelivered message of this type, borrowed, or NULL. */
+/* Returns the newest undelivered message of the given type, or NULL. The cluster keeps
+ * ownership. */
 const struct raft_message *cluster_find(const struct cluster *cluster, enum raft_message_type type,
                                         raft_id from, raft_id to);
 uint32_t cluster_count(const struct cluster *cluster, enum raft_message_type type, raft_id from,
@@ -149,8 +160,8 @@ enum tl_err cluster_propose_bytes(struct cluster *cluster, raft_id id, size_t by
 enum tl_err cluster_propose_conf(struct cluster *cluster, raft_id id,
                                  const struct raft_conf *target);
 enum tl_err cluster_transfer(struct cluster *cluster, raft_id id, raft_id target);
-/* Gives `to` the snapshot that `from` would cut now. Returns the result of raft_snapshot_install().
- */
+/* Gives node `to` a snapshot of node `from`'s current state. Returns the result of
+ * raft_snapshot_install(). */
 enum tl_err cluster_install(struct cluster *cluster, raft_id from, raft_id to);
 struct cluster_snapshot cluster_cut(struct cluster *cluster, raft_id from, raft_id to);
 /* Delivers the oldest snapshot that is being sent, or loses it. */
@@ -163,14 +174,16 @@ void cluster_elect(struct cluster *cluster, raft_id id);
 
 struct raft_status cluster_status(struct cluster *cluster, raft_id id);
 struct raft_peer_status cluster_peer(struct cluster *cluster, raft_id leader, raft_id id);
-raft_id cluster_leader(const struct cluster *cluster); /* of the highest term; 0: none */
+/* Returns the leader with the highest term, or 0 if there is no leader. */
+raft_id cluster_leader(const struct cluster *cluster);
 
-/* The newest configuration on the node's disk at or below `index`. */
+/* Returns the newest configuration on the node's disk at or below log index `index`. */
 struct raft_conf cluster_conf_at(struct cluster *cluster, raft_id id, raft_index index);
-/* "1 2 3 | 1 2 learners 4 epoch 2": voters, outgoing, the rest. */
+/* Formats a configuration as in "1 2 3 | 1 2 learners 4 epoch 2". Outgoing voters follow the
+ * bar. */
 void cluster_conf_text(const struct raft_conf *conf, char *out_text, size_t text_bytes);
 
-/* "1 1 2": terms of the entries on disk. */
+/* Formats the terms of the entries on a node's disk, as in "1 1 2". */
 void cluster_log_text(struct cluster *cluster, raft_id id, char *out_text, size_t text_bytes);
 
 #endif

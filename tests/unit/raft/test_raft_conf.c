@@ -7,8 +7,8 @@
 #include "trilith/raft/raft.h"
 
 struct facts {
-    uint32_t held;                          /* bit i: member i + 1 */
-    raft_index match[RAFT_MEMBERS_MAX + 1]; /* by id */
+    uint32_t held; /* a set of members, in which bit i stands for member i + 1 */
+    raft_index match[RAFT_MEMBERS_MAX + 1]; /* the match index of each member, indexed by id */
 };
 
 static bool holds(const void *context, raft_id id)
@@ -23,7 +23,7 @@ static raft_index match(const void *context, raft_id id)
     return facts->match[id];
 }
 
-/* By counting, with no sorting and no early exit. */
+/* Decides a majority by plain counting, as a reference for the real implementation. */
 static bool naive_majority(const raft_id *ids, uint32_t count, const struct facts *facts)
 {
     uint32_t yes_count = 0;
@@ -38,7 +38,7 @@ static bool naive_quorum(const struct raft_conf *conf, const struct facts *facts
             naive_majority(conf->outgoing, conf->outgoing_count, facts));
 }
 
-/* The largest index such that the members at or above it are a quorum. */
+/* Returns the highest log index that a quorum has reached, by trying each index. */
 static raft_index naive_index(const struct raft_conf *conf, const struct facts *facts)
 {
     for (raft_index index = 20; index > 0; index--) {
@@ -112,13 +112,14 @@ Test(raft_conf, majorities_for_small_clusters)
     }
 }
 
-/* [etcd-io/raft quorum/majority_commit, joint_commit] */
+/* Checks the quorum index against hand-computed cases. Compare quorum/majority_commit and
+ * joint_commit in etcd-io/raft. */
 Test(raft_conf, quorum_index_by_hand)
 {
     static const struct {
         uint32_t voters;
         uint32_t outgoing;
-        raft_index match[6]; /* of 1, 2, ... */
+        raft_index match[6]; /* the match index of each member, starting with member 1 */
         raft_index index;
     } cases[] = {
         {0x1, 0, {12}, 12},
@@ -131,12 +132,12 @@ Test(raft_conf, quorum_index_by_hand)
         {0xf, 0, {101, 104, 0, 0}, 0},
         {0x1f, 0, {101, 104, 103, 103, 99}, 103},
         {0x1f, 0, {101, 0, 103, 103, 0}, 101},
-        {0x7, 0x7, {12, 5, 6}, 6},          /* twice the same half */
-        {0x7, 0x1, {5, 10, 20}, 5},         /* a single outgoing voter holds it up */
-        {0x1, 0x7, {100, 3, 2}, 3},         /* the outgoing majority does */
-        {0x7, 0x38, {6, 6, 6, 9, 9, 1}, 6}, /* no voter in common */
-        {0x7, 0x38, {9, 9, 9, 5, 0, 0}, 0}, /* one of three is none */
-        {0x7, 0xc, {2, 10, 10, 4}, 4},      /* overlap: both of 3 and 4 */
+        {0x7, 0x7, {12, 5, 6}, 6},          /* The old and the new voters are the same. */
+        {0x7, 0x1, {5, 10, 20}, 5},         /* The only outgoing voter limits the index. */
+        {0x1, 0x7, {100, 3, 2}, 3},         /* The outgoing majority limits the index. */
+        {0x7, 0x38, {6, 6, 6, 9, 9, 1}, 6}, /* The old and the new voters are disjoint. */
+        {0x7, 0x38, {9, 9, 9, 5, 0, 0}, 0}, /* One of three outgoing voters is no quorum. */
+        {0x7, 0xc, {2, 10, 10, 4}, 4},      /* Both outgoing voters, 3 and 4, are needed. */
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         struct raft_conf conf = conf_of(cases[i].voters, cases[i].outgoing);

@@ -52,7 +52,8 @@ static struct sets sets_of(const struct raft_conf *conf)
     };
 }
 
-/* The ids of a set in descending order: a configuration does not depend on it. */
+/* Lists the ids of a bit set in descending order, to show that a configuration does not depend on
+ * the order. */
 static uint32_t ids_of(uint32_t set, raft_id *out_ids)
 {
     uint32_t count = 0;
@@ -83,7 +84,8 @@ static bool is_equal(struct sets a, struct sets b)
            a.epoch == b.epoch;
 }
 
-/* Each node but the leader is nothing, a learner or a voter. */
+/* Returns a random configuration in which node 1 votes, and each other node is a voter, a learner
+ * or absent. */
 static struct sets draw(struct prng *prng, uint64_t epoch)
 {
     struct sets sets = {.voters = 1u << 1, .epoch = epoch};
@@ -97,7 +99,7 @@ static struct sets draw(struct prng *prng, uint64_t epoch)
 
 /* ---- accepted changes ---- */
 
-/* All nodes are active and have caught up. */
+/* Returns the expected result of proposing `target`, if all nodes are up and have caught up. */
 static enum tl_err verdict_of(struct sets now, struct sets target)
 {
     if (target.voters == 0 || (target.voters & target.learners) != 0) return TL_ERR_INVALID;
@@ -106,7 +108,8 @@ static enum tl_err verdict_of(struct sets now, struct sets target)
     return is_equal(now, target) ? TL_ERR_INVALID : TL_OK;
 }
 
-/* [etcd-io/raft confchange/simple_safety, joint_safety, update] */
+/* Raft must accept exactly the valid configuration changes. Compare confchange/simple_safety,
+ * joint_safety and update in etcd-io/raft. */
 Test(raft_conf_change, every_target_is_taken_or_refused_by_the_definition)
 {
     struct prng prng;
@@ -137,7 +140,7 @@ Test(raft_conf_change, every_target_is_taken_or_refused_by_the_definition)
     cr_assert_gt(taken_count, 20);
 }
 
-/* [etcd-io/raft confchange/zero] */
+/* The id RAFT_ID_NONE cannot be a member. Compare confchange/zero in etcd-io/raft. */
 Test(raft_conf_change, id_none_is_no_member)
 {
     c = cluster_create(1, 0);
@@ -154,10 +157,11 @@ static void change_to(struct cluster *cluster, struct sets target)
     struct raft_conf conf = conf_of(target);
     cr_assert_eq(cluster_propose_conf(cluster, 1, &conf), TL_OK, "%x %x", target.voters,
                  target.learners);
-    cluster_run(cluster, 110 * MS); /* learners catch up, removed nodes get the change */
+    /* Let learners catch up and removed nodes learn of the change. */
+    cluster_run(cluster, 110 * MS);
 }
 
-/* The same for one node: what it is in `target` it becomes in `now`. */
+/* Returns the configuration `now`, with node `id` changed to its role in `target`. */
 static struct sets with_node_of(struct sets now, struct sets target, raft_id id)
 {
     uint32_t bit = 1u << id;
@@ -169,7 +173,7 @@ static struct sets with_node_of(struct sets now, struct sets target, raft_id id)
 static void change_in_steps(struct cluster *cluster, struct prng *prng, struct sets target)
 {
     struct sets now = in_force(cluster, 1);
-    uint32_t left = (1u << (NODES + 1)) - 4; /* all but the leader */
+    uint32_t left = (1u << (NODES + 1)) - 4; /* the bit set of all nodes except the leader */
     while (left != 0) {
         raft_id id = prng_between(prng, 2, NODES);
         if ((left >> id & 1) == 0) continue;
@@ -199,7 +203,8 @@ static void check_same(struct cluster *a, struct cluster *b, struct sets target,
     cr_assert_eq(peers_b, peers_a, "walk %u", walk);
 }
 
-/* [etcd-io/raft confchange/quick_test.go: joint changes against sequences of simple ones] */
+/* One joint change must give the same configuration as a series of single-node changes. Compare
+ * confchange/quick_test.go in etcd-io/raft. */
 Test(raft_conf_change, one_change_comes_to_the_same_as_many_small_ones)
 {
     struct prng prng;
@@ -215,7 +220,7 @@ Test(raft_conf_change, one_change_comes_to_the_same_as_many_small_ones)
             struct sets now = in_force(c, 1);
             struct sets target = draw(&prng, now.epoch + 1);
             uint32_t strangers = target.voters & ~(now.voters | now.learners);
-            target.voters &= ~strangers; /* they come as learners */
+            target.voters &= ~strangers; /* New nodes must join as learners. */
             target.learners |= strangers;
             change_to(c, target);
             change_in_steps(small, &prng, target);
@@ -256,7 +261,7 @@ static void reply(enum raft_message_type type, raft_id from, bool is_granted)
     cluster_inject(c, &reply);
 }
 
-/* Its own vote is written, the others' are not there yet. */
+/* Makes node 1 a candidate in a joint configuration, with only its own vote so far. */
 static void become_candidate(void)
 {
     c = cluster_create(5, 0);
@@ -269,7 +274,8 @@ static void become_candidate(void)
     cr_assert_eq(cluster_status(c, 1).role, RAFT_CANDIDATE);
 }
 
-/* [etcd-io/raft quorum/joint_vote] */
+/* In a joint configuration, a candidate needs majorities of both the old and the new voters.
+ * Compare quorum/joint_vote in etcd-io/raft. */
 Test(raft_conf_change, vote_is_won_by_both_halves_and_lost_by_either)
 {
     uint32_t outcomes[4] = {0};
@@ -278,7 +284,8 @@ Test(raft_conf_change, vote_is_won_by_both_halves_and_lost_by_either)
         enum reply replies[6] = {[1] = GRANTED};
         uint32_t rest = pattern;
         for (raft_id id = 2; id <= 5; id++, rest /= REPLY_KINDS) {
-            if (outcome_of(replies) != RAFT_CANDIDATE) continue; /* decided: what is late is late */
+            /* Send no more votes once the election is decided. */
+            if (outcome_of(replies) != RAFT_CANDIDATE) continue;
             replies[id] = (enum reply)(rest % REPLY_KINDS);
             if (replies[id] != NONE) reply(RAFT_VOTE_REPLY, id, replies[id] == GRANTED);
         }
@@ -293,7 +300,7 @@ Test(raft_conf_change, vote_is_won_by_both_halves_and_lost_by_either)
 
 /* ---- new and removed members ---- */
 
-/* [etcd-io/raft TestLearnerPromotion] */
+/* A promoted learner can become leader. Compare TestLearnerPromotion in etcd-io/raft. */
 Test(raft_conf_change, learner_that_was_promoted_can_lead)
 {
     c = cluster_create(1, 1);
@@ -314,7 +321,8 @@ Test(raft_conf_change, learner_that_was_promoted_can_lead)
     cr_assert_eq(cluster_leader(c), leader);
 }
 
-/* [etcd-io/raft TestAddNodeCheckQuorum] */
+/* A leader waits an election timeout before it steps down because of a silent new voter. Compare
+ * TestAddNodeCheckQuorum in etcd-io/raft. */
 Test(raft_conf_change, voter_that_falls_silent_deposes_its_leader_after_a_timeout_not_at_once)
 {
     c = cluster_create(1, 1);

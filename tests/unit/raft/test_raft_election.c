@@ -1,5 +1,5 @@
-/* raft: elections, one test for each property. Names in brackets are the sources of the cases:
- * public test suites and issues. */
+/* Tests of Raft elections. Comments name the public test suites and bug reports that describe the
+ * same cases. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>
@@ -79,7 +79,8 @@ Test(raft_election, vote_is_asked_for_only_when_the_own_vote_is_durable)
     cr_assert_eq(cluster_count(c, RAFT_VOTE, 1, 0), 2);
 }
 
-/* [canonical/raft #386: two leaders in one term] */
+/* Counting late pre-vote replies as votes could elect two leaders in one term. See canonical/raft
+ * issue 386. */
 Test(raft_election, late_prevote_replies_are_no_votes)
 {
     replace(5);
@@ -110,7 +111,7 @@ Test(raft_election, one_peer_has_one_vote_however_often_it_replies)
     cr_assert_eq(cluster_status(c, 1).role, RAFT_PRECANDIDATE);
 }
 
-/* [CCF #8094] */
+/* A candidate that steps down must remember its vote for the term. See CCF issue 8094. */
 Test(raft_election, stepping_down_within_a_term_keeps_the_vote)
 {
     cluster_start_all(c);
@@ -118,7 +119,8 @@ Test(raft_election, stepping_down_within_a_term_keeps_the_vote)
     cluster_deliver(c, 1, 0, UINT32_MAX);
     cluster_deliver(c, 0, 1, UINT32_MAX);
     cluster_write(c, 1, 1);
-    for (raft_id id = 2; id <= 3; id++) inject(from(id, RAFT_VOTE_REPLY, 1)); /* refused */
+    /* Both peers refuse their votes. */
+    for (raft_id id = 2; id <= 3; id++) inject(from(id, RAFT_VOTE_REPLY, 1));
     cr_assert_eq(cluster_status(c, 1).role, RAFT_FOLLOWER);
     cr_assert_eq(cluster_status(c, 1).vote, 1);
     (void)cluster_drop(c, 0, 0);
@@ -127,7 +129,7 @@ Test(raft_election, stepping_down_within_a_term_keeps_the_vote)
     cr_assert_not(cluster_find(c, RAFT_VOTE_REPLY, 1, 3)->granted);
 }
 
-/* [TestLeaderCycle] */
+/* Every node can be elected in turn. Compare TestLeaderCycle in etcd-io/raft. */
 Test(raft_election, each_node_can_lead_in_turn)
 {
     cluster_start_all(c);
@@ -138,7 +140,8 @@ Test(raft_election, each_node_can_lead_in_turn)
             cluster_turn(c, other);
         }
         if (id > 1) {
-            cluster_isolate(c, id - 1, true); /* a leader that hears a quorum refuses */
+            /* Isolate the old leader, which refuses votes while it hears from a quorum. */
+            cluster_isolate(c, id - 1, true);
             cluster_advance(c, id - 1, CLUSTER_T_NS);
             cluster_isolate(c, id - 1, false);
         }
@@ -147,7 +150,8 @@ Test(raft_election, each_node_can_lead_in_turn)
     }
 }
 
-/* [TestVoteFromAnyState] */
+/* A node without a leader grants a vote for a higher term, whatever its role. Compare
+ * TestVoteFromAnyState in etcd-io/raft. */
 Test(raft_election, vote_of_a_higher_term_is_given_from_any_role_that_has_lost_its_leader)
 {
     for (enum raft_role role = RAFT_FOLLOWER; role <= RAFT_CANDIDATE; role++) {
@@ -168,7 +172,7 @@ Test(raft_election, vote_of_a_higher_term_is_given_from_any_role_that_has_lost_i
     }
 }
 
-/* Thesis 4.2.3. */
+/* A follower ignores vote requests while it hears from a leader (Raft thesis, section 4.2.3). */
 Test(raft_election, a_follower_that_hears_a_leader_ignores_vote_requests)
 {
     cluster_start_all(c);
@@ -184,7 +188,8 @@ Test(raft_election, a_follower_that_hears_a_leader_ignores_vote_requests)
     cr_assert_eq(cluster_status(c, 1).term, term);
 }
 
-/* Thesis 9.6. */
+/* Pre-voting keeps a node that returns from a partition from deposing the leader (Raft thesis,
+ * section 9.6). */
 Test(raft_election, partitioned_node_comes_back_without_disturbing)
 {
     cluster_start_all(c);
@@ -200,7 +205,8 @@ Test(raft_election, partitioned_node_comes_back_without_disturbing)
     cr_assert_eq(cluster_status(c, 3).leader, 1);
 }
 
-/* [TestFreeStuckCandidateWithCheckQuorum] */
+/* A node with a higher term must make the leader step down, or it could never rejoin. Compare
+ * TestFreeStuckCandidateWithCheckQuorum in etcd-io/raft. */
 Test(raft_election, node_of_a_higher_term_gets_its_leader_to_step_down_and_is_freed)
 {
     c->nodes[2].hard_state.term = 9;
@@ -215,7 +221,8 @@ Test(raft_election, node_of_a_higher_term_gets_its_leader_to_step_down_and_is_fr
     for (raft_id id = 1; id <= 3; id++) cr_assert_eq(cluster_status(c, id).leader, leader);
 }
 
-/* [canonical/raft #279, TestNodeWithSmallerTermCanCompleteElection] */
+/* A node with an old term learns the current term from a refused pre-vote, and can then win. See
+ * canonical/raft issue 279 and TestNodeWithSmallerTermCanCompleteElection in etcd-io/raft. */
 Test(raft_election, prevote_asker_of_a_lower_term_gets_the_term_and_can_win_then)
 {
     static const raft_term longer[] = {1, 1};
@@ -229,7 +236,7 @@ Test(raft_election, prevote_asker_of_a_lower_term_gets_the_term_and_can_win_then
     cluster_elect(c, 1);
 }
 
-/* [LogCabin #200] */
+/* A follower must not start an election because its own disk is slow. See LogCabin issue 200. */
 Test(raft_election, slow_own_disk_is_no_reason_to_campaign)
 {
     cluster_start_all(c);
@@ -246,7 +253,8 @@ Test(raft_election, slow_own_disk_is_no_reason_to_campaign)
     cr_assert_geq(node->output.deadline_ns, node->now_ns + CLUSTER_T_NS, "the timer starts anew");
 }
 
-/* [TestLeaderStepdownWhenQuorumActive, ...Lost] */
+/* A leader steps down only when it loses its quorum. Compare TestLeaderStepdownWhenQuorumActive and
+ * TestLeaderStepdownWhenQuorumLost in etcd-io/raft. */
 Test(raft_election, leader_stays_with_a_quorum_and_steps_down_without)
 {
     replace(5);
@@ -262,7 +270,8 @@ Test(raft_election, leader_stays_with_a_quorum_and_steps_down_without)
     cr_assert_not(cluster_status(c, 1).has_quorum);
 }
 
-/* [etcd incident at Cloudflare, 2020: neither side of a bridge may depose the leader for ever] */
+/* Two nodes that reach a third node but not each other must not cause endless elections, as in the
+ * etcd incident at Cloudflare in 2020. */
 Test(raft_election, bridge_partition_keeps_its_leader)
 {
     cluster_start_all(c);
@@ -276,7 +285,8 @@ Test(raft_election, bridge_partition_keeps_its_leader)
                  1);
 }
 
-/* [cockroach #79699] */
+/* A leader that can only send or only receive is replaced in one election. See CockroachDB issue
+ * 79699. */
 Test(raft_election, leader_that_is_not_heard_or_cannot_hear_is_replaced_once)
 {
     for (uint32_t is_deaf = 0; is_deaf < 2; is_deaf++) {
@@ -302,7 +312,8 @@ Test(raft_election, leader_that_is_not_heard_or_cannot_hear_is_replaced_once)
     }
 }
 
-/* [cockroach #128642] */
+/* A follower that knows its leader to be dead campaigns after a short random delay. See CockroachDB
+ * issue 128642. */
 Test(raft_election, lost_leader_is_forgotten_and_the_campaign_jitters_over_5_to_50_ms)
 {
     uint64_t least_ns = UINT64_MAX;
@@ -339,7 +350,8 @@ Test(raft_election, fast_path_survives_the_end_of_an_own_write)
     cr_assert_leq(cluster_at(c, 1)->output.deadline_ns, 50 * MS);
 }
 
-/* Thesis 4.2.3: the voter may not know the configuration that the candidate is in. */
+/* A node may vote for an unknown candidate, because its own configuration may be outdated (Raft
+ * thesis, section 4.2.3). */
 Test(raft_election, strangers_are_voted_for_and_may_lead_but_their_replies_do_not_count)
 {
     for (raft_id id = 1; id <= 3; id++) cluster_at(c, id)->conf = cluster_conf(2, 0);
@@ -377,7 +389,8 @@ Test(raft_election, messages_that_are_not_ours_or_absurd_are_dropped)
     }
 }
 
-/* [TestDuelingCandidates] */
+/* Simultaneous campaigns must end with one leader. Compare TestDuelingCandidates in
+ * etcd-io/raft. */
 Test(raft_election, dueling_candidates_end_with_one_leader)
 {
     for (uint64_t seed = 1; seed <= 8; seed++) {

@@ -36,7 +36,8 @@ static void make_leader(void)
 
 /* ---- heartbeats ---- */
 
-/* So those of all groups of a host leave in one turn, whenever each leader was elected. */
+/* Heartbeats are aligned to multiples of their interval, so that all Raft groups of a node send
+ * them together. */
 Test(raft_links, heartbeats_are_due_at_multiples_of_the_interval)
 {
     make_leader();
@@ -46,7 +47,8 @@ Test(raft_links, heartbeats_are_due_at_multiples_of_the_interval)
         uint64_t due_ns = leader->output.deadline_ns;
         cr_assert_eq(due_ns % CLUSTER_BEAT_NS, 0);
         cr_assert_leq(due_ns, leader->now_ns + CLUSTER_BEAT_NS);
-        cluster_advance(c, 1, due_ns - leader->now_ns + i * MS); /* the turn comes late */
+        /* Wake the leader slightly after its deadline. */
+        cluster_advance(c, 1, due_ns - leader->now_ns + i * MS);
         cr_assert_eq(cluster_count(c, RAFT_HEARTBEAT, 1, 2), i);
     }
 }
@@ -69,7 +71,8 @@ Test(raft_links, peer_with_a_backlog_is_sent_no_entries_but_heartbeats)
     cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 2), 1);
 }
 
-/* Appends to node 2 in the next output, which goes nowhere. */
+/* Takes the leader's next output without delivering it, and returns the number of appends to node
+ * 2. */
 static uint32_t appends_in_output(uint64_t *out_deadline_ns)
 {
     const struct raft_output *output = raft_output(core(1));
@@ -82,7 +85,8 @@ static uint32_t appends_in_output(uint64_t *out_deadline_ns)
     return count;
 }
 
-/* The host reports no backlog in between, because it has not seen the messages yet. */
+/* Raft must itself limit the size of one output, because the network layer cannot report a backlog
+ * for messages that it has not seen yet. */
 Test(raft_links, one_output_holds_little_more_than_a_backlog_for_each_peer)
 {
     make_leader();
@@ -105,7 +109,7 @@ Test(raft_links, one_output_holds_little_more_than_a_backlog_for_each_peer)
 
 /* ---- probes that heartbeats overtake ---- */
 
-/* The leader has just sent a probe of this size to node 2, which has not received it yet. */
+/* Makes the leader probe node 2 with an append of the given size, which stays undelivered. */
 static void send_probe(size_t bytes)
 {
     make_leader();
@@ -176,7 +180,8 @@ Test(raft_links, arriving_bytes_of_the_leader_keep_a_follower_from_campaigning)
     cr_assert_eq(cluster_status(c, 2).role, RAFT_PRECANDIDATE, "when they end it does");
 }
 
-/* The bytes arrived before the deadline was looked at. */
+/* Bytes from the leader prevent an election if they arrive before the follower notices its expired
+ * timeout. */
 Test(raft_links, arriving_bytes_count_although_the_timeout_has_passed_unnoticed)
 {
     make_leader();
@@ -204,7 +209,8 @@ Test(raft_links, arriving_bytes_of_others_mean_nothing)
     cr_assert_neq(cluster_status(c, 2).role, RAFT_FOLLOWER);
 }
 
-/* Arriving bytes of followers do not keep a leader: CheckQuorum needs complete replies. */
+/* Partial messages from followers do not keep a leader in office; CheckQuorum needs complete
+ * replies. */
 Test(raft_links, leader_is_not_kept_by_arriving_bytes)
 {
     make_leader();
@@ -247,7 +253,7 @@ static void make_successor(enum entry_type type)
     cr_assert_eq(cluster_status(c, 3).last, 1);
 }
 
-/* The messages from node 1 to node 3 are not delivered yet. */
+/* Elects node 2 while the old leader's messages to node 3 stay undelivered. */
 static void elect_successor(void)
 {
     for (uint32_t i = 0; i < 4; i++) cluster_advance(c, 3, CLUSTER_T_NS / 4);
@@ -267,7 +273,8 @@ Test(raft_links, entries_of_a_dead_leader_are_kept_and_not_sent_again)
 {
     make_successor(ENTRY_NOOP);
     elect_successor();
-    (void)cluster_drop(c, 2, 3); /* its first append is lost: it is asked after the others */
+    /* Drop the new leader's first append, so that the old leader's appends arrive first. */
+    (void)cluster_drop(c, 2, 3);
     cr_assert_eq(cluster_deliver(c, 1, 3, UINT32_MAX), 5);
     cr_assert_eq(cluster_status(c, 3).last, 6);
     cr_assert_eq(cluster_status(c, 3).commit, 1);
@@ -290,7 +297,7 @@ Test(raft_links, entries_of_a_dead_leader_are_kept_and_not_sent_again)
     cr_assert_leq(bytes, 2, "the new leader's own entry, which the first try had lost");
 }
 
-/* The same messages, and the new leader has begun to send before they arrive. */
+/* The dead leader's appends arrive after the new leader has begun to replicate. */
 Test(raft_links, entries_of_a_dead_leader_may_arrive_at_any_time)
 {
     make_successor(ENTRY_NOOP);
@@ -314,9 +321,10 @@ Test(raft_links, gap_and_conflict_of_an_older_term_change_nothing)
 {
     make_successor(ENTRY_NOOP);
     elect_successor();
-    struct raft_message gap = *cluster_find(c, RAFT_APPEND, 1, 3); /* the newest */
+    /* The old leader's last append. */
+    struct raft_message gap = *cluster_find(c, RAFT_APPEND, 1, 3);
     cr_assert_eq(gap.index, 5);
-    cluster_settle(c); /* all arrives, and the new leader's own entry at 7 */
+    cluster_settle(c); /* Deliver all messages, including the new leader's entry 7. */
     cr_assert_eq(cluster_status(c, 3).last, 7);
     static const raft_term terms[] = {1, 1, 1, 1, 1, 1, 2};
     cr_assert_eq(entry_term(raft_entry(core(3), 7)), 2);
@@ -348,7 +356,8 @@ Test(raft_links, entry_of_an_older_term_after_a_gap_is_not_kept)
     cr_assert_eq(cluster_status(c, 3).last, 2);
 }
 
-/* It would be in force at once. The new leader sends it again if it is valid. */
+/* A configuration entry from a deposed leader is dropped, because it would take effect at once. The
+ * new leader resends the entry if it is valid. */
 Test(raft_links, configuration_of_an_older_term_is_not_kept)
 {
     make_successor(ENTRY_CONF);
@@ -365,7 +374,7 @@ Test(raft_links, candidate_keeps_nothing_of_an_older_term)
     cluster_timeout(c, 3);
     (void)cluster_deliver(c, 3, 2, UINT32_MAX);
     (void)cluster_drop(c, 2, 3);
-    /* Elected by a word of its own, as if the leader had asked for it. */
+    /* Make node 3 a candidate by injecting a granted pre-vote. */
     struct raft_message grant = {
         .type = RAFT_PREVOTE_REPLY, .from = 2, .to = 3, .term = 2, .granted = true};
     cluster_inject(c, &grant);
@@ -374,8 +383,8 @@ Test(raft_links, candidate_keeps_nothing_of_an_older_term)
     cr_assert_eq(cluster_status(c, 3).last, 1);
 }
 
-/* The schedule that Raft forbids: node 1 does not know that it is deposed, and its last append
- * reaches node 3 after that has voted for node 2. */
+/* A deposed leader's append reaches node 3 after node 3 has voted for a new leader. That copy of
+ * the entry must not count towards a commit. */
 Test(raft_links, entry_of_an_older_term_is_not_counted)
 {
     make_leader();
@@ -387,7 +396,7 @@ Test(raft_links, entry_of_an_older_term_is_not_counted)
     cluster_write(c, 2, UINT32_MAX);
     cr_assert_eq(cluster_deliver(c, 1, 3, UINT32_MAX), 1);
     cr_assert_eq(cluster_status(c, 3).last, 2);
-    (void)cluster_drop(c, 3, 1); /* the newer term */
+    (void)cluster_drop(c, 3, 1); /* Drop the reply that would tell node 1 of the newer term. */
     cluster_write(c, 3, UINT32_MAX);
     (void)cluster_deliver(c, 3, 1, UINT32_MAX);
     cluster_settle(c);

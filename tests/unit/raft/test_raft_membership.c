@@ -1,5 +1,4 @@
-/* raft: configuration changes, transfers, disk rules and snapshots: properties that a separate test
- * shows better than a scenario. */
+/* Tests of Raft configuration changes, leadership transfers, slow disks and snapshots. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>
@@ -176,10 +175,12 @@ Test(raft_membership, leader_that_became_a_learner_can_make_itself_a_voter_again
 {
     lead(3, 0, 0);
     struct raft *raft = cluster_at(c, 1)->raft;
-    for (raft_id id = 2; id <= 3; id++) raft_set_peer_unfit(raft, id, true); /* no transfer */
+    /* Prevent an automatic leadership transfer. */
+    for (raft_id id = 2; id <= 3; id++) raft_set_peer_unfit(raft, id, true);
     struct raft_conf target = conf_of(IDS(2, 3), IDS(1), 1);
     cr_assert_eq(cluster_propose_conf(c, 1, &target), TL_OK);
-    for (uint32_t i = 0; i < 2; i++) { /* the joint configuration, then the one that leaves it */
+    /* Replicate the joint configuration, and then the final configuration. */
+    for (uint32_t i = 0; i < 2; i++) {
         (void)cluster_deliver(c, 1, 0, UINT32_MAX);
         for (raft_id id = 1; id <= 3; id++) cluster_write(c, id, UINT32_MAX);
         if (i == 0) (void)cluster_deliver(c, 0, 1, UINT32_MAX);
@@ -230,7 +231,7 @@ Test(raft_membership, status_has_the_state_of_the_configuration)
     cr_assert(cluster_status(c, 1).is_conf_committed);
 }
 
-/* Bytes of a peer may decode as an entry and not be a valid configuration. */
+/* A peer may send a well-formed configuration entry whose payload is not a valid configuration. */
 Test(raft_membership, entry_that_is_no_configuration_is_not_taken)
 {
     c = cluster_create(3, 0);
@@ -295,8 +296,8 @@ Test(raft_membership, stalled_disk_is_noticed_by_the_clock_alone)
     cr_assert_eq(cluster_status(c, 1).disk_stalls_count, 1);
 }
 
-/* All disks hang for the same reason, and the followers report the end slightly before the leader.
- */
+/* All disks hang at once, and the followers' disks recover just before the leader's. Leadership
+ * must not move. */
 Test(raft_membership, disk_that_has_just_recovered_takes_nothing_over)
 {
     lead(3, 0, 0);
@@ -346,7 +347,8 @@ Test(raft_membership, old_report_of_a_disk_counts_for_nothing)
     cr_assert_eq(cluster_status(c, 1).transfers_count, 0);
 }
 
-/* Two voters are equally good, and the host marks one of them as unfit. */
+/* Of two equally up-to-date voters, one is marked as unfit and must not be chosen as the next
+ * leader. */
 Test(raft_membership, no_automatic_transfer_goes_to_an_unfit_member)
 {
     for (raft_id unfit = 2; unfit <= 3; unfit++) {
@@ -396,7 +398,7 @@ Test(raft_membership, snapshot_is_wanted_only_above_the_commit_index_and_not_by_
     cr_assert_not(raft_snapshot_is_wanted(cluster_at(c, 1)->raft, commit + 1));
 }
 
-/* Node 3 has entry 2 and does not know that it is committed. */
+/* Sets up a cluster in which node 3 has entry 2 but does not know that the entry is committed. */
 static void leave_entry_2_uncommitted_at_3(void)
 {
     lead(3, 0, 0);
@@ -463,7 +465,8 @@ Test(raft_membership, entries_after_the_snapshot_may_leave_memory_while_it_is_in
     cr_assert_eq(cluster_status(c, 3).conf.voters_count, 3);
 }
 
-/* The commit index is written with a new term. The following switch must not have a lower one. */
+/* A new term also stores the commit index. The stored index must not pass a snapshot that is about
+ * to be installed. */
 Test(raft_membership, commit_that_passes_a_wanted_snapshot_is_not_written_before_the_switch)
 {
     leave_entry_2_uncommitted_at_3();
@@ -513,8 +516,8 @@ Test(raft_membership, term_heard_during_the_switch_is_durable_before_it_is_ackno
     cr_assert_eq(reply->index, 2);
 }
 
-/* The snapshot's last entry may be of a later term than this leader's, which neither the leader nor
- * the receiver knows, and the leader's log may have another entry at that index. */
+/* A snapshot may end in a later term than the leader's, without the leader or the receiver knowing.
+ * The leader's log may then have a different entry at the snapshot's index. */
 Test(raft_membership, leader_of_a_later_term_than_the_snapshots_last_entry_has_to_ask_for_it)
 {
     leave_entry_2_uncommitted_at_3();
@@ -549,7 +552,7 @@ Test(raft_membership, crash_before_the_switch_leaves_the_old_log)
     cr_assert_eq(cluster_status(c, 3).applied, 2);
 }
 
-/* A snapshot of a later term than this node has heard of: the term is durable before the switch. */
+/* A node must store a snapshot's newer term before it installs the snapshot. */
 Test(raft_membership, term_of_a_snapshot_is_adopted_first)
 {
     c = cluster_create(2, 0);
@@ -623,7 +626,7 @@ Test(raft_membership, a_configuration_is_stored_with_the_commit_index)
     cr_assert_eq(cluster_propose_conf(c, 1, &target), TL_OK);
     cluster_write(c, 1, UINT32_MAX);
     cluster_crash(c, 1);
-    cluster_at(c, 1)->applied = 0; /* its table was not flushed */
+    cluster_at(c, 1)->applied = 0; /* Simulate the loss of applied state that was not flushed. */
     cluster_start(c, 1);
     cr_assert_eq(cluster_status(c, 1).commit, 3);
 }

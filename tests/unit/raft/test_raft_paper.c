@@ -22,7 +22,7 @@ static void teardown(void)
 
 TestSuite(raft_paper, .fini = teardown, .timeout = 600);
 
-/* A message from a node without a core, which the test simulates. */
+/* Returns a message to node 1 from a peer that the test impersonates. */
 static struct raft_message from(raft_id id, enum raft_message_type type, raft_term term)
 {
     return (struct raft_message){.type = type, .from = id, .to = 1, .term = term};
@@ -63,9 +63,9 @@ static struct buf *entry_after(raft_index index, raft_term term, struct hash128 
     return entry;
 }
 
-/* 5.1: "If one server's current term is smaller than the other's, then it updates its current term
- * to the larger value. If a candidate or leader discovers that its term is out of date, it
- * immediately reverts to follower state." */
+/* Raft paper, section 5.1: "If one server's current term is smaller than the other's, then it
+ * updates its current term to the larger value. If a candidate or leader discovers that its term is
+ * out of date, it immediately reverts to follower state." */
 Test(raft_paper, higher_term_is_adopted_by_any_role_which_then_follows)
 {
     for (enum raft_role role = RAFT_FOLLOWER; role <= RAFT_LEADER; role++) {
@@ -81,7 +81,8 @@ Test(raft_paper, higher_term_is_adopted_by_any_role_which_then_follows)
     }
 }
 
-/* 5.1: "If a server receives a request with a stale term number, it rejects the request." */
+/* Raft paper, section 5.1: "If a server receives a request with a stale term number, it rejects the
+ * request." */
 Test(raft_paper, stale_term_is_refused_with_ours)
 {
     make(3);
@@ -99,7 +100,7 @@ Test(raft_paper, stale_term_is_refused_with_ours)
     cr_assert_eq(cluster_find(c, RAFT_HEARTBEAT_REPLY, 1, 3)->term, 5);
 }
 
-/* 5.2: "When servers start up, they begin as followers." */
+/* Raft paper, section 5.2: "When servers start up, they begin as followers." */
 Test(raft_paper, starts_as_follower)
 {
     make(3);
@@ -107,7 +108,8 @@ Test(raft_paper, starts_as_follower)
     cr_assert_eq(cluster_status(c, 1).leader, RAFT_ID_NONE);
 }
 
-/* 5.2: "Leaders send periodic heartbeats to all followers in order to maintain their authority." */
+/* Raft paper, section 5.2: "Leaders send periodic heartbeats to all followers in order to maintain
+ * their authority." */
 Test(raft_paper, leader_sends_heartbeats_to_all_each_interval)
 {
     make(3);
@@ -143,9 +145,9 @@ static void check_starts_election(void)
     (void)cluster_drop(c, 0, 0);
 }
 
-/* 5.2: "To begin an election, a follower increments its current term and transitions to candidate
- * state. It then votes for itself and issues RequestVote RPCs in parallel to each of the other
- * servers." And: "each candidate will time out and start a new election". */
+/* Raft paper, section 5.2: "To begin an election, a follower increments its current term and
+ * transitions to candidate state. It then votes for itself and issues RequestVote RPCs in parallel
+ * to each of the other servers." And: "each candidate will time out and start a new election". */
 Test(raft_paper, follower_and_candidate_start_an_election_when_timing_out)
 {
     make(3);
@@ -154,8 +156,8 @@ Test(raft_paper, follower_and_candidate_start_an_election_when_timing_out)
     check_starts_election();
 }
 
-/* 5.2: "A candidate wins an election if it receives votes from a majority of the servers in the
- * full cluster for the same term." */
+/* Raft paper, section 5.2: "A candidate wins an election if it receives votes from a majority of
+ * the servers in the full cluster for the same term." */
 Test(raft_paper, majority_wins_in_one_round)
 {
     static const struct {
@@ -191,8 +193,8 @@ Test(raft_paper, single_voter_elects_itself_after_its_own_write)
     cr_assert_eq(cluster_status(c, 1).role, RAFT_LEADER);
 }
 
-/* 5.2: "Each server will vote for at most one candidate in a given term, on a first-come-first-
- * served basis." */
+/* Raft paper, section 5.2: "Each server will vote for at most one candidate in a given term, on a
+ * first-come-first-served basis." */
 Test(raft_paper, votes_once_in_a_term_first_come_first_served)
 {
     static const struct {
@@ -213,8 +215,9 @@ Test(raft_paper, votes_once_in_a_term_first_come_first_served)
     }
 }
 
-/* 5.2: "If the leader's term (included in its RPC) is at least as large as the candidate's current
- * term, then the candidate recognizes the leader as legitimate and returns to follower state." */
+/* Raft paper, section 5.2: "If the leader's term (included in its RPC) is at least as large as the
+ * candidate's current term, then the candidate recognizes the leader as legitimate and returns to
+ * follower state." */
 Test(raft_paper, candidate_falls_back_when_a_leader_of_its_term_or_later_speaks)
 {
     for (raft_term ahead = 0; ahead <= 1; ahead++) {
@@ -229,7 +232,7 @@ Test(raft_paper, candidate_falls_back_when_a_leader_of_its_term_or_later_speaks)
     }
 }
 
-/* 5.2: "election timeouts are chosen randomly from a fixed interval". */
+/* Raft paper, section 5.2: "election timeouts are chosen randomly from a fixed interval". */
 static void check_timeout_spread(enum raft_role role)
 {
     bool was_seen[10] = {false};
@@ -256,7 +259,8 @@ Test(raft_paper, election_timeouts_are_spread_over_t_to_2t)
     make(1);
 }
 
-/* 5.2: "This spreads out the servers so that in most cases only a single server will time out". */
+/* Raft paper, section 5.2: "This spreads out the servers so that in most cases only a single server
+ * will time out". */
 Test(raft_paper, split_votes_are_rare)
 {
     uint32_t close_count = 0;
@@ -282,9 +286,10 @@ Test(raft_paper, split_votes_are_rare)
     make(1);
 }
 
-/* 5.3: "The leader appends the command to its log as a new entry, then issues AppendEntries RPCs in
- * parallel to each of the other servers", with "the index and term of the entry in its log that
- * immediately precedes the new entries"; and (thesis 10.2.1) in parallel with its own write. */
+/* Raft paper, section 5.3: "The leader appends the command to its log as a new entry, then issues
+ * AppendEntries RPCs in parallel to each of the other servers", with "the index and term of the
+ * entry in its log that immediately precedes the new entries"; and (thesis 10.2.1) in parallel with
+ * its own write. */
 Test(raft_paper, leader_starts_replication_in_parallel_with_its_own_write)
 {
     make(3);
@@ -303,9 +308,10 @@ Test(raft_paper, leader_starts_replication_in_parallel_with_its_own_write)
     cr_assert_eq(cluster_status(c, 1).commit, 1);
 }
 
-/* 5.3: "When the entry has been safely replicated, the leader applies the entry ... it keeps track
- * of the highest index it knows to be committed, and it includes that index in future
- * AppendEntries RPCs (including heartbeats) so that the other servers eventually find out." */
+/* Raft paper, section 5.3: "When the entry has been safely replicated, the leader applies the entry
+ * ... it keeps track of the highest index it knows to be committed, and it includes that index in
+ * future AppendEntries RPCs (including heartbeats) so that the other servers eventually find
+ * out." */
 Test(raft_paper, leader_commits_and_sends_the_index)
 {
     make(3);
@@ -322,8 +328,8 @@ Test(raft_paper, leader_commits_and_sends_the_index)
     }
 }
 
-/* 5.3: "A log entry is committed once the leader that created the entry has replicated it on a
- * majority of the servers". */
+/* Raft paper, section 5.3: "A log entry is committed once the leader that created the entry has
+ * replicated it on a majority of the servers". */
 Test(raft_paper, leader_needs_acknowledgements_of_a_majority)
 {
     static const struct {
@@ -347,8 +353,8 @@ Test(raft_paper, leader_needs_acknowledgements_of_a_majority)
     }
 }
 
-/* 5.3: "This also commits all preceding entries in the leader's log, including entries created by
- * previous leaders." */
+/* Raft paper, section 5.3: "This also commits all preceding entries in the leader's log, including
+ * entries created by previous leaders." */
 Test(raft_paper, own_entry_commits_the_ones_before_it)
 {
     static const raft_term terms[] = {1, 1, 2};
@@ -360,8 +366,8 @@ Test(raft_paper, own_entry_commits_the_ones_before_it)
     cr_assert_eq(cluster_at(c, 1)->applied, 4);
 }
 
-/* 5.3: "Once a follower learns that a log entry is committed, it applies the entry to its local
- * state machine (in log order)." (The harness applies and compares.) */
+/* Raft paper, section 5.3: "Once a follower learns that a log entry is committed, it applies the
+ * entry to its local state machine (in log order)." */
 Test(raft_paper, follower_applies_in_order_once_it_learns_of_commitment)
 {
     make(3);
@@ -373,8 +379,8 @@ Test(raft_paper, follower_applies_in_order_once_it_learns_of_commitment)
     }
 }
 
-/* 5.3: "If the follower does not find an entry in its log with the same index and term, then it
- * refuses the new entries." */
+/* Raft paper, section 5.3: "If the follower does not find an entry in its log with the same index
+ * and term, then it refuses the new entries." */
 Test(raft_paper, follower_checks_the_entry_before)
 {
     static const raft_term terms[] = {1, 2};
@@ -403,8 +409,9 @@ Test(raft_paper, follower_checks_the_entry_before)
     }
 }
 
-/* 5.3: "If an existing entry conflicts with a new one (same index but different terms), delete the
- * existing entry and all that follow it. Append any new entries not already in the log." */
+/* Raft paper, section 5.3: "If an existing entry conflicts with a new one (same index but different
+ * terms), delete the existing entry and all that follow it. Append any new entries not already in
+ * the log." */
 Test(raft_paper, follower_replaces_a_conflicting_tail_and_nothing_else)
 {
     static const raft_term held[] = {1, 2};
@@ -439,8 +446,8 @@ Test(raft_paper, follower_replaces_a_conflicting_tail_and_nothing_else)
     }
 }
 
-/* Figure 7: "When the leader at the top comes to power, it is possible that any of scenarios (a-f)
- * could occur in follower logs." All are brought in line. */
+/* Raft paper, figure 7: "When the leader at the top comes to power, it is possible that any of
+ * scenarios (a-f) could occur in follower logs." The leader must repair each of those logs. */
 Test(raft_paper, leader_repairs_the_logs_of_figure_7)
 {
     static const raft_term leader[] = {1, 1, 1, 4, 4, 5, 5, 6, 6, 6};
@@ -471,7 +478,7 @@ Test(raft_paper, leader_repairs_the_logs_of_figure_7)
     }
 }
 
-/* 5.4.1: "the RPC includes information about the candidate's log". */
+/* Raft paper, section 5.4.1: "the RPC includes information about the candidate's log". */
 Test(raft_paper, vote_request_carries_the_last_index_and_term)
 {
     static const raft_term terms[] = {1, 2, 2};
@@ -486,8 +493,8 @@ Test(raft_paper, vote_request_carries_the_last_index_and_term)
     cr_assert_eq(request->log_term, 2);
 }
 
-/* 5.4.1: "the voter denies its vote if its own log is more up-to-date than that of the candidate."
- */
+/* Raft paper, section 5.4.1: "the voter denies its vote if its own log is more up-to-date than that
+ * of the candidate." */
 Test(raft_paper, voter_denies_candidates_with_older_logs)
 {
     static const struct {
@@ -520,8 +527,8 @@ Test(raft_paper, voter_denies_candidates_with_older_logs)
     }
 }
 
-/* 5.4.2: "only log entries from the leader's current term are committed by counting replicas";
- * figure 8. */
+/* Raft paper, section 5.4.2: "only log entries from the leader's current term are committed by
+ * counting replicas"; figure 8. */
 Test(raft_paper, leader_commits_only_entries_of_its_own_term_by_counting)
 {
     static const raft_term terms[] = {1, 2};
@@ -539,10 +546,9 @@ Test(raft_paper, leader_commits_only_entries_of_its_own_term_by_counting)
     }
 }
 
-/* Figure 8, (a) to (d): node 1 leads again in term 4 and brings entry 2 of term 2 onto a
- * majority, but no entry of term 4; it dies, and node 5 overwrites the entry with its own of
- * term 3. Had node 1 committed it by counting, two nodes would now have applied different
- * entries. */
+/* Raft paper, figure 8, (a) to (d): node 1 leads again in term 4 and brings entry 2 of term 2 onto
+ * a majority, but no entry of term 4; it dies, and node 5 overwrites the entry with its own of term
+ * 3. Had node 1 committed it by counting, two nodes would now have applied different entries. */
 Test(raft_paper, figure_8_loses_nothing_that_was_committed)
 {
     static const raft_term second[] = {1, 2};
@@ -558,7 +564,7 @@ Test(raft_paper, figure_8_loses_nothing_that_was_committed)
 
     cluster_isolate(c, 5, true);
     cluster_timeout(c, 1);
-    for (uint32_t i = 0; i < 2; i++) { /* pre-votes and votes */
+    for (uint32_t i = 0; i < 2; i++) { /* Deliver the pre-vote round, and then the vote round. */
         cluster_deliver(c, 1, 0, UINT32_MAX);
         for (raft_id id = 2; id <= 4; id++) cluster_write(c, id, UINT32_MAX);
         cluster_deliver(c, 0, 1, UINT32_MAX);
@@ -566,7 +572,8 @@ Test(raft_paper, figure_8_loses_nothing_that_was_committed)
     }
     cr_assert_eq(cluster_status(c, 1).role, RAFT_LEADER);
     (void)cluster_drop(c, 1, 4);
-    for (uint32_t i = 0; i < 2; i++) { /* the probe that is refused, and entry 2 alone */
+    /* Deliver the probe that node 3 rejects, and then only entry 2. */
+    for (uint32_t i = 0; i < 2; i++) {
         cluster_deliver(c, 1, 3, UINT32_MAX);
         cluster_write(c, 3, UINT32_MAX);
         cluster_deliver(c, 3, 1, 1);
@@ -585,7 +592,7 @@ Test(raft_paper, figure_8_loses_nothing_that_was_committed)
     }
     cluster_timeout(c, 5);
     cluster_settle(c);
-    cluster_elect(c, 5); /* in the term that it has now heard of */
+    cluster_elect(c, 5); /* Node 5 has learned the current term, so it can now win. */
     cr_assert_eq(cluster_at(c, 5)->applied, 3);
     cr_assert_null(c->violation);
 }

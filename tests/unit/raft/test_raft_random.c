@@ -16,19 +16,19 @@ struct run {
     struct cluster *cluster;
     struct prng prng;
     bool is_disk_slow;
-    bool is_calm; /* clocks differ little, so that leaders stay */
+    bool is_calm; /* whether the clocks stay close together, so that elections are rare */
     uint32_t loss_per_million;
     uint32_t crash_per_million;
 
-    /* Reads under way: what they must see at least. */
+    /* The pending reads, each with the lowest log index that it must observe. */
     struct {
         raft_id id;
         uint64_t round;
         raft_index acknowledged;
     } reads[64];
     uint32_t reads_count;
-    raft_index
-        acknowledged; /* highest index applied by a leader, so a client may have the response */
+    /* The highest index that a leader has applied, and may have acknowledged to a client. */
+    raft_index acknowledged;
     uint64_t reads_done_count;
     uint64_t crashes_count;
     uint64_t changes_count;
@@ -43,7 +43,7 @@ static void cause_message(struct run *run)
     }
     uint32_t at = (uint32_t)prng_below(&run->prng, TL_MIN(c->messages_count, 8u));
     struct raft_message message = c->messages[at];
-    if (prng_chance(&run->prng, 30000)) { /* twice */
+    if (prng_chance(&run->prng, 30000)) { /* Duplicate the message. */
         struct raft_message copy = message;
         if (copy.entries_count > 0) {
             copy.entries = malloc(copy.entries_count * sizeof(struct buf *));
@@ -53,7 +53,7 @@ static void cause_message(struct run *run)
         }
         c->messages_count--;
         memmove(&c->messages[at], &c->messages[at + 1], (c->messages_count - at) * sizeof message);
-        c->messages[c->messages_count++] = copy; /* again, much later */
+        c->messages[c->messages_count++] = copy; /* The duplicate arrives much later. */
     } else {
         c->messages_count--;
         memmove(&c->messages[at], &c->messages[at + 1], (c->messages_count - at) * sizeof message);
@@ -118,7 +118,7 @@ static void cause_partition(struct run *run)
     } else if (prng_chance(&run->prng, 500000)) {
         cluster_isolate(c, prng_between(&run->prng, 1, c->nodes_count), true);
     } else if (prng_chance(&run->prng, 500000)) {
-        uint64_t half = prng_next(&run->prng); /* bit i: the side of node i */
+        uint64_t half = prng_next(&run->prng); /* Bit i selects node i's side of the partition. */
         for (raft_id a = 1; a <= c->nodes_count; a++) {
             for (raft_id b = 1; b <= c->nodes_count; b++) {
                 c->is_cut[a][b] = (half >> a & 1) != (half >> b & 1);
@@ -216,7 +216,7 @@ static void cause_any(struct run *run)
     raft_id id = prng_between(&run->prng, 1, c->nodes_count);
     struct cluster_node *node = cluster_at(c, id);
     uint64_t kind = prng_below(&run->prng, 100);
-    /* Crashes are worth most while something is being written. */
+    /* Crash more often while writes are pending, because such crashes find the most bugs. */
     uint32_t crash_per_million = run->crash_per_million * (node->ops_count > 0 ? 10 : 1);
     if (prng_chance(&run->prng, crash_per_million)) {
         cause_crash(run, id);
@@ -240,7 +240,7 @@ static void cause_any(struct run *run)
     } else if (node->applied > node->base.index + 3) {
         cluster_compact(c, id, node->applied - 1 - prng_below(&run->prng, 2));
     }
-    /* A client may have the response to an entry that a leader has applied in its own term. */
+    /* An entry that a leader has applied in its own term may have been acknowledged to a client. */
     for (raft_id other = 1; other <= c->nodes_count; other++) {
         if (cluster_at(c, other)->role == RAFT_LEADER) {
             run->acknowledged = TL_MAX(run->acknowledged, cluster_at(c, other)->applied);
@@ -275,7 +275,8 @@ static void run_storm(struct run *run)
     for (uint32_t i = 0; i < STEPS_COUNT && run->cluster->violation == NULL; i++) cause_any(run);
 }
 
-/* No faults any more: a leader, no joint configuration, everything committed at every member. */
+/* Ends all faults, and checks that the cluster elects a leader, leaves any joint configuration and
+ * commits all entries on every member. */
 static void check_liveness(struct run *run, uint64_t seed)
 {
     struct cluster *c = run->cluster;
@@ -325,7 +326,7 @@ Test(raft_random, every_schedule_is_safe_and_then_live, .timeout = 600)
         installs_count += run.installs_count;
         cluster_destroy(run.cluster);
     }
-    /* A test without events would never fail. */
+    /* Check that the random runs contained enough elections and reads to be meaningful. */
     cr_assert_gt(elections_count, 3 * SEEDS_COUNT);
     cr_assert_gt(reads_count, SEEDS_COUNT);
     cr_assert_gt(crashes_count, 3 * SEEDS_COUNT);

@@ -1,4 +1,4 @@
-/* raft: read rounds, one test for each property. */
+/* Tests of the rounds in which a Raft leader confirms its leadership for linearizable reads. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>
@@ -37,7 +37,7 @@ Test(raft_read, round_is_confirmed_by_a_quorum_and_gives_the_commit_index)
     cr_assert_eq(cluster_at(c, 1)->output.read_index, 2);
 }
 
-/* [etcd #7331] */
+/* A new leader must commit an entry of its own term before it serves reads. See etcd issue 7331. */
 Test(raft_read, no_read_is_served_before_the_own_term_has_committed)
 {
     cluster_timeout(c, 1);
@@ -48,7 +48,7 @@ Test(raft_read, no_read_is_served_before_the_own_term_has_committed)
     cluster_write(c, 2, 1);
     cluster_deliver(c, 2, 1, UINT32_MAX);
     cr_assert_eq(cluster_status(c, 1).role, RAFT_LEADER);
-    (void)cluster_drop(c, 1, 0); /* the no-op */
+    (void)cluster_drop(c, 1, 0); /* Drop the appends with the new leader's no-op entry. */
     uint64_t round = cluster_read(c, 1);
     cluster_advance(c, 1, 10 * MS);
     cluster_deliver(c, 1, 0, UINT32_MAX);
@@ -83,7 +83,7 @@ Test(raft_read, acknowledgement_of_an_append_confirms_it_too)
     cr_assert_eq(ready(1), round);
 }
 
-/* [etcd #20418] */
+/* Replies to messages sent before a read began must not confirm the read. See etcd issue 20418. */
 Test(raft_read, echo_of_what_was_sent_before_does_not_confirm)
 {
     cluster_elect(c, 1);
@@ -126,7 +126,7 @@ Test(raft_read, follower_asks_its_leader)
     cr_assert_geq(cluster_at(c, 3)->applied, 2, "the reply brings the commit index along");
 }
 
-/* [raft-rs #169] */
+/* A lost request for a read index is repeated. See raft-rs issue 169. */
 Test(raft_read, lost_request_is_made_again)
 {
     cluster_elect(c, 1);
@@ -147,7 +147,7 @@ Test(raft_read, follower_without_a_leader_asks_once_there_is_one)
     cr_assert_eq(ready(3), round);
 }
 
-/* A quorum slower than the retry must not starve its readers. */
+/* Reads must complete even if replies take longer than the retry interval. */
 Test(raft_read, reply_to_an_earlier_try_counts_for_its_rounds)
 {
     cluster_elect(c, 1);
@@ -209,8 +209,8 @@ Test(raft_read, single_voter_is_its_own_quorum_after_its_first_commit)
     cr_assert_eq(cluster_read(c, 1), ready(1), "in the same turn");
 }
 
-/* The round begins while the other voter is being removed, and no further message of that voter
- * arrives. */
+/* A read begins while the only other voter is being removed, and must complete without a reply from
+ * that voter. */
 Test(raft_read, round_ends_when_the_voter_that_it_waits_for_has_been_removed)
 {
     cluster_destroy(c);
@@ -222,7 +222,8 @@ Test(raft_read, round_ends_when_the_voter_that_it_waits_for_has_been_removed)
     cr_assert_eq(cluster_propose_conf(c, 1, &alone), TL_OK);
     cluster_write(c, 1, UINT32_MAX);
     cluster_deliver(c, 1, 2, UINT32_MAX);
-    cluster_write(c, 2, UINT32_MAX); /* its acknowledgement echoes what came before the round */
+    /* Node 2 acknowledges an append from before the read, which cannot confirm the read. */
+    cluster_write(c, 2, UINT32_MAX);
     uint64_t round = cluster_read(c, 1);
     cluster_advance(c, 1, MS);
     (void)cluster_drop(c, 1, 2);

@@ -29,8 +29,8 @@ static void make_leader(void)
     cluster_run(c, 3 * MS);
 }
 
-/* An append from node 2 to node 1 with entries of these terms after entry `index`, chained to it.
- */
+/* Returns an append from node 2 to node 1, with entries of the given terms that continue node 1's
+ * log after `index`. */
 static struct raft_message append_of(raft_term term, raft_index index, const raft_term *terms,
                                      uint32_t count)
 {
@@ -58,7 +58,8 @@ static struct raft_message append_of(raft_term term, raft_index index, const raf
 
 static const raft_term ones[] = {1, 1, 1, 1, 1, 1};
 
-/* [SkipExistingEntries: only a conflict truncates] */
+/* Only a conflicting entry may truncate a follower's log; a repeated append must not. Compare
+ * SkipExistingEntries in cowsql/raft. */
 Test(raft_replication, late_and_repeated_appends_change_nothing)
 {
     cluster_fill(c, 1, ones, 5, 1);
@@ -71,7 +72,8 @@ Test(raft_replication, late_and_repeated_appends_change_nothing)
     cr_assert_eq(cluster_at(c, 1)->ops_count, 0, "nothing to write");
 }
 
-/* [cowsql LastStoredAheadOfPrevLogIndex: entries after the append are not verified] */
+/* A follower must not commit entries beyond the end of an append, because they may differ from the
+ * leader's. Compare LastStoredAheadOfPrevLogIndex in cowsql/raft. */
 Test(raft_replication, follower_commits_no_more_than_the_append_verifies)
 {
     cluster_fill(c, 1, ones, 5, 1);
@@ -83,7 +85,8 @@ Test(raft_replication, follower_commits_no_more_than_the_append_verifies)
     cr_assert_eq(cluster_status(c, 1).leader_commit, 5);
 }
 
-/* ["tocommit is out of range"] */
+/* A commit index beyond the follower's log is capped. In etcd it causes the panic "tocommit is out
+ * of range". */
 Test(raft_replication, commit_index_beyond_the_log_is_capped)
 {
     cluster_fill(c, 1, ones, 2, 1);
@@ -119,7 +122,7 @@ Test(raft_replication, acknowledgement_waits_for_the_write_of_what_it_vouches_fo
     cr_assert_eq(cluster_find(c, RAFT_APPEND_REPLY, 1, 2)->index, 3);
 }
 
-/* One op cannot contain all entries: the acknowledgement waits for the last op. */
+/* If entries need several disk writes, they are acknowledged only after the last write. */
 Test(raft_replication, large_log_goes_out_in_several_ops)
 {
     make_leader();
@@ -182,7 +185,8 @@ Test(raft_replication, entry_times_rise_strictly_whatever_is_wished)
     cluster_turn(c, 1);
 }
 
-/* [TestUncommittedEntryLimit, RawNodeBoundedLogGrowthWithPartition] */
+/* A leader limits the size of its uncommitted entries. Compare TestUncommittedEntryLimit and
+ * TestRawNodeBoundedLogGrowthWithPartition in etcd-io/raft. */
 Test(raft_replication, uncommitted_tail_is_bounded_by_bytes_and_free_again_after_commit)
 {
     make_leader();
@@ -215,7 +219,8 @@ Test(raft_replication, uncommitted_tail_is_bounded_by_entries)
     cr_assert_eq(cluster_status(c, 3).applied, index);
 }
 
-/* [TestMsgAppFlowControlFull] */
+/* A leader limits the unacknowledged appends to a peer. Compare TestMsgAppFlowControlFull in
+ * etcd-io/raft. */
 Test(raft_replication, window_of_a_silent_peer_closes_by_messages_and_by_bytes)
 {
     make_leader();
@@ -327,8 +332,8 @@ Test(raft_replication, newest_committed_and_durable_entry_stays_in_memory)
     }
 }
 
-/* A follower that applies nothing accepts the entries that fit and reports that, and the leader
- * does not send it whole windows again. */
+/* A follower that is short of memory accepts and acknowledges the entries that fit, so that the
+ * leader does not resend whole batches. */
 Test(raft_replication, follower_without_space_takes_a_part_and_goes_on_later)
 {
     cluster_start_all(c);
@@ -349,7 +354,7 @@ Test(raft_replication, follower_without_space_takes_a_part_and_goes_on_later)
     cr_assert_eq(cluster_find(c, RAFT_APPEND_REPLY, 1, 2)->index, limit);
     cr_assert_eq(node->entries_count, limit);
 
-    /* What is applied frees space. */
+    /* Commit entries, so that the follower can apply them and free their memory. */
     struct raft_message beat = {
         .type = RAFT_HEARTBEAT, .from = 2, .to = 1, .term = 1, .commit = 1000};
     cluster_inject(c, &beat);
@@ -373,7 +378,8 @@ Test(raft_replication, leader_waits_for_a_heartbeat_when_a_probe_was_not_taken)
     cr_assert_eq(cluster_peer(c, 1, 2).match, 2);
 }
 
-/* [TestRecvMsgUnreachable] */
+/* After a lost connection, the leader probes the peer from its match index. Compare
+ * TestRecvMsgUnreachable in etcd-io/raft. */
 Test(raft_replication, lost_peer_is_probed_from_its_match)
 {
     make_leader();
@@ -388,7 +394,8 @@ Test(raft_replication, lost_peer_is_probed_from_its_match)
     cr_assert_eq(cluster_peer(c, 1, 2).match, 6);
 }
 
-/* [PipelineStaleRejectedIndex] */
+/* A leader ignores stale rejections and impossible acknowledgements. Compare
+ * PipelineStaleRejectedIndex in cowsql/raft. */
 Test(raft_replication, late_rejects_and_impossible_acknowledgements_change_nothing)
 {
     make_leader();
@@ -411,7 +418,7 @@ Test(raft_replication, late_rejects_and_impossible_acknowledgements_change_nothi
 
 /* ---- the hash chain ---- */
 
-/* An append whose first entry was sealed with another previous entry than that of this log. */
+/* Returns an append whose first entry does not continue the hash chain of node 1's log. */
 static struct raft_message foreign_append(raft_term term, raft_index index)
 {
     struct raft_message append = append_of(term, index, ones, 1);
@@ -452,7 +459,8 @@ Test(raft_replication, same_index_and_term_with_other_bytes_is_a_chain_mismatch)
     cr_assert_eq(cluster_status(c, 1).last, 2, "and no reason to truncate");
 }
 
-/* No entry can be appended to such a log any more, and the applied state may be wrong. */
+/* It is fatal if a follower's hash chain differs from the leader's committed log: the log cannot
+ * grow, and the applied state may be wrong. */
 Test(raft_replication, log_that_does_not_go_on_as_a_leader_has_committed_ends_the_process)
 {
     cluster_fill(c, 1, ones, 2, 1);
@@ -545,7 +553,7 @@ Test(raft_replication, leader_checks_itself_when_accused_and_stops_when_a_majori
     cr_assert_eq(cluster_status(c, 1).role, RAFT_FOLLOWER, "and never leads again");
 }
 
-/* ---- the contract with the host ---- */
+/* ---- the interface between Raft and its caller ---- */
 
 Test(raft_replication, nothing_is_applicable_that_is_not_durable_here)
 {
@@ -583,7 +591,8 @@ Test(raft_replication, op_done_out_of_order_stops_the_process, .signal = SIGABRT
     raft_append_done(cluster_at(c, 1)->raft, cluster_at(c, 1)->ops[1].sequence);
 }
 
-/* Slow flushes of the table delay apply; entries committed meanwhile are on the disk. */
+/* When applying is slow, committed entries may leave memory, because they can be read from the
+ * disk. */
 Test(raft_replication, entries_that_are_not_applied_leave_memory)
 {
     c->cache_bytes_max = 1000;

@@ -1,4 +1,4 @@
-/* raft: restarts during an exchange of messages. The simulator (tests/sim) has found both bugs. */
+/* Regression tests for Raft nodes that restart during an exchange of messages. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>
@@ -17,7 +17,7 @@ TestSuite(raft_restart, .fini = teardown, .timeout = 600);
 static void restart(raft_id id)
 {
     cluster_crash(c, id);
-    c->seed++; /* as raft.h asks: another one at every start */
+    c->seed++; /* Raft requires a new random seed at every start. */
     cluster_start(c, id);
 }
 
@@ -34,7 +34,8 @@ Test(raft_restart, a_read_is_not_served_by_a_reply_to_an_earlier_incarnation)
     (void)cluster_deliver(c, 0, 1, UINT32_MAX);
     const struct raft_message *reply = cluster_find(c, RAFT_READ_REPLY, 1, 2);
     cr_assert_not_null(reply);
-    struct raft_message late = *reply; /* it has no entries: the copy owns nothing */
+    /* A shallow copy is safe, because a read reply has no entries. */
+    struct raft_message late = *reply;
     (void)cluster_drop(c, 1, 2);
 
     restart(2);
@@ -58,8 +59,8 @@ Test(raft_restart, a_read_is_not_served_by_a_reply_to_an_earlier_incarnation)
     cr_assert_geq(cluster_at(c, 2)->output.read_index, committed);
 }
 
-/* Node 1 leads a cluster whose node 3 has three of six entries, and has just been sent the others,
- * which are no longer in the leader's memory. */
+/* Sets up a cluster in which node 3 has three of six entries. The leader has just sent the other
+ * three, and no longer has them in memory. */
 static void lead_a_lagging_peer(void)
 {
     static const raft_term terms[] = {1, 1, 1, 1, 1, 1};
@@ -81,9 +82,8 @@ static void lead_a_lagging_peer(void)
     }
 }
 
-/* A crash loses acknowledgements, but not the entries that they refer to. The leader has deleted
- * entries that the peer has on its disk and that it has not acknowledged. It has to detect that no
- * snapshot is needed. */
+/* The leader has compacted entries that a peer has stored, but whose acknowledgements were lost in
+ * a crash. The leader must find out that the peer needs no snapshot. */
 Test(raft_restart, a_peer_that_has_the_base_needs_no_snapshot_although_its_acks_were_lost)
 {
     lead_a_lagging_peer();
@@ -99,8 +99,8 @@ Test(raft_restart, a_peer_that_has_the_base_needs_no_snapshot_although_its_acks_
     cr_assert_eq(cluster_peer(c, 1, 3).state, RAFT_REPLICATE);
 }
 
-/* A peer that lacks the base needs a snapshot, and is probed only once in each heartbeat interval.
- */
+/* A peer whose log ends before the leader's log begins needs a snapshot, and is probed only once
+ * per heartbeat interval. */
 Test(raft_restart, a_peer_below_the_base_is_asked_once_a_heartbeat)
 {
     lead_a_lagging_peer();

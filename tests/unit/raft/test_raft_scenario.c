@@ -92,7 +92,7 @@ static void print_reads(struct scenario *s, raft_id id)
                   output->reads_ready_round, output->read_index);
 }
 
-/* Commands that build or break nodes. */
+/* Runs the scenario commands that create, configure, start and crash nodes. */
 static bool run_building(struct scenario *s, char **words, uint32_t count)
 {
     const char *verb = words[0];
@@ -138,7 +138,8 @@ static bool run_building(struct scenario *s, char **words, uint32_t count)
     return true;
 }
 
-/* The first message of a turn is the heartbeat. */
+/* Advances the leader by `count` heartbeat intervals. In each interval, only the first message to a
+ * peer is delivered, which is the heartbeat. */
 static void beats(struct cluster *c, raft_id from, raft_id to, uint64_t count)
 {
     for (uint64_t i = 0; i < count; i++) {
@@ -151,7 +152,7 @@ static void beats(struct cluster *c, raft_id from, raft_id to, uint64_t count)
     }
 }
 
-/* Commands that deliver messages, finish writes and advance clocks. */
+/* Runs the scenario commands that deliver messages, finish writes and advance clocks. */
 static bool run_moving(struct scenario *s, char **words, uint32_t count)
 {
     struct cluster *c = s->cluster;
@@ -238,7 +239,7 @@ static void print_confs(struct scenario *s)
     }
 }
 
-/* Commands that send requests to the cores. */
+/* Runs the scenario commands that submit requests to Raft, such as proposals. */
 static bool run_asking(struct scenario *s, char **words, uint32_t count)
 {
     struct cluster *c = s->cluster;
@@ -301,7 +302,7 @@ static void run_command(struct scenario *s, const char *line)
     cr_assert(is_known, "unknown command: %s", line);
 }
 
-/* Runs the commands of `in`; returns the expected text of the file. Freed by the caller. */
+/* Runs a scenario file's commands and returns the transcript, which the caller must free. */
 static char *run_file(FILE *in)
 {
     char *text = NULL;

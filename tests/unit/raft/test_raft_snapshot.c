@@ -16,7 +16,7 @@ TestSuite(raft_snapshot, .fini = teardown, .timeout = 600);
 
 /* ---- roles after a snapshot ---- */
 
-/* Node 3 alone runs, and has installed a snapshot at 5 with this configuration. */
+/* Starts only node 3, and installs a snapshot with index 5 and the given configuration on it. */
 static void restore(uint32_t voters_count, uint32_t learners_count, struct raft_conf conf)
 {
     c = cluster_create(voters_count, learners_count);
@@ -49,7 +49,8 @@ static uint32_t outgoing_request_count(enum raft_message_type type)
     return cluster_count(c, type, 3, 0);
 }
 
-/* [etcd-io/raft TestRestore, TestRestoreVoterToLearner] */
+/* A voter that a snapshot demotes to a learner must not campaign. Compare TestRestore and
+ * TestRestoreVoterToLearner in etcd-io/raft. */
 Test(raft_snapshot, voter_that_it_calls_a_learner_does_not_campaign)
 {
     restore(3, 0, cluster_conf(2, 1));
@@ -65,7 +66,8 @@ Test(raft_snapshot, voter_that_it_does_not_name_does_not_campaign)
     cr_assert_not(campaigns(3));
 }
 
-/* [etcd-io/raft TestRestoreLearnerPromotion] */
+/* A learner that a snapshot promotes to a voter can campaign. Compare TestRestoreLearnerPromotion
+ * in etcd-io/raft. */
 Test(raft_snapshot, learner_that_it_calls_a_voter_campaigns)
 {
     restore(2, 1, cluster_conf(3, 0));
@@ -73,7 +75,8 @@ Test(raft_snapshot, learner_that_it_calls_a_voter_campaigns)
     cr_assert_eq(outgoing_request_count(RAFT_PREVOTE), 2);
 }
 
-/* [etcd-io/raft TestRestoreWithLearner] */
+/* The learners in a snapshot's configuration get no vote requests. Compare TestRestoreWithLearner
+ * in etcd-io/raft. */
 Test(raft_snapshot, learners_that_it_names_are_not_asked_for_votes)
 {
     restore(3, 2, cluster_conf(3, 2));
@@ -84,7 +87,8 @@ Test(raft_snapshot, learners_that_it_names_are_not_asked_for_votes)
 
 /* ---- the leader's side ---- */
 
-/* Node 1 is the leader, and has deleted entries that `away` lacks. `away` is isolated. */
+/* Elects node 1, isolates node `away`, and compacts the leader's log past the end of that node's
+ * log. */
 static void isolate_and_compact(uint32_t voters_count, uint32_t learners_count, raft_id away)
 {
     c = cluster_create(voters_count, learners_count);
@@ -98,11 +102,13 @@ static void isolate_and_compact(uint32_t voters_count, uint32_t learners_count, 
     cluster_compact(c, 1, cluster_status(c, 1).applied);
 }
 
-/* [etcd-io/raft TestIgnoreProvidingSnap; cowsql/raft snapshot/skipOffline] */
+/* No snapshot is created for a silent member. Compare TestIgnoreProvidingSnap in etcd-io/raft and
+ * snapshot/skipOffline in cowsql/raft. */
 Test(raft_snapshot, is_not_cut_for_a_silent_member)
 {
     isolate_and_compact(3, 0, 3);
-    c->sends_snapshots = true; /* cluster_run() would deliver it, beside the network */
+    /* Any requested snapshot would be delivered despite the partition. */
+    c->sends_snapshots = true;
     cluster_run(c, 1000 * MS);
     cr_assert_eq(cluster_status(c, 3).installs_count, 0);
     cluster_isolate(c, 3, false);
@@ -111,7 +117,7 @@ Test(raft_snapshot, is_not_cut_for_a_silent_member)
     cr_assert_eq(cluster_peer(c, 1, 3).state, RAFT_REPLICATE);
 }
 
-/* [etcd-io/raft TestLearnerReceiveSnapshot] */
+/* A learner can catch up through a snapshot. Compare TestLearnerReceiveSnapshot in etcd-io/raft. */
 Test(raft_snapshot, brings_a_learner_on)
 {
     isolate_and_compact(1, 1, 2);
@@ -123,7 +129,8 @@ Test(raft_snapshot, brings_a_learner_on)
     cr_assert_eq(cluster_status(c, 2).commit, cluster_status(c, 1).commit);
 }
 
-/* [etcd-io/raft TestSendingSnapshotSetPendingSnapshot, TestPendingSnapshotPauseReplication] */
+/* Replication to a peer pauses while it waits for a snapshot. Compare
+ * TestSendingSnapshotSetPendingSnapshot and TestPendingSnapshotPauseReplication in etcd-io/raft. */
 Test(raft_snapshot, nothing_is_appended_at_a_peer_that_waits_for_it)
 {
     isolate_and_compact(3, 0, 3);
@@ -135,7 +142,8 @@ Test(raft_snapshot, nothing_is_appended_at_a_peer_that_waits_for_it)
     cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 3), 0);
 }
 
-/* [cowsql/raft replication/staleRejectedIndexSnapshot] */
+/* A leader ignores rejections that were sent before a snapshot. Compare
+ * replication/staleRejectedIndexSnapshot in cowsql/raft. */
 Test(raft_snapshot, late_rejects_of_before_it_change_nothing)
 {
     isolate_and_compact(3, 0, 3);
@@ -160,7 +168,7 @@ Test(raft_snapshot, late_rejects_of_before_it_change_nothing)
     cr_assert_eq(after.match, before.match);
 }
 
-/* ---- messages during the switch ---- */
+/* ---- messages during a snapshot installation ---- */
 
 /* No correct leader can report entries as committed that contradict the snapshot. A peer that does
  * so must not stop this node. */
@@ -176,7 +184,8 @@ static void hear_commit_during_the_switch(enum raft_message_type type)
     struct raft_base base = {.index = 5, .term = 1, .hash = {1, 2}, .time_us = 9};
     struct raft_conf conf = cluster_conf(3, 0);
     cr_assert_eq(raft_snapshot_install(cluster_at(c, 3)->raft, 1, &base, &conf), TL_OK);
-    for (uint32_t i = 0; i < 2; i++) { /* while the switch is wanted, and while it is written */
+    /* Send the message both before and while the snapshot is written. */
+    for (uint32_t i = 0; i < 2; i++) {
         message = word;
         message.commit = 8;
         cluster_inject(c, &message);
@@ -196,7 +205,8 @@ Test(raft_snapshot, commit_index_of_a_read_reply_is_not_taken_while_installing)
     hear_commit_during_the_switch(RAFT_READ_REPLY);
 }
 
-/* Node 3 has acknowledged entries up to 8 in term 5, and knows no leader. */
+/* Offers node 3 a snapshot from `sender` with the given last index and term, and returns the
+ * result. */
 static enum tl_err install_from(raft_id sender, raft_index index, raft_term term)
 {
     struct raft_base base = {.index = index, .term = term, .hash = {1, 2}, .time_us = 9};
@@ -212,8 +222,9 @@ static void start_with_a_tail_of_term_5(void)
     cluster_start(c, 3);
 }
 
-/* If it was killed after the switch, its log would be shorter than it has acknowledged in term 5,
- * and other members would refuse it as an old copy. */
+/* A snapshot may shorten the log only in a term that its sender leads. Otherwise a restarted node
+ * would lack entries that it has acknowledged in its current term, and its peers would refuse its
+ * disk as outdated. */
 Test(raft_snapshot, log_gets_shorter_only_in_a_term_that_the_sender_leads)
 {
     start_with_a_tail_of_term_5();
@@ -247,8 +258,9 @@ Test(raft_snapshot, at_the_end_of_the_log_needs_no_known_leader)
 
 /* ---- start ---- */
 
-/* [cowsql/raft start/oneSnapshotAndSomeFollowUpEntries; etcd-io/raft
- * TestNodeRestartFromSnapshot] */
+/* A node restarts from a snapshot and the following entries. Compare
+ * start/oneSnapshotAndSomeFollowUpEntries in cowsql/raft and TestNodeRestartFromSnapshot in
+ * etcd-io/raft. */
 Test(raft_snapshot, node_starts_from_one_and_the_entries_after_it)
 {
     static const raft_term terms[] = {1, 1, 1, 2, 2, 2};
@@ -268,7 +280,8 @@ Test(raft_snapshot, node_starts_from_one_and_the_entries_after_it)
     for (raft_id id = 1; id <= 2; id++) cr_assert_eq(cluster_at(c, id)->applied, 7);
 }
 
-/* [etcd-io/raft TestNodeRestart] */
+/* A restarted node applies its committed entries without waiting for a leader. Compare
+ * TestNodeRestart in etcd-io/raft. */
 Test(raft_snapshot, the_known_commit_index_is_applied_before_an_election)
 {
     static const raft_term terms[] = {1, 1, 1};
@@ -280,7 +293,8 @@ Test(raft_snapshot, the_known_commit_index_is_applied_before_an_election)
     cr_assert_eq(cluster_at(c, 1)->applied, 2);
 }
 
-/* [cowsql/raft start/singleVotingNotUs] */
+/* In a group with one voter, only that voter elects itself at startup. Compare
+ * start/singleVotingNotUs in cowsql/raft. */
 Test(raft_snapshot, node_beside_a_single_voter_leads_only_if_it_is_that_voter)
 {
     c = cluster_create(1, 1);

@@ -23,7 +23,7 @@ static void lead(uint32_t voters_count, uint32_t learners_count, uint32_t spares
     cluster_run(c, 100 * MS);
 }
 
-/* Node 1 sends TIMEOUT_NOW to `id`. */
+/* Sends node `id` the TIMEOUT_NOW message with which leader 1 asks it to start an election. */
 static void order(raft_id id)
 {
     struct raft_message heartbeat = {.type = RAFT_HEARTBEAT, .from = 1, .to = id, .term = 1};
@@ -44,18 +44,19 @@ static void assert_disobeys(raft_id id)
     cr_assert_eq(cluster_status(c, id).messages_dropped_count, dropped_count + 1);
 }
 
-/* [etcd-io/raft TestLearnerCampaign, TestTransferNonMember] */
+/* A node that may not lead ignores TIMEOUT_NOW. Compare TestLearnerCampaign and
+ * TestTransferNonMember in etcd-io/raft. */
 Test(raft_transfer, a_member_that_may_not_lead_ignores_timeout_now)
 {
     lead(3, 1, 1);
-    assert_disobeys(4); /* a learner */
-    assert_disobeys(5); /* no member */
+    assert_disobeys(4); /* Node 4 is a learner. */
+    assert_disobeys(5); /* Node 5 is not a member. */
     cr_assert_eq(cluster_install(c, 1, 2), TL_ERR_STALE);
     cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
     (void)cluster_drop(c, 1, 2);
     cluster_settle(c);
     cr_assert_eq(cluster_install(c, 1, 2), TL_OK);
-    assert_disobeys(2); /* a snapshot is about to replace its log */
+    assert_disobeys(2); /* Node 2 is installing a snapshot. */
     order(3);
     cr_assert_eq(cluster_status(c, 3).role, RAFT_CANDIDATE);
 }
@@ -76,12 +77,12 @@ Test(raft_transfer, removed_node_is_not_elected)
     cr_assert_eq(cluster_status(c, 4).term, 1);
 }
 
-/* [etcd-io/raft TestLeaderTransferRemoveNode, TestLeaderTransferDemoteNode: there the transfer is
- * cancelled, here it is refused from the start] */
+/* A leadership transfer to a node that is being removed or demoted is refused. etcd-io/raft cancels
+ * such a transfer instead; see TestLeaderTransferRemoveNode and TestLeaderTransferDemoteNode. */
 Test(raft_transfer, a_member_being_removed_or_demoted_is_no_target)
 {
     lead(4, 0, 0);
-    struct raft_conf target = cluster_conf(2, 1); /* 3 is demoted, 4 removed */
+    struct raft_conf target = cluster_conf(2, 1); /* Demote node 3 and remove node 4. */
     cr_assert_eq(cluster_propose_conf(c, 1, &target), TL_OK);
     cr_assert_eq(cluster_status(c, 1).conf.outgoing_count, 4);
     cr_assert_eq(cluster_transfer(c, 1, 3), TL_ERR_INVALID);
@@ -90,15 +91,16 @@ Test(raft_transfer, a_member_being_removed_or_demoted_is_no_target)
     cr_assert_eq(cluster_status(c, 1).transfer_target, 2);
 }
 
-/* A configuration change that has begun waits for the transfer, and the transfer does not wait for
- * the change: the leader appends nothing after the entries of the target. */
+/* A leader appends nothing during a leadership transfer, so a joint configuration is left only
+ * after the transfer has ended. */
 Test(raft_transfer, joint_configuration_is_left_when_the_hand_over_has_ended)
 {
     lead(3, 1, 0);
     struct raft_conf target = {.voters_count = 3, .voters = {1, 2, 4}};
     cr_assert_eq(cluster_propose_conf(c, 1, &target), TL_OK);
     cr_assert_eq(cluster_transfer(c, 1, 2), TL_OK);
-    cluster_isolate(c, 2, true); /* messages sent before are still delivered, its replies are not */
+    /* Node 2 still receives the queued messages, but its replies are lost. */
+    cluster_isolate(c, 2, true);
     (void)cluster_deliver(c, 1, 0, UINT32_MAX);
     for (raft_id id = 1; id <= 4; id++) cluster_write(c, id, UINT32_MAX);
     (void)cluster_deliver(c, 0, 1, UINT32_MAX);
