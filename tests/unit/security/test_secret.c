@@ -93,7 +93,8 @@ Test(secret, a_failed_reload_changes_nothing)
     key_files_close(&files);
 }
 
-/* This definition replaces that of the C library, so that a test can let certificates expire. */
+/* An offset that the replacement for time() adds to the clock, so that tests can let certificates
+ * expire. */
 static time_t time_offset_s;
 time_t time(time_t *out_now)
 {

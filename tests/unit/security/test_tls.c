@@ -10,8 +10,8 @@
 
 static struct key_files near_files;
 static struct key_files far_files;
-static struct tls *near; /* connects */
-static struct tls *far;  /* accepts */
+static struct tls *near; /* the client side of the TLS session */
+static struct tls *far;  /* the server side of the TLS session */
 
 static void end_sessions(void)
 {
@@ -102,7 +102,8 @@ Test(tls, the_public_id_without_the_key_is_refused)
 Test(tls, a_peer_refuses_a_server_with_a_certificate)
 {
     key_files_open(&far_files, SECRET_A);
-    for (int is_verifying = 0; is_verifying <= 1; is_verifying++) { /* each check suffices */
+    /* The server must be refused with and without certificate verification. */
+    for (int is_verifying = 0; is_verifying <= 1; is_verifying++) {
         end_sessions();
         near = credentials_connect_peer(far_files.credentials);
         if (!is_verifying) SSL_set_verify(near->ssl, SSL_VERIFY_NONE, NULL);
@@ -209,7 +210,7 @@ Test(tls, a_flood_of_key_updates_fails_the_session)
     cr_assert_str_eq(tls_failure(far), "too many records without data");
 }
 
-/* Sends only the header of a ClientHello to `far`, with each byte in a record of its own. */
+/* Sends the server only the header of a ClientHello, with each byte in a separate TLS record. */
 static enum tls_state announce_hello(uint32_t bytes)
 {
     const uint8_t header[] = {1, (uint8_t)(bytes >> 16), (uint8_t)(bytes >> 8), (uint8_t)bytes};
@@ -228,7 +229,9 @@ Test(tls, a_large_hello_is_refused_at_its_header)
         for (uint32_t excess = 0; excess <= 1; excess++) {
             end_sessions();
             far = credentials_accept_client(far_files.credentials);
-            if (is_retry) { /* the server does not accept the group of the first key share */
+            /* Force a second ClientHello by offering a key share that the server does not
+             * accept. */
+            if (is_retry) {
                 near = tls_connect(trust, NULL);
                 cr_assert_eq(SSL_set1_groups_list(near->ssl, "P-384:X25519"), 1);
                 cr_assert_eq(tls_handshake(near), TLS_HANDSHAKING);
