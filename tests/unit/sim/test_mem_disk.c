@@ -1,6 +1,5 @@
-/* mem_disk: the simulated disks follow the contracts of the store headers for installs and
- * snapshots.
- */
+/* Tests that the simulator's in-memory disks handle snapshots as the real storage interface
+ * specifies. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -32,7 +31,7 @@ static void teardown(void)
 
 TestSuite(mem_disk, .init = setup, .fini = teardown, .timeout = 600);
 
-/* Cuts node 2's table and stages it as kv.3.1 of node 1, up to and with finish. */
+/* Copies a snapshot of node 2's table into a finished staging table kv.3.1 of node 1. */
 static enum tl_err transfer(void)
 {
     struct table *table = full_table_open("n2/kv.3.0", &content);
