@@ -1,4 +1,4 @@
-/* log_store_fixture.c - the store under test and its model. */
+/* log_store_fixture.c - a log store under test, and a model of its expected contents. */
 
 #include "log_store_fixture.h"
 

@@ -17,11 +17,12 @@
 
 extern char fixture_dir[TMPDIR_PATH_BYTES_MAX];
 extern struct log_store_options
-    fixture_options; /* changed by a test, it holds from the next open */
+    fixture_options; /* the options with which the log store is opened next */
 extern struct log_store *fixture_store;
-extern struct tl_fault fixture_fault; /* of the last call of the fixture that failed */
+extern struct tl_fault fixture_fault; /* the details of the fixture's last failed call */
 
-/* The expected log of a group: entries[index]; NULL: no entry. */
+/* The expected log of a Raft group. `entries` is indexed by log index, with NULL for absent
+ * entries. */
 struct log_model {
     struct log_chain chain;
     struct raft_base base;
@@ -33,35 +34,34 @@ void fixture_setup(void);
 void fixture_teardown(void);
 
 enum tl_err fixture_try_open(void);
-void fixture_open(void); /* must succeed */
+void fixture_open(void); /* Opens the log store and asserts success. */
 void fixture_reopen(void);
 
-/* A new model; freed by fixture_teardown(). At most 8 in a test. */
+/* Creates a model of a group's log, which fixture_teardown() frees. A test may create at most 8. */
 struct log_model *model_create(raft_group group);
 
-/* The model forgets entries >= first; the chain goes on from there in `term`. */
+/* Removes the model's entries from index `first` on. Later entries get the term `term`. */
 void model_truncate(struct log_model *model, raft_index first, raft_term term);
 
-/* Adds `count` entries of a payload size to the model and returns the first one's place: the
- * .entries of an op. */
+/* Adds `count` entries to the model, and returns them as an array for log_op.entries. */
 struct buf **model_extend(struct log_model *model, enum entry_type type, uint32_t count,
                           size_t payload_bytes);
 
-/* Commits model_extend()'s entries, with a hard state that allows them; asserts success. */
+/* Appends `count` entries to both the model and the log store, and asserts success. */
 void model_append(struct log_model *model, uint32_t count, size_t payload_bytes);
 void model_append_conf(struct log_model *model, enum entry_type type, size_t payload_bytes);
 
-/* Commits one op and takes its base over into the model. */
+/* Commits one operation to the log store, and copies the resulting start of the log into the
+ * model. */
 enum tl_err model_commit(struct log_model *model, struct log_op *op);
 
-/* The store recovers and reads exactly the model. */
+/* Asserts that the log store's recovered state and entries match the model. */
 void model_assert_stored(const struct log_model *model, const char *when);
 
-/* Whether a recovered group's newest configuration is the payload of this entry. */
+/* Returns whether the newest configuration recovered for the group equals the entry's payload. */
 bool fixture_conf_is(raft_group group, const struct buf *entry);
 
-/* Reads [first, last] with a reader of its own into a static array; entries are released by the
- * next call. */
+/* Reads the log entries from `first` to `last` into a static array. The next call releases them. */
 enum tl_err fixture_read(raft_group group, raft_index first, raft_index last, uint32_t *out_count);
 struct buf *fixture_read_entry(uint32_t i);
 

@@ -85,7 +85,7 @@ static size_t read_text(const char *name, char out_text[TEXT_BYTES_MAX])
     return count;
 }
 
-/* As log_store_open() does. */
+/* Creates a dummy log file in the place where log_store_open() creates the real file. */
 static void make_log(void)
 {
     char sub[PATH_MAX];
@@ -131,7 +131,7 @@ static uint32_t entries_count(void)
     uint32_t count = 0;
     while (readdir(stream) != NULL) count++;
     (void)closedir(stream);
-    return count - 2; /* "." and ".." */
+    return count - 2; /* Do not count the entries "." and "..". */
 }
 
 Test(data_dir, a_start_that_fails_leaves_no_files)
@@ -146,7 +146,7 @@ Test(data_dir, a_start_that_fails_leaves_no_files)
     make_log();
     struct store_id id = close_dir();
     open_dir();
-    data_dir_discard(dir); /* this start has not made it */
+    data_dir_discard(dir); /* An identity from an earlier start must not be discarded. */
     cr_assert(store_id_equal(data_dir_store_id(dir), &id));
     (void)close_dir();
     cr_assert_eq(entries_count(), 3, "lock, identity, log");
@@ -208,7 +208,7 @@ Test(data_dir, identities_differ)
     cr_assert_not(store_id_equal(data_dir_store_id(dir), &id));
 }
 
-/* 0 means "none" in the consensus core. */
+/* A random store id of zero is generated again, because Raft uses 0 for "no node". */
 Test(data_dir, an_id_that_means_none_is_drawn_again)
 {
     sys_fault_random_zeros(3);
@@ -228,12 +228,13 @@ Test(data_dir, the_identity_is_durable_before_it_is_returned)
     sys_fault_arm(0, 0);
     open_dir();
     cr_assert_not_null(strstr(sys_fault_trace(), "mkdir fsync "), "%s", sys_fault_trace());
-    /* File, name, directory, and the directory's own name. */
+    /* The identity file is written, flushed and renamed. Then its directory and the parent
+     * directory are flushed. */
     cr_assert_not_null(strstr(sys_fault_trace(), "pwrite fsync rename fsync fsync "), "%s",
                        sys_fault_trace());
 }
 
-/* FORMAT.md 1, byte for byte. */
+/* The identity file must match section 1 of FORMAT.md byte for byte. */
 Test(data_dir, the_identity_file_is_the_documented_text)
 {
     open_dir();
@@ -250,7 +251,7 @@ Test(data_dir, the_identity_file_is_the_documented_text)
     cr_assert_str_eq(text, expected);
 }
 
-/* The example of FORMAT.md 1 is an identity. */
+/* The example identity file in section 1 of FORMAT.md must be accepted. */
 Test(data_dir, the_documented_example_is_read)
 {
     cr_assert_eq(mkdir(path, 0700), 0);
@@ -294,7 +295,7 @@ Test(data_dir, tables_without_a_log_are_refused)
     cr_assert_not_null(strstr(fault.reason, "log is missing"));
 }
 
-/* ---- refused ---- */
+/* ---- directories that are refused ---- */
 
 Test(data_dir, a_foreign_directory_is_refused_and_not_touched)
 {
@@ -346,7 +347,7 @@ Test(data_dir, every_changed_byte_of_the_identity_is_noticed)
         text[i] ^= 1;
         write_text("identity", text);
         enum tl_err err = try_open(ADDRESS);
-        /* The digit of the format is checked first, and then means a newer format. */
+        /* The format number is checked first, so damage to it may be reported as a newer format. */
         bool is_format = i == strlen("trilith-identity ");
         cr_assert(err == TL_ERR_CORRUPT || (is_format && err != TL_OK), "byte %zu: %s", i,
                   tl_err_name(err));
@@ -503,7 +504,7 @@ Test(data_dir, a_sub_directory_elsewhere_stops_the_process, .signal = SIGABRT)
 {
     open_dir();
     char sub[PATH_MAX];
-    tmpdir_destroy(parent); /* here, because the process ends now */
+    tmpdir_destroy(parent); /* Clean up now, because the expected abort skips the teardown. */
     (void)!data_dir_sub(dir, "../log", sub, sizeof sub, &fault);
 }
 
@@ -651,7 +652,8 @@ static uint32_t sweep_open(bool is_born)
             make_log();
             id = close_dir();
         }
-        sys_fault_statfs_type(EXT4_SUPER_MAGIC); /* The real file system may be a refused one. */
+        /* Report ext4, because the real file system may be of a type that is refused. */
+        sys_fault_statfs_type(EXT4_SUPER_MAGIC);
         sys_fault_arm(n, EIO);
         enum tl_err err = data_dir_open(path, ADDRESS, false, &dir, &fault);
         bool has_fired = sys_fault_disarm();
@@ -674,14 +676,14 @@ Test(data_dir, a_failed_start_can_be_done_again)
 
 Test(data_dir, a_full_disk_is_reported_as_such)
 {
-    sys_fault_arm_short_write(); /* of the process id in the lock file */
+    sys_fault_arm_short_write(); /* The short write hits the process id in the lock file. */
     enum tl_err err = try_open(ADDRESS);
     cr_assert(sys_fault_disarm());
     cr_assert_eq(err, TL_ERR_NO_SPACE);
     open_dir();
 }
 
-/* ---- the mark of a directory that has diverged ---- */
+/* ---- the marker file of a diverged replica ---- */
 
 Test(data_dir, a_mark_stays_and_is_read_back)
 {
@@ -747,7 +749,7 @@ Test(data_dir, a_deleted_directory_is_not_taken_for_a_full_disk)
     cr_assert_gt(data_dir_free_bytes(dir), 0);
 }
 
-/* The store that differed is gone, and its log and tables with it. */
+/* A new identity starts without the divergence marker, because the diverged data is gone. */
 Test(data_dir, a_new_identity_has_no_mark)
 {
     raft_group group = 9;
@@ -768,7 +770,8 @@ Test(data_dir, a_mark_that_cannot_be_looked_for_is_not_taken_for_none)
     raft_group group = 9;
     raft_index index = 9;
     open_dir();
-    cr_assert_eq(symlink("diverged", in_dir("diverged")), 0); /* leads to itself */
+    /* A symbolic link to itself makes the marker file unreadable. */
+    cr_assert_eq(symlink("diverged", in_dir("diverged")), 0);
     cr_assert_eq(data_dir_diverged(dir, &group, &index, &fault), TL_ERR_DENIED);
     cr_assert_not_null(strstr(fault.reason, "diverged"));
 }

@@ -84,7 +84,8 @@ Test(file_check, a_zeroed_header_is_found_exactly_in_the_pages_that_are_in_use)
     uint32_t counts[2] = {0, 0};
     for (uint64_t number = META_PAGES_COUNT; number < file.version.main.pages_count; number++) {
         const uint8_t *page = file.map + number * page_bytes;
-        if (native_u64(page) != number) continue; /* the continuation of a large value */
+        /* Skip the later pages of a large value, which have no header. */
+        if (native_u64(page) != number) continue;
         uint8_t header[PAGE_HEADER_BYTES];
         memcpy(header, page, sizeof header);
         overwrite(page, (uint8_t[sizeof header]){0}, sizeof header);

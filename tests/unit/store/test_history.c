@@ -1,4 +1,4 @@
-/* The history in memory, and how it is flushed to a table and read back. */
+/* Tests of the event history in memory, and of flushing it to a table and loading it again. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>
@@ -44,7 +44,7 @@ static void add_to(struct history *to, uint64_t revision, const char *key, uint3
     free(row);
 }
 
-/* Each revision has the keys a and b. */
+/* Adds events for the keys a and b to the history, for each revision from `first` to `last`. */
 static void add_revisions(uint64_t first, uint64_t last, uint32_t value_bytes)
 {
     for (uint64_t revision = first; revision <= last; revision++) {
@@ -157,7 +157,8 @@ static void end_table(void)
 
 TestSuite(history_table, .init = begin_table, .fini = end_table, .timeout = 600);
 
-/* Flushes up to the revision, and returns the first revision of a history that is loaded again. */
+/* Flushes the history up to `revision`, reloads it from the table, and returns its oldest
+ * revision. */
 static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t last_with_events)
 {
     struct group_state state = *table_state(table);
@@ -191,7 +192,8 @@ static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t las
 Test(history_table, a_table_keeps_the_newest_events_without_a_gap)
 {
     for (uint64_t last = 20; last <= 1000; last += 20) {
-        add_revisions(last - 19, last, 383); /* 1,000 bytes for each revision */
+        /* With this value size, a revision takes 1,000 bytes. */
+        add_revisions(last - 19, last, 383);
         uint64_t kept_count = last + 1 - flush_and_load(last, KEPT_BYTES, last);
         cr_assert(kept_count >= TL_MIN(last, 240u) && kept_count <= 262, "%d", (int)kept_count);
     }
@@ -228,5 +230,5 @@ Test(history_table, the_newest_revision_is_kept_whatever_its_size)
 {
     add_revisions(1, 2, VALUE_BYTES_MAX);
     cr_assert_eq(flush_and_load(2, KEPT_BYTES, 2), 2);
-    cr_assert_eq(flush_and_load(3, KEPT_BYTES, 2), 3); /* that revision has no events */
+    cr_assert_eq(flush_and_load(3, KEPT_BYTES, 2), 3); /* Revision 3 has no events. */
 }

@@ -178,7 +178,8 @@ Test(kv_table, a_freeze_within_a_batch_hides_nothing)
     kv_table_end(rows);
 }
 
-/* The flusher may commit at any time; views_flushed() is called between batches. */
+/* A flush may commit while a batch of entries is being applied, and must not hide any row from the
+ * batch. */
 Test(kv_table, a_flush_within_a_batch_hides_nothing)
 {
     begin();
@@ -204,7 +205,7 @@ Test(kv_table, dropping_a_memtable_within_a_batch_stops_the_process, .signal = S
     kv_table_publish(rows, 1);
     freeze();
     cr_assert_eq(table_flush(table, views_oldest_frozen(views), &fault), TL_OK);
-    tmpdir_destroy(dir); /* here, because the process ends now */
+    tmpdir_destroy(dir); /* Clean up now, because the expected abort skips the teardown. */
     views_flushed(views);
 }
 
@@ -213,7 +214,7 @@ Test(kv_table, a_damaged_row_is_an_error_with_its_fault)
     begin();
     uint8_t *buffer = kv_table_put(rows, 1, bytes_of("ra"), rows_bytes(bytes_of("one")), 0);
     rows_fill(buffer, 1, bytes_of("one"));
-    buffer[20] ^= 1; /* as it were flipped on the disk */
+    buffer[20] ^= 1; /* Simulate a bit flip on the disk. */
     kv_table_publish(rows, 1);
     kv_table_end(rows);
     freeze();
@@ -233,8 +234,8 @@ Test(kv_table, a_table_that_is_ahead_is_refused)
     memtable_publish(memtable, 9);
     struct group_state final = rows_final(9);
     memtable_freeze(memtable, &final, bytes_make(NULL, 0));
-    cr_assert_eq(table_flush(table, memtable, &fault),
-                 TL_OK); /* without the knowledge of the views */
+    /* Flush directly, so that the table gets ahead of the state that readers know. */
+    cr_assert_eq(table_flush(table, memtable, &fault), TL_OK);
     memtable_destroy(memtable);
     cr_assert_eq(kv_table_begin(rows), TL_ERR_CORRUPT);
     cr_assert_eq(kv_table_fault(rows)->group, 5);

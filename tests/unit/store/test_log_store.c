@@ -132,7 +132,7 @@ Test(log_store, ops_of_one_group_are_applied_in_order)
     model_assert_stored(model, "reopened");
 }
 
-/* Replaces everything from `first` by `count` entries of a higher term. */
+/* Replaces the log entries from index `first` on with `count` entries of a higher term. */
 static void replace(struct log_model *model, raft_index first, uint32_t count)
 {
     model_truncate(model, first, model->chain.term + 1);
@@ -227,7 +227,7 @@ Test(log_store, a_full_map_is_reported_and_latched_and_keeps_the_entries)
 
 static void commit_or_stop(struct log_op op)
 {
-    tmpdir_destroy(fixture_dir); /* here, because the process ends now */
+    tmpdir_destroy(fixture_dir); /* Clean up now, because the expected abort skips the teardown. */
     (void)!log_store_commit(fixture_store, &op, 1, NULL);
 }
 
@@ -339,18 +339,19 @@ Test(log_store, groups_have_their_own_configurations)
     cr_assert(fixture_conf_is(UINT32_MAX, models[2]->entries[1]));
 }
 
-/* A leader that loses its term takes its configuration with it (thesis 4.1). */
+/* Truncating a configuration entry restores the previous configuration (Raft thesis, section
+ * 4.1). */
 Test(log_store, truncation_brings_the_configuration_before_back)
 {
     struct log_model *model = model_create(1);
     model_append_conf(model, ENTRY_GENESIS, 100);
     model_append(model, 3, 1);
-    model_append_conf(model, ENTRY_CONF, 101); /* 5 */
+    model_append_conf(model, ENTRY_CONF, 101); /* This configuration gets log index 5. */
     model_append(model, 3, 1);
-    model_append_conf(model, ENTRY_CONF, 102); /* 9 */
+    model_append_conf(model, ENTRY_CONF, 102); /* This configuration gets log index 9. */
     replace(model, 9, 1);
     cr_assert(fixture_conf_is(1, model->entries[5]));
-    model_append_conf(model, ENTRY_CONF, 103); /* 10 */
+    model_append_conf(model, ENTRY_CONF, 103); /* This configuration gets log index 10. */
     cr_assert(fixture_conf_is(1, model->entries[10]));
     replace(model, 3, 0);
     fixture_reopen();
@@ -549,7 +550,8 @@ Test(log_store, the_retention_is_kept)
     model_assert_stored(model, "after");
 }
 
-/* Deleting a few entries with every commit would write pages at both ends of the log each time. */
+/* Old entries are deleted in batches. Otherwise every commit would write pages at both ends of the
+ * log. */
 Test(log_store, old_entries_go_in_pieces)
 {
     const uint64_t retain_bytes = 4u << 20;
@@ -574,7 +576,8 @@ Test(log_store, old_entries_go_in_pieces)
     model_assert_stored(model, "after");
 }
 
-/* The retention is the node's: one group's log may make space for another's. */
+/* All Raft groups share one retention limit, so one group's entries may be deleted to free space
+ * for another group. */
 Test(log_store, the_retention_counts_all_groups)
 {
     struct log_model *big = model_create(1);
@@ -589,7 +592,8 @@ Test(log_store, the_retention_counts_all_groups)
     model_assert_stored(small, "small");
 }
 
-/* Records of all sizes, overflow pages and all, a reader in between: freed pages are used again. */
+/* The log's file must reuse freed pages, even with entries of mixed sizes and with reads in
+ * between. */
 Test(log_store, the_data_file_stops_growing)
 {
     const uint64_t retain_bytes = 4u << 20;
@@ -632,8 +636,8 @@ Test(log_store, the_configuration_in_force_outlives_its_entry)
     struct log_model *model = model_create(1);
     model_append_conf(model, ENTRY_GENESIS, 100);
     model_append(model, 10, 300);
-    model_append_conf(model, ENTRY_CONF, 101); /* 12 */
-    model_append_conf(model, ENTRY_CONF, 102); /* 13 */
+    model_append_conf(model, ENTRY_CONF, 101); /* This configuration gets log index 12. */
+    model_append_conf(model, ENTRY_CONF, 102); /* This configuration gets log index 13. */
     model_append(model, 300, 300);
     struct buf *in_force = buf_acquire(model->entries[13]);
     reopen_with_retention(0);
@@ -643,7 +647,7 @@ Test(log_store, the_configuration_in_force_outlives_its_entry)
     fixture_reopen();
     cr_assert(fixture_conf_is(1, in_force));
 
-    /* Truncated down to the base, it is still there. */
+    /* The configuration of a compacted entry must return when all later entries are truncated. */
     model_append_conf(model, ENTRY_CONF, 103);
     cr_assert(fixture_conf_is(1, model->entries[model->chain.last_index]));
     replace(model, 101, 0);

@@ -17,28 +17,28 @@
 
 static struct log_model *model;
 
-/* A log with a base, two configurations and a tail. */
+/* Creates a compacted log with two configurations and further entries. */
 static void setup(void)
 {
     fixture_setup();
     model = model_create(5);
     model_append_conf(model, ENTRY_GENESIS, 50);
     model_append(model, 39, 300);
-    model_append_conf(model, ENTRY_CONF, 60); /* 41 */
+    model_append_conf(model, ENTRY_CONF, 60); /* This configuration gets log index 41. */
     model_append(model, ENTRIES_COUNT - 41, 300);
 }
 
 TestSuite(log_store_damage, .init = setup, .fini = fixture_teardown, .timeout = 600);
 
-/* ---- changes of stored records without the store ---- */
+/* ---- editing stored records directly in LMDB ---- */
 
 struct edit {
     const char *database;
     const void *key;
     size_t key_bytes;
-    size_t at;           /* byte to flip a bit of */
-    const uint8_t *with; /* or the new value; NULL: flip */
-    size_t with_bytes;   /* 0: delete the record */
+    size_t at;           /* the offset of the byte in which a bit is flipped */
+    const uint8_t *with; /* the record's new value, or NULL to flip a bit instead */
+    size_t with_bytes;   /* the size of the new value; 0 deletes the record */
 };
 
 static void edit(struct edit change)
@@ -102,7 +102,7 @@ static void assert_open_is_refused(raft_index index)
 
 /* ---- entries ---- */
 
-/* Bytes of every field of the header, and the payload. */
+/* Offsets that cover every field of a log entry's header, and its payload. */
 static const size_t entry_bytes[] = {0, 1, 2, 4, 8, 12, 16, 24, 32, 40, 48, 55, 56, 63, 64, 363};
 
 Test(log_store_damage, a_flipped_bit_of_an_entry_is_named_by_its_index)
@@ -124,7 +124,8 @@ Test(log_store_damage, a_flipped_bit_of_an_entry_is_named_by_its_index)
     }
 }
 
-/* The next entry is checked against its hash: the fault names the damaged one of the two. */
+/* A damaged hash makes the following entry fail verification. The error must name the entry that is
+ * really damaged. */
 Test(log_store_damage, a_read_after_a_damaged_hash_names_the_damaged_entry)
 {
     flip_entry(20, 45);
@@ -193,7 +194,7 @@ Test(log_store_damage, an_end_below_the_commit_index_is_noticed_at_open)
     assert_open_is_refused(ENTRIES_COUNT);
 }
 
-/* Flipped in the file itself, not through LMDB. */
+/* This test flips a bit directly in the log's file, bypassing LMDB. */
 Test(log_store_damage, a_flipped_bit_in_the_file_is_named_by_its_index)
 {
     log_store_close(TL_TAKE(&fixture_store));
@@ -207,7 +208,7 @@ Test(log_store_damage, a_flipped_bit_in_the_file_is_named_by_its_index)
     cr_assert_eq(pread(fd, file, (size_t)status.st_size, 0), status.st_size);
     const struct buf *entry = model->entries[33];
     uint32_t count = 0;
-    /* Pages are copied on write: an older copy of the record may lie around. */
+    /* LMDB copies pages on write, so the file may contain several copies of the entry. */
     for (size_t i = 0; i + entry->count <= (size_t)status.st_size; i++) {
         if (memcmp(file + i, entry->data, entry->count) != 0) continue;
         uint8_t byte = file[i + 200] ^ 1;
@@ -261,7 +262,8 @@ Test(log_store_damage, no_entry_is_deleted_if_a_page_of_the_log_is_malformed)
     int fd = open(path, O_WRONLY);
     struct bytes entry = buf_bytes(model->entries[25]);
     size_t page_bytes = file.version.main.page_bytes;
-    for (size_t at = 0; at < file.bytes; at += page_bytes) { /* every copy of the entry's leaf */
+    /* Damage every copy of the leaf page that holds the entry. */
+    for (size_t at = 0; at < file.bytes; at += page_bytes) {
         if (!page_is_leaf(file.map + at) || page_nodes_count(file.map + at) < 9) continue;
         if (memmem(file.map + at, page_bytes, entry.data, entry.count) != NULL)
             cr_assert_eq(pwrite(fd, "\xff\xff", 2, (off_t)(at + PAGE_UPPER_AT)), 2);
@@ -358,7 +360,8 @@ Test(log_store_damage, missing_base_is_noticed_at_open)
     assert_open_is_refused(0);
 }
 
-/* The layout of FORMAT.md 2, and that a record counts only for its own group. */
+/* Records must have the layout in section 2 of FORMAT.md, and be valid only for their own Raft
+ * group. */
 Test(log_store_damage, records_have_the_documented_layout_and_belong_to_their_group)
 {
     uint8_t record[4 + 32];
@@ -413,7 +416,8 @@ Test(log_store_damage, a_damaged_configuration_is_noticed_at_open)
     fixture_open();
 }
 
-/* index u32 group, u64 index, payload: what the checksum covers. */
+/* Stores a configuration record directly. Its checksum covers the group, the index and the
+ * payload. */
 static void put_conf(raft_index index, const char *payload)
 {
     uint8_t covered[12 + 100];
@@ -488,7 +492,8 @@ static void cut_data_file(off_t bytes)
     cr_assert_eq(truncate(path, bytes), 0);
 }
 
-/* LMDB treats it as a new environment; a log would lose all its entries. */
+/* An empty log file must be refused. LMDB would treat it as a new database and hide the loss of all
+ * entries. */
 Test(log_store_damage, an_empty_data_file_is_not_a_new_log)
 {
     cut_data_file(0);
