@@ -273,20 +273,20 @@ static bool merge_history_item(void *context, struct bytes env_key, struct bytes
 }
 
 /* Merges the history of changes into the new table. Its keys sort after all other items. */
-static void merge_history(struct merge *merge, const struct history_delta *tail)
+static void merge_history(struct merge *merge, const struct history_delta *delta)
 {
     const struct mem_table_version *old = merge->old;
-    struct history_trim trim = history_trim_begin(tail);
+    struct history_trim trim = history_trim_begin(delta);
     for (size_t i = old->items_count; i-- > 0;) {
         struct bytes env_key = buf_bytes(old->items[i].key);
-        if (env_key.data[0] > tail->kind) continue;
+        if (env_key.data[0] > delta->kind) continue;
         if (!history_trim_add(&trim, env_key, buf_bytes(old->items[i].value))) break;
     }
     while (merge->old_at < old->items_count) {
         struct bytes env_key = buf_bytes(old->items[merge->old_at].key);
         if (history_trim_drops(&trim, env_key)) {
             merge->old_at++;
-        } else if (env_key.data[0] < tail->kind) {
+        } else if (env_key.data[0] < delta->kind) {
             merge_keep(merge);
         } else {
             break;
@@ -312,9 +312,9 @@ static void commit(struct mem_table *durable, const struct memtable *memtable,
         raft_index at = memtable_final(memtable)->index;
         memtable_walk(memtable, bytes_make(NULL, 0), at, merge_item, &merge);
         for (uint8_t kind = ENV_KEY_HISTORY; kind <= ENV_KEY_DELETIONS; kind++) {
-            const struct history_delta *tail = memtable_history(memtable);
-            while (tail != NULL && tail->kind != kind) tail = tail->next;
-            if (tail != NULL) merge_history(&merge, tail);
+            const struct history_delta *delta = memtable_history(memtable);
+            while (delta != NULL && delta->kind != kind) delta = delta->next;
+            if (delta != NULL) merge_history(&merge, delta);
         }
     }
     merge_commit(&merge, durable);

@@ -203,11 +203,11 @@ static bool freeze_is_due(const struct node_group *group)
 static void attach_history(struct node_group *group, struct history *history,
                            enum env_key_kind kind, size_t bytes_max, size_t kept_bytes_max)
 {
-    struct history_delta *tail = history_delta_create(history, group->flush.memtable_revision,
-                                                      group->state.group.revision, bytes_max);
-    tail->kind = kind;
-    tail->kept_bytes_max = kept_bytes_max;
-    memtable_add_history(views_active(group->storage.views), tail);
+    struct history_delta *delta = history_delta_create(history, group->flush.memtable_revision,
+                                                       group->state.group.revision, bytes_max);
+    delta->kind = kind;
+    delta->kept_bytes_max = kept_bytes_max;
+    memtable_add_history(views_active(group->storage.views), delta);
 }
 
 static void attach_histories(struct node_group *group)

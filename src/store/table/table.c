@@ -699,9 +699,9 @@ static enum tl_err trim_history(const struct flush *flush, struct history_trim *
 
 static void flush_histories(struct flush *flush)
 {
-    const struct history_delta *tail = memtable_history(flush->memtable);
-    for (; tail != NULL && flush->err == TL_OK; tail = tail->next) {
-        struct history_trim trim = history_trim_begin(tail);
+    const struct history_delta *delta = memtable_history(flush->memtable);
+    for (; delta != NULL && flush->err == TL_OK; delta = delta->next) {
+        struct history_trim trim = history_trim_begin(delta);
         flush->err = trim_history(flush, &trim);
         if (flush->err == TL_OK) (void)history_delta_write(&trim, flush_item, flush);
     }

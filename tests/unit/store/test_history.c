@@ -163,10 +163,11 @@ static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t las
 {
     struct group_state state = *table_state(table);
     struct memtable *memtable = memtable_create(state.index);
-    struct history_delta *tail = history_delta_create(history, state.revision, revision, bytes_max);
-    tail->kept_bytes_max = KEPT_BYTES;
-    tail->kind = ENV_KEY_HISTORY;
-    memtable_add_history(memtable, tail);
+    struct history_delta *delta =
+        history_delta_create(history, state.revision, revision, bytes_max);
+    delta->kept_bytes_max = KEPT_BYTES;
+    delta->kind = ENV_KEY_HISTORY;
+    memtable_add_history(memtable, delta);
     state = (struct group_state){
         .index = state.index + 1, .revision = revision, .formats = FORMATS_WATCH};
     memtable_publish(memtable, state.index);
