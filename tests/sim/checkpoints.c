@@ -45,7 +45,7 @@ void checkpoints_on_event(struct sim *sim, const struct sim_event *event)
     struct checkpoint_client *client = &sim->checkpoints.clients[event->peer];
     if (sim->checkpoints.has_recovered) return;
     struct sim_node *node = &sim->nodes[prng_below(&sim->cross_random, sim->swarm.nodes_count)];
-    if (!host_is_born(node) || node->paused_until_ns > sim->now_ns ||
+    if (!host_has_cluster(node) || node->paused_until_ns > sim->now_ns ||
         node_formats(node->node) < FORMATS_ATTEMPTS) {
         push_next(client);
         return;

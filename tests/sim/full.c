@@ -83,7 +83,7 @@ void full_inject(struct sim *sim, struct sim_node *node)
 
 static void end(struct sim *sim)
 {
-    if (sim->full.is_active) sim_trace(sim, "there is room again");
+    if (sim->full.is_active) sim_trace(sim, "there is free space again");
     sim->full.is_active = false;
     sim->full.ended_ns = sim->now_ns;
     for (uint32_t i = 0; i < sim->stores_count; i++) {
@@ -201,5 +201,5 @@ void full_judge_write(struct sim *sim, const struct attempt *attempt)
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         if (!is_low(sim, &sim->nodes[i])) return;
     }
-    sim_fail(sim, "[52] a write is executed that no node has room for");
+    sim_fail(sim, "[52] a write is executed that no node has space for");
 }

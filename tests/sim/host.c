@@ -408,7 +408,7 @@ const struct raft_conf *host_newest_conf(const struct sim_node *node, raft_group
     return raft_newest_conf(node_find_group(node->node, group)->raft);
 }
 
-bool host_is_born(const struct sim_node *node)
+bool host_has_cluster(const struct sim_node *node)
 {
     return host_has(node, 0);
 }
@@ -758,7 +758,7 @@ void host_crash(struct sim *sim, struct sim_node *node)
 {
     if (node->node == NULL) return;
     sim->result->counters.crashes++;
-    if (!host_is_born(node)) sim->result->counters.bootstraps_with_crash++;
+    if (!host_has_cluster(node)) sim->result->counters.bootstraps_with_crash++;
     sim_trace(sim, "n%u crashes", node->number);
     node->is_crashing = true;
     end_process(sim, node);

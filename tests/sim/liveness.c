@@ -93,7 +93,7 @@ static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *o
         if (node->node == NULL) return "is down";
         if (node->is_draining) return "is stopping";
         if (node->paused_until_ns > sim->now_ns) return "is paused";
-        if (!host_is_born(node)) return "is not born";
+        if (!host_has_cluster(node)) return "is not born";
         if (has_tentative_writes(sim, node)) return "keeps tentative writes";
         if (!tablets_are_to_have(sim, node, group)) continue;
         if (!host_has(node, group)) return "has no replica";
@@ -120,7 +120,7 @@ static void check_recover(struct sim *sim)
     if (!network_is_whole(sim)) missing = "is not connected";
     if (sim->operator.is_transferring) missing = "is asked to hand over";
     if (replace_may_follow(sim, sim->liveness_stage_ns)) missing = "and others keep moving";
-    if (!full_is_over(sim)) missing = "may not have seen yet that there is room again";
+    if (!full_is_over(sim)) missing = "may not have seen yet that there is free space again";
     for (; group < sim->groups_count && missing == NULL; group++) {
         missing = find_unsettled(sim, group, &node);
     }
@@ -154,7 +154,7 @@ static void check_yield(struct sim *sim)
         full_calm(sim);
         enter(sim, STAGE_RECOVER);
     } else if (sim->now_ns - sim->liveness_stage_ns > YIELD_NS) {
-        sim_fail(sim, "[55] node %u leads on without room for what is written", node->number);
+        sim_fail(sim, "[55] node %u keeps leading without free space", node->number);
     }
 }
 
@@ -191,7 +191,7 @@ static void check_most(struct sim *sim)
     uint64_t since_ns = sim->now_ns - sim->liveness_stage_ns;
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
-        if (!node->is_wanted && host_is_born(node)) {
+        if (!node->is_wanted && host_has_cluster(node)) {
             sim_fail(sim, "[33] node %u, whose disk was emptied, is a member of what is no quorum",
                      i);
         }

@@ -164,7 +164,7 @@ static void restart_joiners(struct sim *sim, const struct sim_node *gone)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
-        if (node == gone || node->node == NULL || host_is_born(node)) continue;
+        if (node == gone || node->node == NULL || host_has_cluster(node)) continue;
         if (node->is_founder && (sim->ghosts[0].count == 0 || has_fellow_founder(sim, node))) {
             continue;
         }
@@ -339,7 +339,7 @@ static void ask_for(struct sim *sim, enum node_change_kind kind, const struct si
 {
     uint32_t number = (uint32_t)prng_below(&sim->fault_random, sim->swarm.nodes_count);
     struct sim_node *node = &sim->nodes[number];
-    if (node->node == NULL || node == target || !host_is_born(node)) return;
+    if (node->node == NULL || node == target || !host_has_cluster(node)) return;
     struct sim_operator *asked = &sim->operator;
     asked->change = (struct node_change){
         .kind = kind,
@@ -375,7 +375,7 @@ static void on_transferred(struct node_leader_transfer *transfer, enum tl_err er
 void members_transfer(struct sim *sim, struct sim_node *node, const struct sim_node *target)
 {
     struct sim_operator *asked = &sim->operator;
-    if (asked->is_transferring || !host_is_born(node)) return;
+    if (asked->is_transferring || !host_has_cluster(node)) return;
     asked->transfer = (struct node_leader_transfer){
         .group = (raft_group)prng_below(&sim->fault_random, sim->groups_count),
         .deadline_ns = host_node_time(node, sim->now_ns) + CHANGE_TIMEOUT_NS,
@@ -483,7 +483,7 @@ const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *
         wanted_count += node->is_wanted;
         /* A removed node must exit, with two exceptions: a node that never became a member keeps
          * waiting, and a node that knows only removed members cannot learn of its removal. */
-        if (!node->is_wanted && host_is_born(node) && can_learn_of_removal(sim, node)) {
+        if (!node->is_wanted && host_has_cluster(node) && can_learn_of_removal(sim, node)) {
             return "was removed and still runs";
         }
         if (!node->is_wanted) continue;

@@ -438,7 +438,7 @@ void nemesis_calm(struct sim *sim)
         struct sim_node *node = &sim->nodes[i];
         node->hangs_until_ns = 0;
         /* The member that a joining node contacts may have been removed meanwhile. */
-        if (node->is_wanted && !node->is_founder && !host_is_born(node)) host_crash(sim, node);
+        if (node->is_wanted && !node->is_founder && !host_has_cluster(node)) host_crash(sim, node);
         struct sim_event event = {.kind = EVENT_START, .node = i};
         sim_push(sim, sim->now_ns + SIM_MS, &event);
     }

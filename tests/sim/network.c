@@ -404,7 +404,7 @@ static void on_frame(struct sim *sim, const struct sim_event *event)
     buf_release(frame);
 }
 
-/* ---- birth ---- */
+/* ---- bootstrap ---- */
 
 void network_ask(struct sim *sim, struct sim_node *from, const char *peer_address,
                  struct buf *frame)
@@ -433,7 +433,7 @@ static void on_bootstrap_ask(struct sim *sim, const struct sim_event *event)
         host_wake(sim, node);
         bool is_ending = node->has_failed; /* a failed node exits soon, and no longer replies */
         if (reply == NULL && !is_ending) {
-            sim_fail(sim, "node %u finds a birth note garbage", event->node);
+            sim_fail(sim, "node %u cannot decode a bootstrap message", event->node);
         }
         if (sim->blocked[event->node][event->peer][PEER_CLASS_RAFT] > 0) {
             buf_release(TL_TAKE(&reply));

@@ -709,7 +709,7 @@ static void judge(struct sim *sim, const struct judgement *judgement);
 
 void oracle_observe(struct sim *sim, struct sim_node *node)
 {
-    if (!host_is_born(node)) return;
+    if (!host_has_cluster(node)) return;
     for (raft_group g = 0; g < sim->groups_count && !sim->is_over; g++) {
         struct sim_node_group *seen = &node->groups[g];
         raft_id replica = tablets_replica_on(&sim->stores[node->store], g);
@@ -871,8 +871,8 @@ static void judge_write(struct sim *sim, const struct judgement *judgement)
 
 static void judge_read_key(struct sim *sim, const struct judgement *judgement, uint32_t i)
 {
-    uint8_t room[16];
-    struct bytes key = bytes_make(room, workload_key(sim, judgement->keys[i], room));
+    uint8_t buffer[16];
+    struct bytes key = bytes_make(buffer, workload_key(sim, judgement->keys[i], buffer));
     const struct model_version *version =
         model_find(&sim->models[judgement->group], key, judgement->applied);
     const struct buf *value = judgement->values[i];
@@ -898,10 +898,10 @@ static void judge_read_key(struct sim *sim, const struct judgement *judgement, u
 static bool is_expected(const struct sim *sim, const struct judgement *judgement, uint32_t number)
 {
     const struct sim_scan *scan = &judgement->scan;
-    uint8_t rooms[3][16];
-    struct bytes key = bytes_make(rooms[0], workload_key(sim, number, rooms[0]));
-    struct bytes start = bytes_make(rooms[1], workload_key(sim, scan->start, rooms[1]));
-    struct bytes end = bytes_make(rooms[2], workload_key(sim, scan->end, rooms[2]));
+    uint8_t buffers[3][16];
+    struct bytes key = bytes_make(buffers[0], workload_key(sim, number, buffers[0]));
+    struct bytes start = bytes_make(buffers[1], workload_key(sim, scan->start, buffers[1]));
+    struct bytes end = bytes_make(buffers[2], workload_key(sim, scan->end, buffers[2]));
     const struct model_version *version =
         model_find(&sim->models[judgement->group], key, judgement->applied);
     return version != NULL && version->exists &&
@@ -954,8 +954,8 @@ static void judge_count(struct sim *sim, const struct judgement *judgement)
 static void judge_absent(struct sim *sim, const struct judgement *judgement, raft_index floor)
 {
     const struct model *model = &sim->models[judgement->group];
-    uint8_t room[16];
-    struct bytes key = bytes_make(room, workload_key(sim, judgement->keys[0], room));
+    uint8_t buffer[16];
+    struct bytes key = bytes_make(buffer, workload_key(sim, judgement->keys[0], buffer));
     for (raft_index i = floor; i <= model->steps_count; i++) {
         const struct model_version *version = model_find(model, key, i);
         if (version == NULL || !version->exists) return;

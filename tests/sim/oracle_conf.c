@@ -290,7 +290,7 @@ void conf_observe(struct sim *sim, const struct sim_node *node, const struct raf
 void conf_on_turn(struct sim *sim, struct sim_node *node)
 {
     /* Skip nodes that have no cluster yet or are about to exit. */
-    if (!host_is_born(node) || node->has_failed) return;
+    if (!host_has_cluster(node) || node->has_failed) return;
     for (raft_group g = 0; g < sim->groups_count; g++) {
         if (node->groups[g].role != RAFT_LEADER) {
             node->groups[g].led_term = 0;

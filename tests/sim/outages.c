@@ -389,7 +389,7 @@ static void request_pause(struct sim *sim, uint32_t length_s)
 {
     struct sim_outages *outages = &sim->outages;
     struct sim_node *node = &sim->nodes[prng_below(&outages->random, sim->swarm.nodes_count)];
-    if (outages->is_pausing || !host_is_born(node)) return;
+    if (outages->is_pausing || !host_has_cluster(node)) return;
     outages->pause = (struct node_change){
         .kind = NODE_CHANGE_PAUSE,
         .pause_s = length_s,

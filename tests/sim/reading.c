@@ -74,17 +74,17 @@ static enum tl_err read_scan(const struct sim *sim, struct view_reader *reader,
                              struct judgement *judgement)
 {
     const struct sim_scan *scan = &judgement->scan;
-    uint8_t rooms[2][16];
+    uint8_t buffers[2][16];
     struct scan_page page = {.rows_max = scan->rows_max,
                              .bytes_max = SIZE_MAX,
                              .range.is_reverse = scan->is_reverse,
                              .on_row = on_scan_row,
                              .context = judgement};
     if (scan->has_start) {
-        page.range.start = bytes_make(rooms[0], workload_key(sim, scan->start, rooms[0]));
+        page.range.start = bytes_make(buffers[0], workload_key(sim, scan->start, buffers[0]));
     }
     if (scan->has_end) {
-        page.range.end = bytes_make(rooms[1], workload_key(sim, scan->end, rooms[1]));
+        page.range.end = bytes_make(buffers[1], workload_key(sim, scan->end, buffers[1]));
     }
     struct tl_fault fault;
     judgement->keys_count = 0;

@@ -58,7 +58,7 @@ static void note(struct sim_promise *promise, const struct raft_message *message
 void rollback_on_frame(struct sim *sim, struct sim_node *to, const struct sim_node *from,
                        struct bytes payload)
 {
-    if (sim->swarm.rollback_weight == 0 || !host_is_born(to)) return;
+    if (sim->swarm.rollback_weight == 0 || !host_has_cluster(to)) return;
     if (node_member(to->node, from->id) == NULL) return;
     struct sim_promise *promise = &to->promises[from->number];
     if (promise->id != from->id) *promise = (struct sim_promise){.id = from->id};
@@ -123,7 +123,7 @@ static bool breaks(const struct mem_disk *disk, const struct sim_promise *promis
 
 static bool is_well(const struct sim *sim, const struct sim_node *node)
 {
-    return host_is_born(node) && !node->is_draining && !node->has_failed &&
+    return host_has_cluster(node) && !node->is_draining && !node->has_failed &&
            node->paused_until_ns <= sim->now_ns && node->hangs_until_ns <= sim->now_ns;
 }
 

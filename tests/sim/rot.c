@@ -102,7 +102,7 @@ static void on_checked(struct node_log_query *query, enum tl_err err)
 /* Asks a node to verify the hash chain of its log, as a client can. */
 static void check_log(struct sim *sim, const struct sim_node *node)
 {
-    if (sim->is_log_checked || !host_is_born(node)) return;
+    if (sim->is_log_checked || !host_has_cluster(node)) return;
     sim->log_check = (struct node_log_query){
         .group = (raft_group)prng_below(&sim->more_random, sim->groups_count),
         .kind = NODE_LOG_VERIFY,
@@ -123,7 +123,7 @@ static raft_group draw_data_group(struct sim *sim)
 /* Starts a scrub (a check of all stored data) or a compaction of a table, as an operator would. */
 static void maintain(struct sim *sim, struct sim_node *node)
 {
-    if (!host_is_born(node)) return;
+    if (!host_has_cluster(node)) return;
     uint64_t number;
     bool is_scrub = prng_chance(&sim->more_random, 500000);
     enum tl_err err =
@@ -327,7 +327,7 @@ const char *rot_find_left(struct sim *sim, struct sim_node *node)
     if (!disk->is_altered && !mem_disk_has_damage(disk)) return NULL;
     if (!disk->is_altered) {
         uint64_t number;
-        bool is_scrubbed = host_is_born(node) && node_scrub(node->node, &number) == TL_OK;
+        bool is_scrubbed = host_has_cluster(node) && node_scrub(node->node, &number) == TL_OK;
         return is_scrubbed ? "has not repaired its damage" : "has not found damage";
     }
     uint64_t since_ns = sim->now_ns - sim->liveness_stage_ns;

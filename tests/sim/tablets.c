@@ -25,8 +25,8 @@ bool sim_is_sharded(const struct sim *sim)
 raft_group tablets_group_of(const struct sim *sim, uint32_t key)
 {
     if (!sim_is_sharded(sim)) return NODE_DATA_GROUP;
-    uint8_t room[16];
-    return tablet_of_key(bytes_make(room, workload_key(sim, key, room)));
+    uint8_t buffer[16];
+    return tablet_of_key(bytes_make(buffer, workload_key(sim, key, buffer)));
 }
 
 struct key_range tablets_keys_with(const struct sim *sim, uint32_t key)

@@ -29,7 +29,7 @@ void upgrade_on_event(struct sim *sim)
 {
     if (sim->is_calm) return;
     struct sim_node *node = &sim->nodes[prng_below(&sim->timed_random, sim->swarm.nodes_count)];
-    if (!host_is_born(node) || node->paused_until_ns > sim->now_ns) {
+    if (!host_has_cluster(node) || node->paused_until_ns > sim->now_ns) {
         push_upgrade(sim, sim->now_ns + RETRY_NS);
         return;
     }

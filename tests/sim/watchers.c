@@ -459,7 +459,7 @@ static void count_opening(const struct watcher *watcher)
 static void open_watch(struct watcher *watcher, struct sim_node *node)
 {
     struct sim *sim = watcher->sim;
-    if (!host_is_born(node) || node->paused_until_ns > sim->now_ns) return;
+    if (!host_has_cluster(node) || node->paused_until_ns > sim->now_ns) return;
     if (sim->models[1].steps_count == 0 || has_altered_disk(sim)) return;
     if (!watcher->has_range) draw_range(watcher);
     if (!watcher->has_range && watcher->is_opened_at_rest) {
