@@ -17,26 +17,27 @@ TestSuite(log_store_fault, .init = fixture_setup, .fini = fixture_teardown, .tim
 
 /* ---- commit ---- */
 
-static struct log_model *before; /* group 1 before the commit */
-static struct log_model *after;  /* and after it */
-static struct log_model *born;   /* group 2, made by the commit */
+static struct log_model *before; /* the log of group 1 before the commit under test */
+static struct log_model *after;  /* the log of group 1 after the commit under test */
+static struct log_model *born;   /* the log of group 2, which the commit creates */
 
-/* Group 1: 100 entries with three configurations, of which two may go. */
+/* Gives group 1 a log of 100 entries with three configurations, two of which a commit can
+ * delete. */
 static void scene_setup(void)
 {
     before = model_create(1);
     model_append_conf(before, ENTRY_GENESIS, 10);
     model_append(before, 2, 300);
-    model_append_conf(before, ENTRY_CONF, 20); /* 4 */
+    model_append_conf(before, ENTRY_CONF, 20); /* This configuration gets log index 4. */
     model_append(before, 93, 300);
-    model_append_conf(before, ENTRY_CONF, 30); /* 98 */
-    model_append(before, 2, 3000);             /* 100 */
+    model_append_conf(before, ENTRY_CONF, 30); /* This configuration gets log index 98. */
+    model_append(before, 2, 3000);             /* The log now ends at index 100. */
     fixture_options.retain_bytes = 0;
     fixture_reopen();
 }
 
-/* Truncation that takes a configuration back, appends with one, a hard state, retention that drops
- * a configuration, and a new group: every kind of write there is. */
+/* Commits every kind of log write at once: a truncation, an append and a compaction that each
+ * affect a configuration, a hard state, and a new group. */
 static enum tl_err scene_commit(struct log_op ops[2])
 {
     static const struct raft_hard_state hard_state = {.term = 2, .vote = 9, .commit = 90};
@@ -60,7 +61,7 @@ static enum tl_err scene_commit(struct log_op ops[2])
     return log_store_commit(fixture_store, ops, 2, &fixture_fault);
 }
 
-/* What the store must hold after the commit. */
+/* Builds the model of what the log store must contain after the commit. */
 static void scene_expect(void)
 {
     after = model_create(1);
@@ -81,7 +82,8 @@ static void scene_expect(void)
     after->base.time_us = entry_time_us(before->entries[after->base.index]);
 }
 
-/* The reopened store is the one or the other as a whole. Returns whether it is the new one. */
+/* Checks that the reopened log has either all of the commit or none of it. Returns true if it has
+ * the commit. */
 static bool scene_check(const char *call)
 {
     struct log_group_info info;
@@ -94,7 +96,8 @@ static bool scene_check(const char *call)
     return info.exists;
 }
 
-/* Returns how often the new state was there after a commit that said it failed. */
+/* Fails each LMDB call of a log commit in turn. Returns how often the commit took effect despite
+ * the error. */
 static uint32_t sweep_commit(enum lmdb_fault_when when, int rc, enum tl_err expected,
                              uint32_t *out_faults_count)
 {
@@ -131,12 +134,14 @@ static uint32_t sweep_commit(enum lmdb_fault_when when, int rc, enum tl_err expe
 Test(log_store_fault, a_failed_commit_is_latched_and_leaves_all_or_nothing)
 {
     uint32_t faults_count;
-    /* The two: asking for the file's descriptor and for its new size, after the commit. */
+    /* Two failures leave the new state, because the queries for the file's descriptor and size come
+     * after the commit. */
     cr_assert_eq(sweep_commit(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_IO, &faults_count), 2);
     cr_assert_geq(faults_count, 45, "%u", faults_count);
 }
 
-/* LMDB makes an EIO of a write that was cut short, as a full file system does. */
+/* LMDB reports a short write as EIO. On a full file system, that error must be reported as a lack
+ * of space. */
 Test(log_store_fault, an_error_without_a_free_block_is_one_of_space)
 {
     lmdb_fault_fill_file_systems(true);
@@ -191,7 +196,7 @@ Test(log_store_fault, a_reader_that_cannot_be_made_is_reported)
 
 /* ---- open and recover ---- */
 
-/* The two kinds of calls are counted apart. */
+/* A common interface for injecting faults into either LMDB calls or system calls. */
 struct injector {
     void (*arm)(uint32_t n);
     bool (*disarm)(void);
@@ -211,7 +216,7 @@ static void arm_sys(uint32_t n)
 static const struct injector lmdb_injector = {arm_lmdb, lmdb_fault_disarm, lmdb_fault_call};
 static const struct injector sys_injector = {arm_sys, sys_fault_disarm, sys_fault_call};
 
-/* Returns the number of calls swept. */
+/* Fails each call made while opening the log in turn, and returns the number of calls. */
 static uint32_t sweep_open(const struct injector *injector)
 {
     for (uint32_t n = 1;; n++) {
@@ -282,7 +287,7 @@ Test(log_store_fault, a_full_disk_is_reported_as_such)
     fixture_open();
 }
 
-/* As the filters of older container engines reply. */
+/* The system call filters of older container engines forbid statx(). That is not a disk failure. */
 Test(log_store_fault, statx_that_is_forbidden_is_no_failing_disk)
 {
     scene_setup();

@@ -16,7 +16,8 @@ TestSuite(log_store_install, .init = fixture_setup, .fini = fixture_teardown, .t
 
 static const struct raft_hard_state raised = {.term = 5, .vote = 3, .commit = 10};
 
-/* The position of another log of the group at `index`, for a snapshot cut there. */
+/* Returns the end of a different log of the same group, as the position of a snapshot at
+ * `index`. */
 static struct log_chain foreign_chain(raft_index index, raft_term term)
 {
     struct log_chain chain = log_chain_make(1, term);
@@ -41,7 +42,8 @@ static struct raft_base base_at(const struct log_model *model, raft_index index)
                               .time_us = entry_time_us(entry)};
 }
 
-/* Configurations at 1, 40 and 95; 100 entries; committed up to 10. */
+/* Creates a log of 100 entries with configurations at indexes 1, 40 and 95, committed up to index
+ * 10. */
 static struct log_model *scene(void)
 {
     struct log_model *model = model_create(1);
@@ -76,7 +78,7 @@ static enum tl_err commit_install(struct log_model *model, const struct log_inst
     return err;
 }
 
-/* The model after the log was emptied. */
+/* Empties the model's log, which then continues from the end of `chain`. */
 static void model_restart(struct log_model *model, const struct log_chain *chain)
 {
     for (raft_index i = 1; i < FIXTURE_ENTRIES_MAX; i++) buf_release(TL_TAKE(&model->entries[i]));
@@ -104,7 +106,8 @@ static uint64_t table_number(raft_group group)
 Test(log_store_install, the_log_is_emptied_and_continues_after_the_base)
 {
     struct log_model *model = scene();
-    struct log_chain chain = foreign_chain(60, 4); /* below our last entry, of another term */
+    /* The snapshot ends within the local log, but in a different term. */
+    struct log_chain chain = foreign_chain(60, 4);
     struct log_install install = install_of(base_of(&chain), false);
     cr_assert_eq(commit_install(model, &install), TL_OK, "%s", fixture_fault.reason);
     model_restart(model, &chain);
@@ -145,7 +148,7 @@ Test(log_store_install, the_suffix_after_a_matching_entry_stays)
     model_append(model, 3, 100);
     model_assert_stored(model, "appended");
 
-    /* Truncated down to the base, the snapshot's own is in force. */
+    /* Once all later entries are truncated, the snapshot's configuration is in effect. */
     struct raft_hard_state hard_state = {.term = 6, .commit = 60};
     struct log_op op = {.group = 1, .truncate_from = 61, .hard_state = &hard_state};
     cr_assert_eq(model_commit(model, &op), TL_OK);
@@ -306,12 +309,13 @@ Test(log_store_install, a_failed_install_is_latched_and_leaves_all_or_nothing)
     sweep(true);
 }
 
-/* A child is killed at the point; the parent checks the files that it has left. */
+/* Installs a snapshot in a child process that is killed at the crash point. Returns whether the
+ * installation took effect. */
 static bool installed_after_kill_at(const char *point)
 {
     struct log_model *model = scene();
     log_store_close(TL_TAKE(&fixture_store));
-    (void)fflush(NULL); /* or the child prints it again */
+    (void)fflush(NULL); /* Flush stdio so that the child does not repeat buffered output. */
     pid_t child = fork();
     cr_assert_geq(child, 0);
     if (child == 0) {
@@ -434,7 +438,7 @@ Test(log_store_install, verify_continues_after_an_installed_base)
     cr_assert_eq(progress.index, 100);
 }
 
-/* Flips a bit of the payload that says "entry <index>" in the file. */
+/* Flips a bit in the payload of a log entry, directly in the log's file. */
 static void flip_in_file(raft_index index)
 {
     char path[TMPDIR_PATH_BYTES_MAX + 16];

@@ -1,4 +1,5 @@
-/* log_rebuild: a new file has the vote and every needed entry, or the old file stays. */
+/* Tests that rebuilding a log either keeps the vote and all needed entries, or leaves the old file
+ * in place. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,5 @@
-/* log_store: the shared tail changes nothing that a caller can see, except the cost of a commit. */
+/* Tests of the shared tail, which stores the newest entries of all groups together. The tail must
+ * affect only the cost of commits. */
 
 #include <criterion/criterion.h>
 #include <errno.h>
@@ -27,7 +28,7 @@ static void append(uint32_t number, uint32_t count, size_t payload_bytes)
     cr_assert_eq(model_commit(model, &op), TL_OK, "%s", fixture_fault.reason);
 }
 
-/* Each group has two entries in its own database, and three in the tail. */
+/* Gives each group two log entries in its own LMDB database, and three in the shared tail. */
 static void begin(void)
 {
     fixture_setup();
@@ -54,7 +55,7 @@ static void expect_stored(const char *when)
     log_reader_destroy(reader);
 }
 
-/* ---- the tail as LMDB has it; the store is closed meanwhile ---- */
+/* ---- direct LMDB access to the shared tail of a closed log ---- */
 
 static struct {
     MDB_env *env;
@@ -89,8 +90,8 @@ static size_t count_tail(void)
     return stat.ms_entries;
 }
 
-/* Flips a bit of the last record, whose key and value count as one range of bytes. Returns false if
- * the record is shorter. */
+/* Flips a bit at offset `at` of the log tail's last record, counting through its key and then its
+ * value. Returns false if the offset is past the end. */
 static bool flip_last(size_t at)
 {
     raw_begin();
@@ -236,7 +237,8 @@ Test(log_store_tail, a_failed_drain_has_no_effect)
     expect_stored("drained");
 }
 
-/* The first four bytes only order the records. */
+/* The test damages every byte of the last record except the first four, which only order the
+ * records. */
 Test(log_store_tail, damage_of_the_last_record_is_never_the_end_of_its_log)
 {
     for (size_t at = 4; flip_last(at); at++) {

@@ -132,7 +132,8 @@ static bool see(void *context, struct bytes env_key, const struct memtable_versi
     return seen->count < seen->count_max;
 }
 
-/* Puts the even ones of `count` keys of those that `is_taken` takes, and looks for each of them. */
+/* Generates `count` keys that `is_taken` accepts, puts the even ones into the memtable, and checks
+ * the lookup of every key. */
 static void check_even_keys(uint32_t count, bool (*is_taken)(struct bytes key))
 {
     char key[16];
@@ -159,7 +160,7 @@ static bool takes_any(struct bytes key)
     return key.count > 0;
 }
 
-/* As a client might choose them, so that all are looked for in the same places. */
+/* Accepts only keys that collide in the hash table, as a malicious client might choose them. */
 static bool takes_one_hash(struct bytes key)
 {
     return hash_checksum(key) % 4096 == 0;
@@ -208,12 +209,13 @@ Test(memtable, walk_starts_at_the_key_and_stops_on_request)
     cr_assert_str_eq(one.keys[0], "rb");
 }
 
-/* Random operations, compared with a simple model: an array of all of them. Sorted sequences,
- * repeated keys and look-ups between puts make sure that the finger is sometimes right. */
+/* The following test compares random memtable operations with an array. Sorted runs and repeated
+ * keys exercise the memtable's cached search position. */
 #define MODEL_KEYS_COUNT 400u
 #define MODEL_PUTS_COUNT 20000u
 
-static raft_index model[MODEL_KEYS_COUNT][3]; /* the last three indexes of a key, newest first */
+/* The log indexes of each key's last three writes, newest first. */
+static raft_index model[MODEL_KEYS_COUNT][3];
 
 static void model_key(uint32_t number, char out_key[16])
 {
@@ -268,7 +270,7 @@ Test(memtable, freeze_captures_the_final_state_and_configuration)
 {
     put_text(11, "rk", "v");
     memtable_publish(memtable, 11);
-    memtable_publish(memtable, 12); /* an entry that wrote nothing */
+    memtable_publish(memtable, 12); /* Log entry 12 writes nothing. */
     struct group_state final = {.index = 12, .term = 3, .revision = 7};
     char conf[] = "conf";
     memtable_freeze(memtable, &final, bytes_of(conf));
@@ -320,7 +322,8 @@ Test(memtable, is_full_at_the_limit_of_rows_and_at_the_scaled_one)
     cr_assert(!memtable_is_full(memtable, 1000));
     put_numbered(12, MEMTABLE_ROWS_MAX, 8);
     cr_assert(memtable_is_full(memtable, 1000));
-    put_numbered(12, MEMTABLE_ROWS_MAX + 1, 8); /* goes on: an entry is never split */
+    /* A full memtable still accepts rows, because a log entry is never split between memtables. */
+    put_numbered(12, MEMTABLE_ROWS_MAX + 1, 8);
 }
 
 Test(memtable, overwrites_of_one_key_count_in_bytes)

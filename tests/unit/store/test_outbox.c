@@ -1,4 +1,5 @@
-/* outbox: entries in memory and in the log env, as outbox.h promises. */
+/* Tests of the outbox, which stores writes accepted without a quorum in memory and in the log's
+ * file. */
 
 #include <criterion/criterion.h>
 #include <lmdb.h>
@@ -37,7 +38,7 @@ static void commit(struct outbox_op *op)
     cr_assert_eq(err, TL_OK, "%s", fixture_fault.reason);
 }
 
-/* As a process that ends and begins again: what is on the disk is all there is. */
+/* Simulates a restart by discarding the outbox and loading it from the disk. */
 static void restart(void)
 {
     outbox_clear(&outbox);
@@ -133,7 +134,7 @@ Test(outbox, a_decided_entry_leaves_its_row_to_the_next)
     expect(NULL, 0);
 }
 
-/* What is written beside an outbox does not touch it, and the other way round. */
+/* Outbox changes and log entries in the same commit must not affect each other. */
 Test(outbox, shares_a_commit_with_the_log)
 {
     struct log_model *model = model_create(1);
@@ -242,7 +243,8 @@ Test(outbox, damage_is_told_and_nothing_of_it_used)
         struct outbox_op op = {.added = outbox.first, .added_count = 1};
         commit(&op);
         outbox_clear(&outbox);
-        put_raw(key, zeros, sizeof zeros); /* head, a move of none, the entry, its move */
+        /* Overwrite one of the outbox's records with zeros, or add an unexpected record. */
+        put_raw(key, zeros, sizeof zeros);
         outbox = (struct outbox){.count = 0};
         cr_assert_eq(log_store_outbox(fixture_store, &outbox, &fixture_fault), TL_ERR_CORRUPT);
         cr_assert_not_null(strstr(fixture_fault.reason, "outbox"));

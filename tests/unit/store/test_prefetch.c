@@ -22,7 +22,7 @@ static struct table_reader *reader;
 static struct lmdb_tree tree;
 static struct tl_fault fault;
 static bool is_requested[PAGES_MAX];
-static uint32_t requested_count; /* the number of different pages */
+static uint32_t requested_count; /* the number of distinct pages requested with madvise() */
 
 int __wrap_madvise(void *address, size_t bytes, int advice);
 int __wrap_madvise(void *address, size_t bytes, int advice)
@@ -30,7 +30,8 @@ int __wrap_madvise(void *address, size_t bytes, int advice)
     (void)advice;
     uintptr_t offset = (uintptr_t)address - (uintptr_t)tree.map;
     cr_assert_eq((uintptr_t)address % (uintptr_t)sysconf(_SC_PAGESIZE), 0);
-    if (offset >= tree.pages_count * tree.page_bytes) return 0; /* a value in a memtable */
+    /* Addresses outside the table's file belong to memtable values. */
+    if (offset >= tree.pages_count * tree.page_bytes) return 0;
     cr_assert_leq(offset + bytes, tree.pages_count * tree.page_bytes);
     for (size_t page = offset / tree.page_bytes; page * tree.page_bytes < offset + bytes; page++) {
         requested_count += !is_requested[page];
@@ -55,7 +56,8 @@ static bool was_requested(struct bytes bytes)
     return true;
 }
 
-/* Returns the env key of a row in a static buffer. Long keys make the tree deep. */
+/* Returns the LMDB key of a row in a static buffer. The keys are long so that the B-tree is
+ * deep. */
 static struct bytes key_of(uint32_t number)
 {
     static char key[128];
@@ -132,7 +134,8 @@ Test(prefetch, a_search_requests_its_path_and_its_value_or_both_neighbours)
                           search.path.depth + row_of(number).count / tree.page_bytes);
             continue;
         }
-        /* The first page of a value is found only if its row is in the same leaf. */
+        /* A neighbouring row's large value is prefetched only if that row is in the same leaf
+         * page. */
         for (uint32_t neighbour = number - 1; neighbour <= number + 1; neighbour += 2)
             cr_assert(neighbour % 80 == 0 || was_requested(row_of(neighbour)), "row %u", number);
         cr_assert_leq(requested_count, search.path.depth + 2);
@@ -156,7 +159,7 @@ Test(prefetch, a_cursor_requests_all_pages_but_its_first_leaves_in_both_directio
     }
 }
 
-/* Returns the number of items that a prefetch of the page has read. */
+/* Prefetches the rows of a scan request, and returns the number of items read. */
 static uint32_t prefetch_page(const struct scan_page *page)
 {
     struct prefetch *prefetch = prefetch_create();
@@ -183,7 +186,7 @@ Test(prefetch, a_scan_is_prefetched_up_to_its_limits_without_counting_deleted_ro
     for (uint32_t row = 200; row < 500; row++) cr_assert(was_requested(row_of(2 * row)));
     cr_assert(!was_requested(row_of(2 * 1500)));
 
-    page.bytes_max = 1000; /* less than the first row */
+    page.bytes_max = 1000; /* The scan's size limit is smaller than the first row. */
     cr_assert_eq(prefetch_page(&page), 1);
 
     forget_requests();
@@ -201,7 +204,7 @@ Test(prefetch, a_unit_is_limited_and_large_units_are_deferred_once_much_has_been
     cr_assert(prefetch_select(prefetch, views));
     for (uint32_t unit = 0; unit < 3; unit++) {
         cr_assert_eq(prefetch_begin_unit(prefetch), unit);
-        prefetch_add_rows(prefetch, all); /* 7 MB */
+        prefetch_add_rows(prefetch, all); /* The rows of the whole table take 7 MB. */
     }
     uint32_t large = prefetch_begin_unit(prefetch);
     prefetch_add_key(prefetch, key_of(80));
@@ -215,7 +218,8 @@ Test(prefetch, a_unit_is_limited_and_large_units_are_deferred_once_much_has_been
     prefetch_destroy(prefetch);
 }
 
-/* The copy has its exact size, so that the address sanitizer detects any access outside it. */
+/* The test searches a damaged copy of the table. The copy is allocated with its exact size, so that
+ * AddressSanitizer detects any access outside it. */
 Test(prefetch, damaged_pages_end_a_search)
 {
     size_t bytes = tree.pages_count * tree.page_bytes;

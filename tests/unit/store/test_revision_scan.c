@@ -23,13 +23,14 @@ static struct history *history;
 static struct tl_fault fault;
 static struct prng prng;
 
-/* A state has the revision of each key, or 0 if the key is absent. */
+/* A model of the database: the revision of each key, or 0 if the key is absent. */
 struct state {
     uint64_t revisions[KEYS_COUNT];
 };
 static struct state present;
 static struct state seen;
-static uint32_t next_seen; /* the lowest place in the scan's order that it may still return */
+/* The lowest position in scan order that the next returned row may have. */
+static uint32_t next_seen;
 static bool is_reverse;
 static bool has_no_values;
 
@@ -227,7 +228,7 @@ Test(revision_scan, a_single_key_needs_no_event_after_its_first)
         change(5, false, false);
         publish();
     }
-    bool is_done; /* one slice ends after about eight steps */
+    bool is_done; /* whether the scan finished within one time slice of about eight steps */
     cr_assert(run_slice(&changed, &is_done) == TL_OK && is_done);
     cr_assert(run_slice(&unchanged, &is_done) == TL_OK && is_done);
     cr_assert(seen.revisions[5] == changed.revision && seen.revisions[6] == changed.revision);

@@ -33,8 +33,8 @@ Test(salvage, a_full_set_of_ranges_keeps_all_its_keys)
     key_ranges_clear(&ranges);
 }
 
-/* A mapping beyond the end of a file raises SIGBUS, as a bad sector does. The read-ahead reaches
- * the branch page before the walk. */
+/* The test simulates a bad sector by mapping past the end of a file, which also raises SIGBUS.
+ * Read-ahead touches the bad page before the tree walk does. */
 Test(salvage, a_walk_continues_after_an_unreadable_branch_page)
 {
     char dir[TMPDIR_PATH_BYTES_MAX];

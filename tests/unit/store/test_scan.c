@@ -1,4 +1,4 @@
-/* scan: pages of memtables and table, compared with a sorted array. */
+/* Tests that compare scans over the memtables and the table with a sorted array. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -19,11 +19,11 @@ static struct views *views;
 static struct view_reader *reader;
 static struct tl_fault fault;
 
-/* The rows there are, in key order. */
+/* A row of the reference model, which is an array sorted by key. */
 struct item {
-    uint8_t key[ENV_KEY_BYTES_MAX]; /* the user's */
+    uint8_t key[ENV_KEY_BYTES_MAX]; /* the client's key, without the storage prefix */
     size_t key_bytes;
-    raft_index index; /* of the last write; also the value */
+    raft_index index; /* the log index of the row's last write, also used as its value */
 };
 static struct item model[KEYS_MAX];
 static size_t model_count;
@@ -84,7 +84,7 @@ static void model_change(struct bytes key, raft_index index, bool is_deletion)
     model[at].index = index;
 }
 
-/* One entry: a row, or its deletion. */
+/* Applies one log entry that writes or deletes a row. */
 static void change(struct bytes key, struct bytes value, bool is_deletion)
 {
     raft_index index = views_applied(views) + 1;
@@ -122,8 +122,8 @@ struct seen {
     struct item items[PAGE_ROWS_MAX];
     size_t count;
     size_t value_bytes;
-    uint32_t looks_count; /* at the clock */
-    uint32_t looks_max;   /* then the time is up */
+    uint32_t looks_count; /* how often the scan has checked the time */
+    uint32_t looks_max;   /* the number of time checks after which the scan's time is up */
 };
 static struct seen seen;
 
@@ -175,7 +175,7 @@ static bool is_wanted(const struct scan_range *range, struct bytes key)
            (range->end.count == 0 || bytes_compare(key, range->end) < 0);
 }
 
-/* The rows of the range in the scan's order. */
+/* Collects the model's rows in the range, in scan order, and returns their number. */
 static size_t expected_rows(const struct scan_range *range, const struct item *out_items[KEYS_MAX])
 {
     size_t count = 0;
@@ -218,8 +218,8 @@ static void assert_scan_is_valid(const struct scan_range *range, uint32_t rows_m
 
 /* ---- the tests ---- */
 
-/* Keys of few different bytes, so that prefixes match. The highest bytes test the computation of
- * the next key. */
+/* Returns a random key from a small alphabet, so that keys share prefixes. The bytes 0xfe and 0xff
+ * test the computation of a prefix's upper bound. */
 static struct bytes random_key(struct prng *prng, uint8_t buffer[KEY_BYTES_MAX], size_t bytes_max)
 {
     static const uint8_t alphabet[] = {0, 'a', 'b', 0xfe, 0xff};

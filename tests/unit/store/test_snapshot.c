@@ -23,7 +23,7 @@
 
 static const struct full_table small = {
     .rows_count = 300, .records_count = 20, .value_bytes = 100, .index = 40};
-/* Its spool is written out in several steps. */
+/* A table so large that writing its snapshot to a spool file takes several steps. */
 static const struct full_table large = {.rows_count = 200, .value_bytes = 100000, .index = 40};
 
 static char root[TMPDIR_PATH_BYTES_MAX];
@@ -77,7 +77,8 @@ static void release_chunks(void)
     for (uint32_t i = 0; i < CHUNKS_MAX; i++) buf_release(TL_TAKE(&chunks[i]));
 }
 
-/* Another table takes the place of the one that setup() has made and cut. It is not cut yet. */
+/* Replaces the fixture's table with a new table of the given content, and discards the old
+ * snapshot. */
 static void replace_table(const struct full_table *content)
 {
     snapshot_destroy(TL_TAKE(&snapshot));
@@ -148,7 +149,7 @@ static void add_to_listing(struct listing *listing, struct bytes env_key, struct
     listing->items_count++;
 }
 
-/* Every byte of every item, the state row included. */
+/* Summarizes all items of a table, including its state row, so that tables can be compared. */
 static struct listing list(struct table *of)
 {
     struct listing listing = {.items_count = 0};
@@ -182,7 +183,7 @@ static void assert_installed(void)
     table_close(installed);
 }
 
-/* ---- cut ---- */
+/* ---- creating a snapshot ---- */
 
 Test(snapshot, chunks_carry_the_whole_table)
 {
@@ -219,7 +220,8 @@ Test(snapshot, chunks_keep_to_their_limit_unless_one_item_is_larger)
     }
     cr_assert_eq(larger_count, 0);
     struct snapshot_cut_options options = *cut_options();
-    options.chunk_limit = SNAPSHOT_CHUNK_LIMIT_MIN; /* some rows have 1,000 bytes */
+    /* Use the smallest chunk size, which the rows of 1,000 bytes exceed. */
+    options.chunk_limit = SNAPSHOT_CHUNK_LIMIT_MIN;
     snapshot_destroy(TL_TAKE(&snapshot));
     release_chunks();
     cr_assert_eq(cut_with(&options), TL_OK);
@@ -235,7 +237,8 @@ Test(snapshot, chunks_keep_to_their_limit_unless_one_item_is_larger)
     cr_assert_eq(larger_count, 3);
 }
 
-/* So that another sender can finish what one has begun. */
+/* Equal tables must give identical snapshot chunks, so that another sender can resume a
+ * transfer. */
 Test(snapshot, equal_tables_make_equal_chunks)
 {
     struct buf *first[CHUNKS_MAX];
@@ -299,7 +302,7 @@ Test(snapshot, a_cut_can_be_stopped)
     cr_assert_null(snapshot);
 }
 
-/* Into a spool, in chunks of the size that a node sends. */
+/* Returns the options for a snapshot that is spooled to a file, with the default chunk size. */
 static const struct snapshot_cut_options *large_cut_options(void)
 {
     static struct snapshot_cut_options options;
@@ -336,7 +339,8 @@ Test(snapshot, a_large_snapshot_carries_the_whole_table)
     assert_installed();
 }
 
-/* Reads all chunks again, the last one first, and compares them with those of read_chunks(). */
+/* Reads the snapshot's chunks in reverse order, and asserts that they equal those saved by
+ * read_chunks(). */
 static void assert_same_chunks(void)
 {
     cr_assert_eq(snapshot_get_info(snapshot)->chunks_count, chunks_count);
@@ -348,7 +352,7 @@ static void assert_same_chunks(void)
     }
 }
 
-/* Replaces every row of the table, so often that LMDB would reuse the pages of the first ones. */
+/* Overwrites all rows often enough that LMDB would reuse their original pages. */
 static void replace_rows(void)
 {
     struct full_table content = small;
@@ -365,7 +369,8 @@ Test(snapshot, chunks_stay_the_same_while_the_table_changes_and_when_they_are_sp
     assert_same_chunks();
     cr_assert_eq(snapshot_spool(snapshot, cut_options(), &fault), TL_OK, "%s", fault.reason);
     cr_assert(snapshot_is_spooled(snapshot));
-    table_close(TL_TAKE(&table)); /* asserts that it has no reader */
+    /* Closing the table asserts that the snapshot no longer reads it. */
+    table_close(TL_TAKE(&table));
     assert_same_chunks();
 }
 
@@ -384,7 +389,8 @@ Test(snapshot, spooling_reports_each_failure_and_ends_the_transaction)
     cr_assert_gt(n, chunks_count);
 }
 
-/* In a leaf of LMDB the length of a key is in the two bytes before it. */
+/* The test damages a key's length, which an LMDB leaf page stores in the two bytes before the
+ * key. */
 Test(snapshot, a_length_that_is_damaged_after_the_cut_is_reported)
 {
     static char file[1u << 20];
@@ -420,7 +426,7 @@ Test(snapshot, the_spool_has_no_name)
     (void)closedir(stream);
 }
 
-/* Changes one row but not the state row, like damage in a page of LMDB. */
+/* Changes or deletes a row without updating the table's digest, as disk damage would. */
 static void spoil_row(bool is_deleted)
 {
     table_close(TL_TAKE(&table));
@@ -438,7 +444,7 @@ static void spoil_row(bool is_deleted)
     cr_assert_eq(mdb_get(txn, dbi, &key, &value), 0);
     uint8_t row[512];
     memcpy(row, value.mv_data, value.mv_size);
-    row[value.mv_size - 1] ^= 1; /* in the value: its header is right */
+    row[value.mv_size - 1] ^= 1; /* Damage the row's value and leave its header intact. */
     MDB_val changed = {.mv_size = value.mv_size, .mv_data = row};
     int rc = is_deleted ? mdb_del(txn, dbi, &key, NULL) : mdb_put(txn, dbi, &key, &changed, 0);
     cr_assert_eq(rc, 0);
@@ -464,7 +470,7 @@ Test(snapshot, a_table_that_does_not_add_up_is_not_cut)
     cr_assert_not_null(strstr(fault.reason, "number of rows"), "%s", fault.reason);
 }
 
-/* ---- stage ---- */
+/* ---- receiving a snapshot into a staging table ---- */
 
 Test(snapshot, a_stage_continues_where_it_stopped)
 {
@@ -552,9 +558,10 @@ Test(snapshot, every_changed_byte_of_a_chunk_is_refused_and_harmless)
     assert_installed();
 }
 
-/* ---- a sender with a bug: checksums are right, content is not ---- */
+/* ---- chunks with valid checksums and invalid content ---- */
 
-/* Seals chunk `number` again around what change() makes of it. */
+/* Modifies a snapshot chunk with change(), recomputes its checksum, and writes it to the staging
+ * table. */
 static enum tl_err write_changed(uint32_t number,
                                  void (*change)(struct snapshot_chunk *chunk, uint8_t *payload))
 {
@@ -597,7 +604,7 @@ static void change_items_count_to_none(struct snapshot_chunk *chunk, uint8_t *pa
 static void change_key(struct snapshot_chunk *chunk, uint8_t *payload)
 {
     (void)chunk;
-    payload[SNAPSHOT_ITEM_HEAD_BYTES + 1] = 'A'; /* below the keys before it */
+    payload[SNAPSHOT_ITEM_HEAD_BYTES + 1] = 'A'; /* Make the key sort before the preceding keys. */
 }
 
 static void change_kind(struct snapshot_chunk *chunk, uint8_t *payload)
@@ -647,7 +654,8 @@ Test(snapshot, a_stage_with_chunks_missing_is_not_finished)
     cr_assert_not(is_found(stage_path), "deleted");
 }
 
-/* Another value with the same key, which is valid: only the digest detects it. */
+/* Replaces the chunk's last row with a different valid row, which only the snapshot's digest can
+ * detect. */
 static void replace_last_row(struct snapshot_chunk *chunk, uint8_t *payload)
 {
     struct reader reader = reader_make(chunk->payload);
@@ -687,7 +695,8 @@ Test(snapshot, a_stage_takes_the_place_of_an_earlier_one)
 {
     begin_stage();
     write_chunks(1, 7);
-    struct snapshot_stage *earlier = TL_TAKE(&stage); /* of a process that was killed */
+    /* Abandon the staging table, as a killed process would. */
+    struct snapshot_stage *earlier = TL_TAKE(&stage);
     begin_stage();
     write_chunks(1, chunks_count);
     cr_assert_eq(snapshot_stage_finish(TL_TAKE(&stage), &fault), TL_OK);
@@ -732,7 +741,8 @@ static enum tl_err stage_all(void)
 static uint32_t sweep_stage(void (*arm)(uint32_t n), bool (*disarm)(void),
                             const char *(*call)(void))
 {
-    uint32_t step = 1; /* the puts are all alike: some of them will do */
+    /* The distance between failed calls; a sample of the many similar puts suffices. */
+    uint32_t step = 1;
     for (uint32_t n = 1;; n += step) {
         if (n == 60) step = 37;
         if (!is_found(stage_path)) cr_assert_eq(mkdir(stage_path, 0700), 0);
@@ -773,7 +783,8 @@ Test(snapshot, a_stage_is_flushed_before_it_has_its_name)
     (void)sys_fault_disarm();
 }
 
-/* Whether there is an n-th call into LMDB, which fails; the stage is deleted. */
+/* Receives a snapshot with the n-th LMDB call failing, and deletes the result. Returns whether
+ * there were that many calls. */
 static bool meets_call(uint32_t n)
 {
     if (!is_found(stage_path)) cr_assert_eq(mkdir(stage_path, 0700), 0);
@@ -823,7 +834,7 @@ Test(snapshot, a_cut_that_fails_can_be_done_again)
 {
     cr_assert_gt(sweep_cut(cut_options(), arm_lmdb, lmdb_fault_disarm, lmdb_fault_call), 300);
     replace_table(&large);
-    /* open, unlink, and a write for each chunk */
+    /* Spooling a snapshot calls open(), unlink(), and one write per chunk. */
     cr_assert_gt(sweep_cut(large_cut_options(), arm_sys, sys_fault_disarm, sys_fault_call), 10);
 }
 
@@ -867,11 +878,11 @@ Test(snapshot, a_spool_that_cannot_be_read_is_reported)
 
 /* ---- killed in the middle ---- */
 
-/* A child stages the whole snapshot and is killed at the point; true: it has left a complete table.
- */
+/* Receives a snapshot in a child process that is killed at the crash point. Returns whether the
+ * child left a complete table. */
 static bool is_whole_after_kill_at(const char *point)
 {
-    (void)fflush(NULL); /* or the child prints it again */
+    (void)fflush(NULL); /* Flush stdio so that the child does not repeat buffered output. */
     pid_t child = fork();
     cr_assert_geq(child, 0);
     if (child == 0) {
@@ -894,7 +905,7 @@ static bool is_whole_after_kill_at(const char *point)
         return true;
     }
     cr_assert_eq(err, TL_ERR_NOT_FOUND, "%s: %s", point, fault.reason);
-    /* The next start does the same. */
+    /* Delete the leftover staging table, as a restarted node would. */
     cr_assert_eq(table_delete(stage_path, &fault), TL_OK, "%s", fault.reason);
     cr_assert_not(is_found(stage_path));
     return false;

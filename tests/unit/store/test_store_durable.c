@@ -88,7 +88,7 @@ Test(log_durable, a_commit_is_on_the_disk_when_it_returns)
     assert_durable("a commit that deletes");
 }
 
-/* The bug of number 41. */
+/* Checks that the disk model detects a planted bug: LMDB does not flush the log's meta page. */
 Test(log_durable, a_meta_page_that_is_not_flushed_is_seen)
 {
     sync_trace_plant(MDB_NOMETASYNC);
@@ -99,7 +99,8 @@ Test(log_durable, a_meta_page_that_is_not_flushed_is_seen)
     cr_assert_str_eq(sync_trace_calls(), "wfm", "%s", sync_trace_calls());
 }
 
-/* Killed before the flush of the meta page had returned, or ended because it had failed. */
+/* After a crash or a failed flush, a meta page may be only in the page cache. Opening the log must
+ * make that page durable. */
 Test(log_durable, a_meta_page_in_the_cache_alone_is_on_the_disk_before_it_is_believed)
 {
     struct log_model *model = model_create(1);
@@ -175,7 +176,7 @@ Test(store_durable, a_flush_is_on_the_disk_when_it_returns)
     }
 }
 
-/* The bug of number 40. */
+/* Checks that the disk model detects a planted bug: the table is not flushed. */
 Test(store_durable, a_table_that_is_not_flushed_is_seen)
 {
     open_table();
@@ -189,8 +190,8 @@ Test(store_durable, a_table_that_is_not_flushed_is_seen)
     cr_assert_str_eq(sync_trace_calls(), "wm", "%s", sync_trace_calls());
 }
 
-/* Log entries up to the table's index are deleted, so the table must not be in the page cache only.
- */
+/* Opening a table must make it durable, because the log entries up to its index may then be
+ * deleted. */
 Test(store_durable, a_table_in_the_cache_alone_is_on_the_disk_before_it_is_believed)
 {
     open_table();
@@ -219,7 +220,7 @@ static struct snapshot *cut(const struct full_table *content)
     return snapshot;
 }
 
-/* Takes the snapshot's chunks into kv.3.1; on an error the stage is gone. */
+/* Writes the snapshot's chunks to the staging table kv.3.1, which is discarded on an error. */
 static enum tl_err stage_all(struct snapshot *snapshot)
 {
     struct snapshot_stage *stage = NULL;
@@ -239,7 +240,7 @@ static enum tl_err stage_all(struct snapshot *snapshot)
     return err;
 }
 
-/* The names of the tables' directories: data_dir_table_make() flushes them. */
+/* Flushes the directory that contains the tables, as data_dir_table_make() would. */
 static void flush_root(void)
 {
     int fd = open(root, O_RDONLY | O_DIRECTORY);
@@ -259,7 +260,8 @@ Test(store_durable, a_staged_table_is_on_the_disk_when_it_is_complete)
     assert_durable("a staged table");
 }
 
-/* The kernel reports the error of a write-back only once, so the stage must not ignore it. */
+/* The kernel reports a write-back error only once, so the receiver of a snapshot must not ignore
+ * it. */
 Test(store_durable, a_write_back_that_failed_ends_the_stage)
 {
     static const struct full_table content = {
@@ -291,7 +293,8 @@ Test(store_durable, an_identity_is_on_the_disk_with_its_parents_when_it_is_open)
     data_dir_close(dir);
 }
 
-/* The process was killed after the creation of a name and before its flush. */
+/* Simulates a process that was killed after creating a file or directory, but before flushing the
+ * parent directory. */
 Test(store_durable, names_that_were_not_flushed_are_on_the_disk_before_they_are_believed)
 {
     static const char *const names[] = {"a", "a/b", "a/b/identity"};

@@ -89,7 +89,7 @@ static enum tl_err flush(struct memtable *memtable)
     return err;
 }
 
-/* One memtable of one entry with one row. */
+/* Flushes a memtable with a single row to the table, at log index `index`. */
 static void flush_one(raft_index index, const char *key, const char *text)
 {
     struct memtable *memtable = memtable_start();
@@ -98,7 +98,7 @@ static void flush_one(raft_index index, const char *key, const char *text)
     cr_assert_eq(flush(memtable), TL_OK, "%s", fault.reason);
 }
 
-/* The value as of now is `text`; NULL: there is none. */
+/* Asserts that the key has the value `text` in the table, or is absent if `text` is NULL. */
 static void assert_row(const char *key, const char *text)
 {
     struct table_reader *reader;
@@ -179,7 +179,7 @@ Test(table, flush_of_a_memtable_that_does_not_continue_it_stops_the_process, .si
 {
     struct memtable *memtable = memtable_create(5);
     freeze(memtable, 6);
-    tmpdir_destroy(dir); /* here, because the process ends now */
+    tmpdir_destroy(dir); /* Clean up now, because the expected abort skips the teardown. */
     (void)!flush(memtable);
 }
 
@@ -242,12 +242,13 @@ Test(table, cursor_goes_in_order_from_the_start_to_the_end)
     table_reader_destroy(reader);
 }
 
-/* ---- Random memtables against a plain array ---------------------------------------------- */
+/* ---- random flushes compared with a plain array ---- */
 
 #define MODEL_KEYS_COUNT 3000u
 #define MODEL_ROUNDS_COUNT 60u
 
-static uint32_t model[MODEL_KEYS_COUNT]; /* 0: absent, else bytes of the value */
+/* The size of each key's value, or 0 if the key is absent. */
+static uint32_t model[MODEL_KEYS_COUNT];
 static uint8_t model_bytes[20000];
 
 static void model_key(uint32_t number, char out_key[24])
@@ -255,7 +256,8 @@ static void model_key(uint32_t number, char out_key[24])
     (void)snprintf(out_key, 24, "r%08" PRIx32, number * 2654435761u);
 }
 
-/* Rounds that mostly put, mostly delete, or touch little; values in leaves and beside them. */
+/* Makes a random mix of puts and deletes in the memtable and the model. Some values need overflow
+ * pages. */
 static void model_round(struct prng *prng, struct memtable *memtable, raft_index index)
 {
     uint32_t changes_count = (uint32_t)prng_between(prng, 1, 1200);
@@ -327,7 +329,7 @@ Test(table, holds_what_its_memtables_held_and_opens_after_any_of_them)
     }
 }
 
-/* Opens the env directly, without the table, and begins a transaction in it. */
+/* Closes the table, opens its file directly with LMDB, and begins a transaction. */
 static MDB_env *raw_begin(MDB_txn **out_txn, MDB_dbi *out_dbi)
 {
     close_table();
@@ -368,9 +370,9 @@ Test(table, opens_a_healthy_file_that_is_shorter_than_its_last_page)
     flush_one(5, "ra", "a2");
 }
 
-/* ---- Damage -------------------------------------------------------------------------------- */
+/* ---- damaged tables ---- */
 
-/* Overwrites the value of a key directly in the env; count 0: deletes it. */
+/* Overwrites a key's value directly in LMDB. An empty value deletes the key. */
 static void damage(const char *env_key, struct bytes value)
 {
     MDB_txn *txn;
@@ -468,9 +470,9 @@ static void flush_many(raft_index index, char letter, bool is_deletion)
     cr_assert_eq(flush(memtable), TL_OK);
 }
 
-/* A missing page at the end of the file is detected if it is in use, also if it is a leaf and the
- * roots are intact: pages are freed at the start of the file, and small flushes move the roots
- * there. (Free pages at the end may be missing, because nothing reads them.) */
+/* A truncated file must be detected even if it lacks only a leaf page in use. The test frees pages
+ * at the start of the file, so that small flushes move the root pages there. Free pages may be
+ * missing, because nothing reads them. */
 Test(table, an_empty_or_cut_file_is_damage_and_not_a_new_table)
 {
     flush_many(1, 'a', false);
@@ -527,7 +529,7 @@ Test(table, a_flipped_bit_in_a_meta_page_is_refused_or_harmless)
     cr_assert_gt(refused_count, 200);
 }
 
-/* ---- Faults -------------------------------------------------------------------------------- */
+/* ---- failing LMDB and system calls ---- */
 
 static void fault_memtable(struct memtable **out_memtable)
 {
@@ -538,7 +540,8 @@ static void fault_memtable(struct memtable **out_memtable)
     freeze(*out_memtable, 3);
 }
 
-/* Fails every call of a flush in turn. Returns how often the new state was there after it. */
+/* Fails each LMDB call of a flush in turn. Returns how often the flush took effect despite the
+ * error. */
 static uint32_t sweep_flush(enum lmdb_fault_when when, int rc, enum tl_err expected,
                             uint32_t *out_faults_count)
 {
@@ -576,13 +579,16 @@ static uint32_t sweep_flush(enum lmdb_fault_when when, int rc, enum tl_err expec
 Test(table, a_failed_flush_leaves_the_old_state_and_latches)
 {
     uint32_t faults_count;
-    /* Two calls follow the commit: they ask for the file's size and for its descriptor. */
+    /* Two failures leave the new state, because the queries for the file's descriptor and size come
+     * after the commit. */
     cr_assert_eq(sweep_flush(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_IO, &faults_count), 2);
-    /* begin, cursor open, 5 moves, put, delete, put, state, stat, commit, size, descriptor */
+    /* A flush makes 15 LMDB calls: begin, cursor open, five cursor moves, three row changes, the
+     * state row, stat, commit, and the queries for size and descriptor. */
     cr_assert_eq(faults_count, 15);
 }
 
-/* LMDB makes an EIO of a write that was cut short, as a full file system does. */
+/* LMDB reports a short write as EIO. On a full file system, that error must be reported as a lack
+ * of space. */
 Test(table, an_error_without_a_free_block_is_one_of_space)
 {
     lmdb_fault_fill_file_systems(true);
@@ -600,7 +606,8 @@ Test(table, an_error_without_a_free_block_is_one_of_space)
     lmdb_fault_fill_file_systems(false);
 }
 
-/* Accepted before the limit was seen to be reached, and replaced by flushes. */
+/* The memory map must exceed the table's size limit, to hold writes accepted before the limit was
+ * noticed and the pages that flushes copy. */
 Test(table, a_map_has_headroom_above_its_limit_and_above_a_longer_file)
 {
     const struct table_options options = {
@@ -632,8 +639,8 @@ Test(table, a_commit_that_fails_may_have_written_all_of_it)
     cr_assert_eq(faults_count, 15);
 }
 
-/* Opens where the n-th call fails, until none does; after each failure again without. Returns how
- * many could fail. */
+/* Fails each call made while opening the table in turn, and checks that a retry succeeds. Returns
+ * the number of calls. */
 static uint32_t sweep_open(void (*arm)(uint32_t n), bool (*disarm)(void))
 {
     uint32_t faults_count = 0;
@@ -687,8 +694,8 @@ Test(table, a_full_map_is_reported_and_latched)
     cr_assert_eq(table_state(table)->index, 0);
 }
 
-/* A signal stands in for the scheduler: the handler holds the reader's thread, wherever the thread
- * is, until the test has flushed twice. */
+/* To simulate preemption, a signal handler blocks the reader thread at an arbitrary point until the
+ * test has flushed twice. */
 static int held_pipe[2];
 static int resume_pipe[2];
 static atomic_uint begins_count;

@@ -107,7 +107,7 @@ static void edit_end(struct edit *edit)
     table = full_table_open(dir, &content);
 }
 
-/* The n-th key of a kind; its value is copied to out_value. */
+/* Returns the n-th key with the prefix byte `kind`, and copies its value to out_value. */
 static MDB_val find_nth(const struct edit *edit, uint8_t kind, uint32_t n, uint8_t *out_value,
                         size_t *out_value_bytes)
 {
@@ -127,7 +127,8 @@ static MDB_val find_nth(const struct edit *edit, uint8_t kind, uint32_t n, uint8
     return (MDB_val){.mv_size = key.mv_size, .mv_data = key_buffer};
 }
 
-/* Flips byte `at` (from the end when negative) of the n-th value of a kind. */
+/* Damages byte `at` of the n-th value whose key has the prefix `kind`. A negative `at` counts from
+ * the end. */
 static void flip(uint8_t kind, uint32_t n, int at)
 {
     uint8_t bytes[2048];
@@ -208,7 +209,8 @@ Test(table_verify, a_queue_without_its_begin_is_found)
     assert_corrupt("queue differs from the table's state");
 }
 
-/* Exchanges whole rows, records and items: only the sums over all of them detect it. */
+/* Overwrites one stored value with another valid value, which only the table's digests can
+ * detect. */
 static void copy_value(uint8_t kind, uint32_t from, uint32_t to)
 {
     uint8_t bytes[2048];

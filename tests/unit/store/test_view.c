@@ -60,7 +60,7 @@ static void teardown(void)
 
 TestSuite(view, .init = setup, .fini = teardown, .timeout = 600);
 
-/* ---- The workload -------------------------------------------------------------------------- */
+/* ---- the workload that all tests apply ---- */
 
 static const char *ring_key(raft_index index, char out_key[KEY_TEXT_BYTES])
 {
@@ -74,7 +74,7 @@ static const char *moving_key(raft_index index, char out_key[KEY_TEXT_BYTES])
     return out_key;
 }
 
-/* Puts entry `index` without publishing it. */
+/* Writes the rows of log entry `index` to the memtable, without making them visible to readers. */
 static void put_entry(raft_index index)
 {
     char key[KEY_TEXT_BYTES];
@@ -112,7 +112,8 @@ static void flush_table(void)
     cr_assert_eq(err, TL_OK, "%s", fault.reason);
 }
 
-/* 0: absent. */
+/* Returns whether the reader sees the value `expected` for the key, where 0 means that the key is
+ * absent. */
 static bool sees(struct view_reader *from, const char *key, raft_index expected)
 {
     struct bytes row;
@@ -130,13 +131,14 @@ static bool sees(struct view_reader *from, const char *key, raft_index expected)
     return index == expected;
 }
 
-/* The items of a walk, compared with the expected state at R. */
+/* The state of a walk over all rows, which are compared with the rows expected at index
+ * `applied`. */
 struct walked {
     raft_index applied;
     uint32_t count;
     bool is_valid;
     bool is_reverse;
-    uint8_t last[KEY_TEXT_BYTES]; /* key of the item before */
+    uint8_t last[KEY_TEXT_BYTES]; /* the key of the previous item */
     size_t last_bytes;
 };
 
@@ -149,8 +151,8 @@ static bool walk_item(void *context, struct bytes env_key, struct bytes row)
     walked->is_valid = walked->is_valid && is_next;
     memcpy(walked->last, env_key.data, env_key.count);
     walked->last_bytes = env_key.count;
-    if (env_key.data[0] != 'r') return false; /* a backward walk continues after the rows */
-    if (row.data == NULL) return true;        /* deleted */
+    if (env_key.data[0] != 'r') return false; /* Stop at the first item that is not a row. */
+    if (row.data == NULL) return true;        /* Skip deleted rows. */
     memcpy(&index, rows_value(row).data, sizeof index);
     bool is_ring = env_key.data[1] == 'k';
     bool is_valid = is_ring ? index + RING_COUNT > walked->applied && index <= walked->applied
@@ -160,7 +162,8 @@ static bool walk_item(void *context, struct bytes env_key, struct bytes row)
     return true;
 }
 
-/* Whether a reader that said R sees the state after R, R >= 1. */
+/* Returns whether the reader sees exactly the state after log entry `applied`, which must be at
+ * least 1. */
 static bool is_valid_at(struct view_reader *from, raft_index applied)
 {
     char key[KEY_TEXT_BYTES];
@@ -182,7 +185,7 @@ static bool is_valid_at(struct view_reader *from, raft_index applied)
     return is_valid;
 }
 
-/* ---- Reading ------------------------------------------------------------------------------- */
+/* ---- reading rows ---- */
 
 static raft_index begin(void)
 {
@@ -258,7 +261,7 @@ Test(view, counts_and_indexes_follow_freezes_and_flushes)
     cr_assert_eq(memtable_first(views_oldest_frozen(views)), 1);
 }
 
-/* The process ends in a test of SIGABRT, and the directory with it. */
+/* Removes the test's directory early, because an expected abort skips the teardown. */
 static void expect_abort(void)
 {
     tmpdir_destroy(dir);
@@ -336,7 +339,7 @@ Test(view, a_damaged_value_from_the_table_is_not_given_out)
     uint8_t *buffer =
         memtable_put(memtable, 1, bytes_of("ra"), rows_bytes(bytes_of("stone")), 0, false);
     rows_fill(buffer, 1, bytes_of("stone"));
-    buffer[ROW_HEADER_BYTES] ^= 1; /* as it were flipped on the disk */
+    buffer[ROW_HEADER_BYTES] ^= 1; /* Simulate a bit flip on the disk. */
     memtable_publish(memtable, 1);
     struct group_state final = rows_final(1);
     memtable_freeze(memtable, &final, bytes_make(NULL, 0));
@@ -357,25 +360,26 @@ Test(view, a_table_that_is_ahead_of_what_was_applied_is_an_error_and_not_a_loop)
     memtable_publish(memtable, 9);
     struct group_state final = rows_final(9);
     memtable_freeze(memtable, &final, bytes_make(NULL, 0));
-    cr_assert_eq(table_flush(table, memtable, &fault),
-                 TL_OK); /* without the knowledge of the views */
+    /* Flush directly, so that the table gets ahead of the state that readers know. */
+    cr_assert_eq(table_flush(table, memtable, &fault), TL_OK);
     memtable_destroy(memtable);
     raft_index applied = 77;
     cr_assert_eq(view_begin(reader, &applied, &fault), TL_ERR_CORRUPT);
     cr_assert_eq(applied, 77);
 }
 
-/* ---- The order of a read ------------------------------------------------------------------- */
+/* ---- writes and flushes between the steps of a read ---- */
 
-/* Events between two steps: a apply, z freeze, f flush, d drop flushed memtables, c collect.
- * Events that are impossible at that moment are skipped. */
+/* Sequences of events to run between two steps of a read: a applies, z freezes, f flushes, d drops
+ * flushed memtables, and c frees them. Impossible events are skipped. */
 static const char *const happenings[] = {"", "a", "aza", "f", "fdca", "azafdca", "zafdcazafdca"};
 #define HAPPENINGS_COUNT TL_COUNT_OF(happenings)
 #define STEPS_COUNT 5
 
-static const char *plan[STEPS_COUNT]; /* NULL: done already */
+/* The events to run at each step of a read; NULL once they have run. */
+static const char *plan[STEPS_COUNT];
 static uint32_t rounds_count;
-static bool is_flushed; /* and not dropped */
+static bool is_flushed; /* whether a memtable has been flushed but not yet dropped */
 
 static void happen(char what)
 {
@@ -414,7 +418,8 @@ static void on_step(int step)
     if (what != NULL) happen_all(what);
 }
 
-/* One frozen memtable, an entry in the active one, then a read with the plan. */
+/* Sets up a frozen and an active memtable, then runs a read that is interleaved with the given
+ * events. */
 static bool run_plan(const char *const steps[STEPS_COUNT])
 {
     happen_all("fdfdcaza");
@@ -427,8 +432,8 @@ static bool run_plan(const char *const steps[STEPS_COUNT])
     return is_valid;
 }
 
-/* Tries all events at one step and at two steps, until a read is wrong. Returns whether one was,
- * and the number of runs. */
+/* Injects every event sequence at one or two steps of a read. Returns whether any read was wrong,
+ * and stores the number of runs. */
 static bool sweep_steps(uint32_t *out_runs_count)
 {
     uint32_t runs_count = 0;

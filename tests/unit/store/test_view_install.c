@@ -18,7 +18,7 @@ static struct views *views;
 static struct view_reader *reader;
 static struct tl_fault fault;
 
-/* A table in which "ra" was put by entry `index`, the last one. */
+/* Creates a table at log index `index`, whose last entry has written the key "ra". */
 static struct table *table_at(uint32_t number, raft_index index)
 {
     char path[TMPDIR_PATH_BYTES_MAX + 16];
@@ -73,7 +73,7 @@ static void teardown(void)
 
 TestSuite(view_install, .init = setup, .fini = teardown, .timeout = 600);
 
-/* The index under a key; 0: absent. */
+/* Returns the log index that is stored as the key's value, or 0 if the key is absent. */
 static raft_index look(struct view_reader *from, const char *key)
 {
     struct bytes row;
@@ -258,7 +258,8 @@ static void install_at(int step)
     view_begin_hook = NULL;
     views_install(views, tables[1]);
     views_collect(views);
-    (void)views_take_retired(views); /* takes idle transactions away too */
+    /* This call also closes idle read transactions on the replaced table. */
+    (void)views_take_retired(views);
 }
 
 Test(view_install, whatever_step_of_a_read_it_meets_the_read_is_whole)

@@ -28,7 +28,7 @@
 #define FREEZES_MIN 11u
 #define READERS_COUNT 2u
 #define MEMTABLES_PER_INSTALL 5u
-#define ENTRIES_INSTALLED 500u /* only in installed tables */
+#define ENTRIES_INSTALLED 500u /* the number of log entries that each snapshot installation skips */
 
 static char dir[TMPDIR_PATH_BYTES_MAX];
 
@@ -38,12 +38,12 @@ static struct views *views;
 static atomic_bool is_over;
 static atomic_uint reads_count;
 static atomic_uint wrong_count;
-static uint32_t deleted_count; /* tables that were replaced */
+static uint32_t deleted_count; /* the number of replaced tables that have been deleted */
 
-/* The hand-over to the flusher: as the mailboxes do it, with a lock. */
+/* The lock under which memtables are passed to the flusher thread. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t changed = PTHREAD_COND_INITIALIZER;
-static const struct memtable *job; /* NULL: the flusher is idle */
+static const struct memtable *job; /* the memtable to flush, or NULL if the flusher is idle */
 static bool is_job_done;
 
 static void *run_flusher(void *context)
@@ -67,7 +67,7 @@ static void *run_flusher(void *context)
     return NULL;
 }
 
-/* The loop thread's side of it: takes the result, hands the next one over. */
+/* Collects the flusher thread's finished job, and gives it the next frozen memtable. */
 static void drive_flusher(void)
 {
     (void)pthread_mutex_lock(&lock);
@@ -162,7 +162,7 @@ static struct table *open_table(uint32_t number)
     return opened;
 }
 
-/* A table as of entry `last`. */
+/* Creates a table with the state after log entry `last`. */
 static struct table *make_table(uint32_t number, raft_index last)
 {
     struct table *made = open_table(number);
@@ -185,7 +185,7 @@ static void delete_table(struct table *retired)
     TL_ASSERT(err == TL_OK);
 }
 
-/* With the flusher idle. Returns whether it was. */
+/* Installs a new table if the flusher is idle, and returns whether it did. */
 static bool install(void)
 {
     static uint32_t number;
@@ -215,15 +215,17 @@ static void delete_retired(void)
     }
 }
 
-/* Returns how many memtables went by. */
+/* Applies entries and installs tables until the test ends. Returns the number of memtables
+ * frozen. */
 static uint32_t run_writer(void)
 {
     uint32_t freezes_count = 0;
     uint32_t install_at = MEMTABLES_PER_INSTALL;
     uint64_t end_ms = now_ms() + RUN_MS;
-    /* On a busy machine that time is not enough for anything to happen. */
+    /* On a busy machine, run past the deadline until enough memtables and tables have been
+     * replaced. */
     while (now_ms() < end_ms || freezes_count < FREEZES_MIN || deleted_count == 0) {
-        /* In small portions: readers meet all parts of a memtable's life. */
+        /* Apply few entries at a time, so that readers see memtables at every stage. */
         for (uint32_t i = 0; i < ENTRIES_PER_TURN; i++) apply_entry(views_applied(views) + 1);
         raft_index first = memtable_first(views_active(views));
         if (views_frozen_count(views) < VIEW_FROZEN_MAX &&
@@ -247,7 +249,8 @@ static void create_thread(pthread_t *thread, void *(*run)(void *), void *context
     TL_ASSERT(rc == 0);
 }
 
-/* Everything but the table. Returns how many memtables went by. */
+/* Runs the writer, the flusher and the readers on the open table. Returns the number of memtables
+ * frozen. */
 static uint32_t run_all(void)
 {
     pthread_t threads[READERS_COUNT + 1];
@@ -282,6 +285,6 @@ int main(void)
     tmpdir_destroy(dir);
     printf("%u wrong of %u reads over %u generations and %u installs\n", wrong_count, reads_count,
            freezes_count, deleted_count);
-    /* A run in which nothing was read proves nothing. */
+    /* The test also fails if there were too few reads to be meaningful. */
     return wrong_count == 0 && reads_count > 100 ? 0 : 1;
 }
