@@ -22,12 +22,12 @@ struct image {
     size_t count;
 };
 
-/* Each row of the snapshot has a chunk of its own. */
+/* The chunks of a test snapshot, in which each row has a separate chunk. */
 struct chunks {
     struct buf *at[CHUNKS_COUNT];
 };
 
-/* The state claims `extra_count` more rows than there are. */
+/* Builds the chunks of a snapshot whose header claims `extra_count` more rows than it contains. */
 static struct chunks make_chunks(raft_group group, raft_index index, uint64_t extra_count)
 {
     struct chunks chunks;
@@ -104,7 +104,8 @@ static struct image make_image(void)
     return finish(writer, file);
 }
 
-static struct backup_summary summary; /* The last call of read_image() has left it. */
+/* The summary of the backup that read_image() has read last. */
+static struct backup_summary summary;
 
 static enum tl_err read_image(struct image *image)
 {
@@ -123,7 +124,7 @@ static enum tl_err read_image(struct image *image)
     return err;
 }
 
-/* Makes the checksum of the head and the final hash valid after a change. */
+/* Recomputes a modified backup's header checksum and final hash. */
 static void seal_image(struct image *image)
 {
     size_t checksum_at = BACKUP_HEAD_BYTES - HASH_BYTES, hash_at = image->count - BACKUP_HASH_BYTES;
@@ -151,7 +152,7 @@ Test(backup_file, a_written_file_is_read_and_has_the_documented_layout)
     cr_assert_arr_eq(sealed.data, image.data, image.count);
 }
 
-/* Verifies `first`, replaces the content of the file with `second`, and reads the groups again.
+/* Verifies the backup `first`, replaces the file's content with `second`, and reads the file again.
  * out_order receives the group and the key of each item. */
 static enum tl_err read_twice(const struct image *first, const struct image *second,
                               uint32_t groups, char out_order[64])
@@ -207,7 +208,7 @@ Test(backup_file, the_merge_refuses_chunks_that_have_changed)
     struct backup_writer *writer = backup_writer_create(file, &head);
     add_group(writer, 0, 5, CHUNKS_COUNT);
     add_group(writer, 7, 10, CHUNKS_COUNT);
-    struct image other = finish(writer, file); /* This is a valid backup of the same size. */
+    struct image other = finish(writer, file); /* a different valid backup of the same size */
     cr_assert_eq(read_twice(&image, &other, head.groups, order), TL_ERR_INVALID);
     cr_assert_str_eq(summary.reason, "the file has changed since it was verified");
 }

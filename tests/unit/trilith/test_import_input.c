@@ -5,7 +5,7 @@
 
 #include "export/import_input.h"
 
-/* etcdctl 3.4.23 has printed this. */
+/* Sample JSON output of etcdctl 3.4.23. */
 static const char etcd[] =
     "{\"header\":{\"cluster_id\":14841639068965178418,\"member_id\":10276657743932975437,"
     "\"revision\":4,\"raft_term\":2},\"kvs\":[{\"key\":\"YQ==\",\"create_revision\":2,"
@@ -21,7 +21,8 @@ static const char consul[] =
 static struct import_input input;
 static char reason[IMPORT_REASON_BYTES];
 
-/* Returns "KEY=VALUE " for each row, "!POSITION " for each refusal, and then "end" or "failed". */
+/* Parses import input and returns a trace: "KEY=VALUE " for each row, "!POSITION " for each refused
+ * row, and finally "end" or "failed". */
 static const char *read_all(const char *text, size_t count)
 {
     static char trace[1024];
@@ -48,7 +49,8 @@ static const char *read_all(const char *text, size_t count)
     return trace;
 }
 
-/* `message` is a part of the last reason, or NULL. */
+/* Asserts that parsing the input gives `trace`, and that the last error contains `message` unless
+ * that is NULL. */
 static void expect(const char *text, const char *trace, const char *message)
 {
     const char *found = read_all(text, strlen(text));

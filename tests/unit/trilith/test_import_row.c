@@ -73,7 +73,7 @@ Test(import_row, what_is_no_row_is_refused)
         "{\"key\":\"a\",\"value\":\"Y Q=\",\"encoding\":\"base64\"}",
         "{\"key\":\"a\",\"value\":\"YQ==YQ==\",\"encoding\":\"base64\"}",
         "{\"key\":\"===\",\"key_encoding\":\"base64\",\"value\":\"b\"}",
-        /* It becomes a header of a request. */
+        /* A content type must be valid as an HTTP header value. */
         "{\"key\":\"a\",\"value\":\"b\",\"content_type\":\"\"}",
         "{\"key\":\"a\",\"value\":\"b\",\"content_type\":\"a/b\\r\\nIf-Match: *\"}",
         "{\"key\":\"a\",\"value\":\"b\",\"content_type\":\"a/b\\u0000\"}",

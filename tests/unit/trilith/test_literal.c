@@ -1,11 +1,12 @@
-/* literal: parsing, printing, and the stored bytes. */
+/* Tests of parsing, printing and storing Python-style literals. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>
 
 #include "literal/literal.h"
 
-/* The other form as a string that lives until the next call; NULL: it is refused. */
+/* Converts a literal to the given form. Returns a static string, or NULL if the literal is
+ * refused. */
 static const char *translate(const char *source, enum literal_form form)
 {
     static struct text out;
@@ -75,7 +76,8 @@ Test(literal, floats_have_the_shortest_digits)
     expect_repr(".0001", "0.0001");
     expect_repr("0.00001", "1e-05");
     expect_repr("123.456e0", "123.456");
-    expect_repr("7.120236347223045e-307", "7.120236347223045e-307"); /* a power of two */
+    /* A power of two is a special case, because its neighbouring floats are unevenly spaced. */
+    expect_repr("7.120236347223045e-307", "7.120236347223045e-307");
     expect_repr("1.7976931348623157e308", "1.7976931348623157e+308");
 }
 
@@ -136,7 +138,7 @@ Test(literal, depth_is_bounded)
     expect_error(source, LITERAL_DEPTH_MAX);
 }
 
-/* Every piece of valid literals: an error or a literal, and nothing that a sanitizer objects to. */
+/* Every substring of a sample literal must be parsed or refused without a memory error. */
 Test(literal, pieces_of_literals_do_no_harm)
 {
     static const char source[] = "{'a\\u00e9': [0x1f, (1.5e3, b'\\x41'), {1, 2}], -1: '''\\N'''}";
@@ -144,7 +146,8 @@ Test(literal, pieces_of_literals_do_no_harm)
         for (size_t end = first; end < sizeof source; end++) {
             struct text out = {.count = 0};
             struct literal_error error = {.at = 0};
-            char *piece = malloc(end - first + 1); /* of its exact size: reading further is found */
+            /* Allocate the exact size, so that sanitizers detect reads past the end. */
+            char *piece = malloc(end - first + 1);
             memcpy(piece, source + first, end - first);
             struct bytes bytes = bytes_make(piece, end - first);
             (void)literal_translate(bytes, LITERAL_PYTHON, LITERAL_REPR, &out, NULL, &error);
@@ -227,7 +230,8 @@ Test(literal, values_of_other_clients)
     expect_literal("[1]", "application/jsonp", "'[1]'");
 }
 
-/* `literal` is NULL if the argument is refused, and `end` is then the place of the mistake. */
+/* Asserts that a command argument parses as `literal` and ends at offset `end`. If `literal` is
+ * NULL, expects an error at that offset. */
 static void expect_argument(const char *source, const char *literal, size_t end)
 {
     struct text out = {.count = 0};
@@ -276,5 +280,6 @@ Test(literal, arguments_may_have_the_names_of_json)
 {
     expect_argument("true", "True", 4);
     expect_argument("{\"a\": [false, null, None]}", "{'a': [False, None, None]}", 26);
-    expect_error("true", 0); /* Stored literals remain those of Python. */
+    /* Only arguments may use JSON's names; stored literals must use Python's. */
+    expect_error("true", 0);
 }

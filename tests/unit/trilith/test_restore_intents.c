@@ -10,7 +10,7 @@
 
 static const struct group_state state = {.revision = 40, .time_us = 7, .lease_time_us = 1000};
 static struct restore_intents intents;
-static char restored[256]; /* "key=value " for each row */
+static char restored[256]; /* the restored rows, each as "key=value " */
 static struct row_header last_header;
 
 static void clear(void)
@@ -85,7 +85,8 @@ static void assert_end(const char *rows, uint64_t completed_count, uint64_t drop
     cr_assert_eq(intents.dropped_count, dropped_count);
 }
 
-/* In a pipe, the home's records come after the rows of the participants. */
+/* In a streamed backup, a transaction's commit record may come after the pending writes of the
+ * other tablets. */
 Test(restore_intents, the_branch_of_the_commit_record_is_executed)
 {
     add_intent(4, op(COMMAND_INCR, "a"), op(COMMAND_DELETE, "b"), false);

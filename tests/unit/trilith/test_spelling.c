@@ -1,4 +1,4 @@
-/* spelling: which word is suggested, and when none is. */
+/* Tests of the suggestions for misspelled words. */
 
 #include <criterion/criterion.h>
 
