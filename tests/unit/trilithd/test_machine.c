@@ -36,7 +36,7 @@ static void write_file(const char *name, const char *text)
     (void)snprintf(path, sizeof path, "%s/%s", root, name);
     for (char *slash = path + strlen(root); (slash = strchr(slash + 1, '/')) != NULL;) {
         *slash = '\0';
-        (void)mkdir(path, 0700); /* it may exist */
+        (void)mkdir(path, 0700); /* The directory may already exist. */
         *slash = '/';
     }
     FILE *file = fopen(path, "w");
@@ -76,7 +76,8 @@ static void date_failure(const char *dir, time_t offset_s)
     cr_assert_eq(utimensat(AT_FDCWD, path, (struct timespec[]){date, date}, 0), 0);
 }
 
-/* A date in the future, as after a clock went back, makes the delays exact. */
+/* The test dates the last failure in the future, so that elapsed time does not shorten the restart
+ * delays. */
 Test(backoff, the_delay_doubles_from_the_third_failure_up_to_its_limits)
 {
     static const uint32_t delays_s[] = {0, 0, 10, 20, 40, 80, 160, 300};

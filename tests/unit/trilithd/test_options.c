@@ -16,7 +16,7 @@ static uint64_t memory_bytes = UINT64_MAX;
 static struct options options;
 static char message[OPTIONS_MESSAGE_BYTES];
 
-/* A command line or an environment is written as one text, separated by spaces. */
+/* Splits a space-separated command line or environment into words, and returns their number. */
 static int split(const char *text, char *words, char **out_words)
 {
     int count = 0;
@@ -162,7 +162,7 @@ Test(options, values_are_read)
     cr_assert(options.has_tentative_writes);
 }
 
-/* The message must contain the second text, which is the place of the error. */
+/* Invalid command lines, each with a text that its error message must contain. */
 static const struct {
     const char *arguments;
     const char *named;
@@ -232,7 +232,7 @@ static const struct {
     {A "--check-config --config /no/such/file", "/no/such/file"},
 };
 
-/* A node that has data starts with them. */
+/* Command lines that are invalid only for a node with an empty data directory. */
 static const struct {
     const char *arguments;
     const char *named;
