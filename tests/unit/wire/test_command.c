@@ -93,7 +93,7 @@ Test(command, values_that_mean_nothing_are_refused)
 {
     assert_refused_with(0, 2);
     assert_refused_with(1, 0);
-    assert_refused_with(1, COMMAND_TXN); /* has no key */
+    assert_refused_with(1, COMMAND_TXN); /* A transaction command must not have a key. */
     assert_refused_with(1, COMMAND_GET);
     assert_refused_with(2, CONDITION_ABSENT + 1);
     assert_refused_with(3, 4);
@@ -114,7 +114,7 @@ Test(command, lengths_at_their_limits_are_accepted_and_beyond_refused)
     cr_assert(encodes(&command));
     free(buffer);
 
-    /* One byte is moved from the value to the key, and so on, so that the sum stays the same. */
+    /* Change the lengths of the command's fields so that their sum stays the same. */
     struct buf *entry = command_encode(&sample_command_value);
     uint8_t *head = entry->data + ENTRY_HEADER_BYTES;
     put_u16(head + 4, 0);
@@ -123,7 +123,7 @@ Test(command, lengths_at_their_limits_are_accepted_and_beyond_refused)
     buf_release(entry);
 }
 
-/* A command of raw lengths; the content is zeros. */
+/* Returns whether the decoder accepts a command with zero-filled fields of the given lengths. */
 static bool accepts_lengths(uint16_t key_bytes, uint16_t content_type_bytes, uint32_t value_bytes)
 {
     size_t total = 56u + key_bytes + content_type_bytes + value_bytes;

@@ -73,7 +73,7 @@ Test(conf_entry, every_prefix_and_one_byte_more_are_refused)
     buf_release(payload);
 }
 
-/* The sample is refused with `value` at `at`. */
+/* Asserts that the sample configuration is refused when byte `at` is set to `value`. */
 static void assert_refused_with(size_t at, uint8_t value)
 {
     struct buf *payload = sample_conf();
@@ -90,9 +90,9 @@ Test(conf_entry, what_cannot_be_a_configuration_is_refused)
     assert_refused_with(2, 255);
     assert_refused_with(7, 1);
     assert_refused_with(7, 1);
-    assert_refused_with(16, 0); /* id 0 */
-    assert_refused_with(24, 1); /* twice a voter */
-    assert_refused_with(48, 3); /* voter and learner */
+    assert_refused_with(16, 0); /* A voter has the invalid id 0. */
+    assert_refused_with(24, 1); /* A voter is listed twice. */
+    assert_refused_with(48, 3); /* A node is both a voter and a learner. */
 }
 
 /* Returns a joint configuration of CLUSTER_MEMBERS_MAX members that demotes all its voters. */
@@ -129,7 +129,7 @@ Test(conf_entry, too_many_members_or_voters_are_refused)
     conf.outgoing[0] = CLUSTER_MEMBERS_MAX + 1;
     cr_assert_not(raft_conf_is_valid(&conf), "a further outgoing voter");
 
-    /* The payload has as many ids as its counts say. */
+    /* Keep the number of ids consistent with the counts, so that only the limit is violated. */
     conf = largest_conf();
     conf.outgoing_count = 0;
     struct buf *entry = conf_entry_create(&conf);

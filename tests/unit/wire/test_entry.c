@@ -1,4 +1,4 @@
-/* entry: the encoding detects damage at any byte and at any place of the chain. */
+/* Tests that damage to any byte of a log entry, or to the hash chain, is detected. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -59,7 +59,7 @@ Test(entry, seal_returns_type_length_and_hash)
 
 Test(entry, sealing_again_moves_it_to_another_place)
 {
-    /* The next leader seals a proposal again that was never appended to a log. */
+    /* A new leader may give a proposal that never reached a log a new index, term and hash. */
     struct buf *entry = sample_entry();
     struct entry_header header = {.group = 1, .index = 9, .term = 5, .time_us = 1};
     entry_seal(entry, zero_hash, &header);
@@ -104,7 +104,8 @@ Test(entry, every_flipped_bit_is_seen)
     buf_release(entry);
 }
 
-/* An entry is refused with `value` at `at`, and *out_header stays unchanged. */
+/* Asserts that a log entry is refused when byte `at` is set to `value`, and that the decoder leaves
+ * its output unchanged. */
 static void assert_refused_with(size_t at, uint8_t value)
 {
     struct buf *entry = sample_entry();

@@ -16,7 +16,7 @@ static bool accepts_fetch(struct bytes source)
     return fetch_decode(source, &fetch) == TL_OK;
 }
 
-/* As the reply to a fetch of the row "cat". */
+/* Returns whether the bytes are a valid reply to a fetch of the key "cat". */
 static bool accepts_row(struct bytes source)
 {
     const struct fetch fetch = {.kind = FETCH_ROW, .key = bytes_of("cat")};
@@ -229,7 +229,7 @@ Test(fetch_reply, of_an_absent_row_the_position_is_known)
     cr_assert_eq(reply.result.applied, 9);
     cr_assert_eq(reply.result.revision, 7);
     cr_assert_eq(reply.result.time_us, 8);
-    frame->data[FRAME_HEADER_BYTES + 40] = 1; /* rows_count */
+    frame->data[FRAME_HEADER_BYTES + 40] = 1; /* Set a wrong row count in the reply. */
     cr_assert_eq(fetch_reply_decode(payload_of(frame), &reply), TL_ERR_INVALID);
     buf_release(frame);
 }
@@ -248,7 +248,8 @@ Test(fetch_reply, an_error_has_no_result)
         cr_assert_eq(fetch_reply_decode(payload_of(frame), &reply), TL_ERR_INVALID, "byte %zu", at);
         frame->data[FRAME_HEADER_BYTES + at] = 0;
     }
-    put_u32(frame->data + FRAME_HEADER_BYTES + 8, (uint32_t)-1000); /* of a later version */
+    /* An error code that only a later version knows. */
+    put_u32(frame->data + FRAME_HEADER_BYTES + 8, (uint32_t)-1000);
     cr_assert_eq(fetch_reply_decode(payload_of(frame), &reply), TL_OK);
     cr_assert_eq(reply.err, TL_ERR_UNKNOWN);
     buf_release(frame);
@@ -259,7 +260,7 @@ Test(fetch_reply, damaged_and_miscounted_rows_are_refused)
     struct buf *frame = sample_fetch_reply();
     uint8_t *payload = frame->data + FRAME_HEADER_BYTES;
     struct fetch_reply reply;
-    payload[40] = 2; /* rows_count */
+    payload[40] = 2; /* Set a wrong row count in the reply. */
     cr_assert_eq(fetch_reply_decode(payload_of(frame), &reply), TL_ERR_INVALID);
     payload[40] = 1;
     size_t head_end = 48 + FETCH_ROW_HEAD_BYTES + 3 + ROW_HEADER_BYTES;
@@ -272,7 +273,7 @@ Test(fetch_reply, damaged_and_miscounted_rows_are_refused)
     buf_release(frame);
 }
 
-/* A peer may reply with another form than the fetch asks for. */
+/* A peer's reply must be refused if its kind of result differs from what was requested. */
 Test(fetch_reply, a_result_has_the_form_that_was_asked_for)
 {
     struct buf *frame = sample_fetch_reply();

@@ -1,4 +1,5 @@
-/* frame: garbage on a connection is detected at the first header, damage at the payload's end. */
+/* Tests of the frames between peers: garbage is detected in the first header, and damage by the
+ * payload's checksum. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -252,7 +253,7 @@ Test(forward, a_command_that_could_not_be_applied_is_refused)
     struct buf *frame = sample_forward();
     assert_refuses_prefixes(payload_of(frame), accepts_forward);
     assert_refuses_one_byte_more(payload_of(frame), accepts_forward);
-    frame->data[FRAME_HEADER_BYTES + 16 + 1] = 0; /* command type */
+    frame->data[FRAME_HEADER_BYTES + 16 + 1] = 0; /* Make the command type invalid. */
     cr_assert_not(accepts_forward(payload_of(frame)));
     buf_release(frame);
 }
@@ -512,7 +513,7 @@ Test(report, groups_are_read_back_and_have_to_end_with_the_frame)
     put_u32(head + 8, 2);
     put_u32(head + 12, group_bytes);
     cr_assert(accepts_report(payload_of(frame)));
-    put_u32(head + 16 + 52, RAFT_MEMBERS_MAX); /* more replicas than there are */
+    put_u32(head + 16 + 52, RAFT_MEMBERS_MAX); /* Claim more replicas than the frame contains. */
     cr_assert_not(accepts_report(payload_of(frame)));
     buf_release(frame);
 }
@@ -595,7 +596,7 @@ Test(leader_transfer, is_the_documented_one_and_read_back)
     cr_assert(transfer.is_dry_run);
     assert_refuses_prefixes(payload_of(frame), accepts_leader_transfer);
     assert_refuses_one_byte_more(payload_of(frame), accepts_leader_transfer);
-    frame->data[FRAME_HEADER_BYTES + 24] = 2; /* neither yes nor no */
+    frame->data[FRAME_HEADER_BYTES + 24] = 2; /* A boolean field must be 0 or 1. */
     cr_assert_not(accepts_leader_transfer(payload_of(frame)));
     buf_release(frame);
 }

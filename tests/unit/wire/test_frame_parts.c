@@ -26,7 +26,7 @@ static struct buf *frame_of(enum frame_type type, size_t payload_bytes)
     return frame;
 }
 
-/* Adds a part as a connection does: the part's own header is valid. */
+/* Passes a range of a frame's bytes to the reassembler, as a part with a valid header. */
 static enum tl_err add(const struct buf *frame, size_t begin, size_t end,
                        struct frame_header *out_header, struct bytes *out_payload)
 {
@@ -66,7 +66,8 @@ Test(frame_parts, frame_is_whole_again_whatever_the_cuts)
     check_round(FRAME_PAYLOAD_BYTES_MAX, FRAME_PART_BYTES_MAX);
 }
 
-/* Results of a fetch are as large as a value. */
+/* Frames other than Raft messages may need splitting too; a fetch reply can be as large as a
+ * value. */
 Test(frame_parts, every_type_of_a_running_connection_may_come_in_parts)
 {
     enum frame_type last = FRAME_RELAY;
@@ -100,7 +101,8 @@ Test(frame_parts, are_the_documented_ones)
     buf_release(frame);
 }
 
-/* The announced length does not determine the allocation. */
+/* The reassembly buffer grows with the bytes received, not with the length that the sender
+ * announces. */
 Test(frame_parts, memory_grows_with_what_has_arrived)
 {
     struct buf *frame = frame_of(FRAME_RAFT, FRAME_PAYLOAD_BYTES_MAX);
@@ -150,7 +152,7 @@ Test(frame_parts, first_part_must_begin_a_frame_that_needs_parts)
     cr_assert_eq(add_bytes(FRAME_PART_FIRST, bytes_make(frame->data, 10)), TL_ERR_INVALID);
     cr_assert_eq(add_bytes(FRAME_PART_FIRST, buf_bytes(frame)), TL_ERR_INVALID, "a whole frame");
     cr_assert_eq(add_bytes(FRAME_PART_FIRST, bytes_make(frame->data + 1, 100)), TL_ERR_INVALID);
-    frame->data[4] = FRAME_PART_FIRST; /* parts of parts */
+    frame->data[4] = FRAME_PART_FIRST; /* A split frame must not itself be a part of a frame. */
     cr_assert_eq(add_bytes(FRAME_PART_FIRST, bytes_make(frame->data, 100)), TL_ERR_INVALID);
     frame->data[4] = FRAME_RAFT;
     put_u32(frame->data + 8, FRAME_PAYLOAD_BYTES_MAX + 1);
@@ -159,7 +161,7 @@ Test(frame_parts, first_part_must_begin_a_frame_that_needs_parts)
     buf_release(frame);
 }
 
-/* Each part alone is valid. */
+/* A reassembled frame must pass its own checksum, even if each of its parts is valid. */
 Test(frame_parts, whole_frame_must_pass_its_checksum)
 {
     struct buf *frame = frame_of(FRAME_RAFT, 1000);

@@ -1,4 +1,4 @@
-/* genesis: the encoding of a genesis is fixed, and invalid ones are refused. */
+/* Tests of the encoding and validation of the genesis, the record that founds a cluster. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -87,7 +87,8 @@ Test(genesis, every_prefix_and_longer_source_is_refused)
     buf_release(payload);
 }
 
-/* Offsets in the sample: the head is 40 bytes, a member 16 + 4 + 6 + 4 + 6. */
+/* The offset of member i in the sample genesis, which has a 40-byte header and 36 bytes per
+ * member. */
 #define MEMBER_AT(i) (40u + 36u * (i))
 
 static void assert_refused_with(size_t at, uint8_t value)
@@ -104,12 +105,12 @@ Test(genesis, values_that_mean_nothing_are_refused)
     assert_refused_with(1, 1);
     assert_refused_with(3, 1);
     assert_refused_with(12, 1);
-    assert_refused_with(4, 1);                      /* no data group */
-    assert_refused_with(4, GENESIS_GROUPS_MAX + 1); /* more than a node can hold */
+    assert_refused_with(4, 1);                      /* A group count of 1 leaves no data group. */
+    assert_refused_with(4, GENESIS_GROUPS_MAX + 1); /* The group count exceeds a node's limit. */
     assert_refused_with(8, 0);
     assert_refused_with(8, RAFT_MEMBERS_MAX + 1);
     assert_refused_with(39,
-                        0x40); /* a time from which a log could come to the end of the numbers */
+                        0x40); /* The start time is so large that log timestamps could overflow. */
 }
 
 Test(genesis, addresses_that_are_no_visible_text_are_refused)
@@ -123,7 +124,8 @@ Test(genesis, addresses_that_are_no_visible_text_are_refused)
 
 Test(genesis, members_that_share_an_id_or_an_address_are_refused)
 {
-    assert_refused_with(MEMBER_AT(1), 1); /* only the last byte of the ids differs still */
+    /* Two store ids that differ only in their last byte give the same Raft id. */
+    assert_refused_with(MEMBER_AT(1), 1);
     assert_refused_with(MEMBER_AT(1) + 20, 'a');
     assert_refused_with(MEMBER_AT(1) + 30, 'a');
 }
@@ -144,7 +146,7 @@ Test(genesis, encoding_members_that_share_an_id_stops_the_process, .signal = SIG
     (void)genesis_encode(&genesis);
 }
 
-/* ---- with shards ---- */
+/* ---- a genesis with shards ---- */
 
 Test(genesis_sharded, encoding_is_the_documented_one)
 {
@@ -251,7 +253,7 @@ Test(genesis_sharded, size_is_limited)
     cr_assert_not(genesis_is_valid(&genesis));
 }
 
-/* ---- with traits ---- */
+/* ---- a genesis with zones and non-voting members ---- */
 
 Test(zone, is_a_short_name)
 {
@@ -404,7 +406,7 @@ Test(replica_id, names_the_store_and_the_epoch_in_which_it_joined)
     cr_assert_not(raft_id_is_same_store(store, store ^ (UINT64_C(1) << 63)));
 }
 
-/* ---- bootstrap notes ---- */
+/* ---- bootstrap messages ---- */
 
 Test(bootstrap_message, encoding_is_the_documented_one)
 {
@@ -456,7 +458,8 @@ Test(bootstrap_message, values_that_mean_nothing_are_refused)
     buf_release(buf);
 }
 
-/* Returns the sample with the flag for traits, followed by these bytes. */
+/* Returns the sample bootstrap message with `traits` appended as the member's encoded zone and
+ * voting role. */
 static struct buf *message_with_traits(struct bytes traits)
 {
     struct buf *plain = sample_bootstrap_message();

@@ -116,7 +116,7 @@ Test(placement, encoding_what_is_not_right_stops_the_process, .signal = SIGABRT)
     (void)placement_encode(&placement);
 }
 
-/* ---- with shards ---- */
+/* ---- a placement with shards ---- */
 
 Test(placement_sharded, encoding_is_the_documented_one)
 {
@@ -148,7 +148,7 @@ Test(placement_sharded, all_fields_are_read_back)
     buf_release(buf);
 }
 
-/* The changes that a test makes in the last tablet, whose two replicas are read back above. */
+/* Loads the sample sharded placement, and returns its last tablet for the test to modify. */
 static struct tablet *start_sharded(void)
 {
     sample_placement_sharded_value(&placement);
@@ -210,7 +210,7 @@ static struct placement_member longest_member(uint32_t i)
     return result;
 }
 
-/* The genesis and all lists are as long as they can be. */
+/* Builds the largest possible placement, in which every list has its maximum length. */
 Test(placement_sharded, the_largest_is_within_its_limit)
 {
     struct genesis genesis = sample_genesis_sharded_value;
@@ -286,7 +286,7 @@ Test(placement_sharded, other_groups_begin_with_the_genesis)
     expect_genesis_entry(&sample_genesis_sharded_value, 0);
 }
 
-/* ---- with the extension ---- */
+/* ---- the extended encoding of a placement ---- */
 
 static struct buf *extended_sample(void)
 {

@@ -115,7 +115,7 @@ Test(raft_message, every_prefix_is_refused)
     buf_release(buf);
 }
 
-/* The sample is refused with `value` at `at`. */
+/* Asserts that the sample Raft message is refused when byte `at` is set to `value`. */
 static void assert_refused_with(size_t at, uint8_t value)
 {
     struct buf *buf = sample_raft_message();
@@ -131,8 +131,8 @@ Test(raft_message, values_that_mean_nothing_are_refused)
     assert_refused_with(1, 4);
     assert_refused_with(2, RAFT_REJECT_CHAIN_MISMATCH + 1);
     assert_refused_with(3, 1);
-    assert_refused_with(8, 0);  /* from no node */
-    assert_refused_with(16, 0); /* to no node */
+    assert_refused_with(8, 0);  /* The sender has the invalid id 0. */
+    assert_refused_with(16, 0); /* The receiver has the invalid id 0. */
 }
 
 Test(raft_message, entries_outside_an_append_are_refused)
@@ -165,8 +165,9 @@ Test(raft_message, a_gap_between_entries_is_refused)
 
 Test(raft_message, falling_terms_are_refused)
 {
-    assert_refused_with(40, 3);                                    /* below log_term */
-    assert_refused_with(RAFT_MESSAGE_HEAD_BYTES + 64 + 5 + 24, 1); /* below the entry before */
+    assert_refused_with(40, 3); /* The first entry's term is below the message's log_term. */
+    /* The second entry's term is below that of the first entry. */
+    assert_refused_with(RAFT_MESSAGE_HEAD_BYTES + 64 + 5 + 24, 1);
 }
 
 Test(raft_message, an_entry_of_a_later_term_than_the_message_is_refused)
@@ -190,7 +191,7 @@ Test(raft_message, entries_that_do_not_decode_are_refused)
     assert_refused_with(RAFT_MESSAGE_HEAD_BYTES + 4, 6);
 }
 
-/* An append of `count` empty entries. */
+/* Returns a Raft append message with `count` empty entries. */
 static struct raft_message append_of(uint32_t count)
 {
     struct raft_message message = {.type = RAFT_APPEND, .group = 1, .from = 1, .to = 2, .term = 1};

@@ -101,7 +101,7 @@ Test(row, the_head_alone_decodes_when_the_row_need_not_be_whole)
     buf_release(row);
 }
 
-/* Makes the row's header checksum right again after a change. */
+/* Recomputes the header checksum of a modified row. */
 static void reseal_row(struct buf *row)
 {
     const struct bytes parts[] = {bytes_make(row->data, 88), bytes_make(row->data + 96, 10)};
@@ -111,7 +111,7 @@ static void reseal_row(struct buf *row)
 Test(row, what_a_newer_version_wrote_is_not_reported_as_damage)
 {
     struct row_header header;
-    const size_t newer[] = {1, 80, 87}; /* flags, reserve */
+    const size_t newer[] = {1, 80, 87}; /* the offsets of the row's flags and reserved bytes */
     for (size_t i = 0; i < TL_COUNT_OF(newer); i++) {
         struct buf *row = sample_row();
         row->data[newer[i]] = 1;

@@ -1,4 +1,5 @@
-/* test_schedule.c - the row of the backup schedule, and the rules for claims. */
+/* Tests of the stored backup schedule, and of the rules by which a node claims a scheduled
+ * backup. */
 
 #include <criterion/criterion.h>
 

@@ -62,7 +62,7 @@ Test(snapshot_chunk, only_chunk_0_decodes_as_info)
     buf_release(chunk);
 }
 
-/* With a valid checksum: the cause is a bug of the peer, not a transmission error. */
+/* A buggy peer may send a snapshot header with a valid checksum but impossible totals. */
 Test(snapshot_chunk, impossible_totals_are_refused)
 {
     struct buf *good = sample_snapshot_info();
@@ -71,8 +71,8 @@ Test(snapshot_chunk, impossible_totals_are_refused)
     struct snapshot_info wrong[10];
     for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) wrong[i] = info;
     wrong[0].chunks_count = 0;
-    wrong[1].chunks_count = 1; /* with an item */
-    wrong[2].chunks_count = 3; /* with one item */
+    wrong[1].chunks_count = 1; /* too few chunks for a snapshot with an item */
+    wrong[2].chunks_count = 3; /* too many chunks for a snapshot with one item */
     wrong[3].bytes = 1;
     wrong[4].bytes = UINT64_MAX;
     wrong[5].chunk_limit = 0;
@@ -83,7 +83,7 @@ Test(snapshot_chunk, impossible_totals_are_refused)
                                   bytes_make(wrong[i].conf, wrong[i].conf_bytes));
     }
     wrong[6].id.low++;
-    wrong[7].state.revision++; /* no longer what the id is of */
+    wrong[7].state.revision++; /* The state no longer matches the snapshot's id. */
     for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) {
         struct buf *buf = snapshot_info_encode(&wrong[i], 0);
         cr_assert_eq(snapshot_info_decode(buf_bytes(buf), &info), TL_ERR_INVALID, "case %zu", i);

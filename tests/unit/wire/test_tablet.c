@@ -10,7 +10,8 @@ static raft_group tablet_of(const char *key)
     return tablet_of_key(bytes_of(key));
 }
 
-/* Rows are where their tablet was when they were written: these vectors never change. */
+/* These key-to-tablet test vectors must never change, because stored rows stay in the tablet that
+ * they were written to. */
 Test(tablet, keys_have_fixed_tablets)
 {
     static const struct {
@@ -34,7 +35,8 @@ Test(tablet, keys_with_one_tag_are_together)
     cr_assert_eq(tablet_of("{{user7}}"), tablet_of("{user7"), "up to the next brace");
 }
 
-/* The tablet of such a key follows from all of it: the two differ in their ends alone. */
+/* Asserts that keys of the given format have no hash tag, by checking that different suffixes lead
+ * to different tablets. */
 static void expect_no_tag(const char *format)
 {
     uint32_t others_count = 0;
@@ -75,7 +77,8 @@ Test(tablet, keys_are_spread_evenly)
     }
 }
 
-/* The rows of the table are: | `key` | `hashed text` | `h` | tablet | */
+/* Checks the documentation's table of routing examples, whose columns are the key, the hashed text,
+ * the hash and the tablet. */
 Test(tablet, the_documented_vectors_are_right)
 {
     FILE *file = fopen(TL_SRCDIR "/docs/api.md", "r");

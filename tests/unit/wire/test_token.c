@@ -24,7 +24,8 @@ Test(token, the_encoding_is_that_of_the_format)
     for (size_t count = 0; count < value->count; count++) {
         cr_assert_eq(token_decode(bytes_make(value->data, count), &decoded), TL_ERR_INVALID);
     }
-    static const size_t places[] = {0, 1, 2, 35, 36, 37}; /* unknown numbers, and wrong lengths */
+    /* The offsets at which a changed byte gives an unknown code or a wrong length. */
+    static const size_t places[] = {0, 1, 2, 35, 36, 37};
     for (size_t i = 0; i < TL_COUNT_OF(places); i++) {
         value->data[places[i]] ^= 8;
         cr_assert_eq(token_decode(buf_bytes(value), &decoded), TL_ERR_INVALID, "%zu", places[i]);
@@ -51,7 +52,8 @@ Test(token, times_follow_the_grants_in_format_2)
     for (size_t count = 0; count < value->count; count++) {
         cr_assert_eq(token_decode(bytes_make(value->data, count), &decoded), TL_ERR_INVALID);
     }
-    static const size_t places[] = {46, 54, 55, 95}; /* times after the year 9999, and the count */
+    /* The offsets at which a changed byte gives a time after the year 9999 or a wrong count. */
+    static const size_t places[] = {46, 54, 55, 95};
     for (size_t i = 0; i < TL_COUNT_OF(places); i++) {
         value->data[places[i]] ^= 8;
         cr_assert_eq(token_decode(buf_bytes(value), &decoded), TL_ERR_INVALID, "%zu", places[i]);
@@ -70,11 +72,13 @@ Test(token, a_rotation_never_extends_the_life_of_a_text)
     while (token.earlier_count < TOKEN_EARLIER_MAX) cr_assert(token_retire_text(&token, 100, 1000));
     cr_assert_not(token_retire_text(&token, 149, 10));
     cr_assert(token.earlier[0].end_ms == 150 && token.earlier[1].end_ms == 1100);
-    cr_assert(token_retire_text(&token, 150, 10)); /* The first text has ended. */
+    /* One of the token's earlier secrets has expired, so another rotation is allowed. */
+    cr_assert(token_retire_text(&token, 150, 10));
     cr_assert(token.earlier_count == TOKEN_EARLIER_MAX && token_overlap_end_ms(&token, 150) == 160);
     cr_assert(token_retire_text(&token, 151, 0) && token.earlier_count == 0);
     cr_assert(token_retire_text(&token, 200, 1000));
-    token.expires_ms = 300; /* The expiry ends the earlier text, and a renewal keeps it ended. */
+    /* A token's expiry also ends its earlier secrets, and a renewal must not revive them. */
+    token.expires_ms = 300;
     cr_assert_eq(token_overlap_end_ms(&token, 200), 300);
     cr_assert(token_retire_text(&token, 300, 1000) && token.earlier_count == 0);
 }
@@ -125,9 +129,9 @@ Test(token, a_transaction_needs_rights_for_its_conditions_and_both_branches)
     cr_assert_not(token_allows_txn(&(struct token){0}, &(struct txn){0}));
 }
 
-/* The words of at most three letters of this alphabet, shortest first. */
+/* The alphabet of the test keys, which are all strings of at most three of these bytes. */
 static const uint8_t letters[] = {0x00, 0xfd, 0xfe, 0xff};
-#define SHORT_WORDS_COUNT 21u /* those of at most two letters */
+#define SHORT_WORDS_COUNT 21u /* the number of test keys of at most two bytes */
 #define WORDS_COUNT 85u
 static uint8_t spellings[WORDS_COUNT][3];
 static struct bytes words[WORDS_COUNT];
@@ -137,7 +141,8 @@ static bool begins_with(struct bytes key, struct bytes prefix)
     return key.count >= prefix.count && bytes_equal(bytes_make(key.data, prefix.count), prefix);
 }
 
-/* Checks a range against all keys, and returns whether the range is allowed. */
+/* Returns whether a token for the prefix `granted` may read the range, and verifies that decision
+ * against every test key. */
 static bool check_range(struct bytes granted, struct bytes prefix, struct bytes start,
                         struct bytes end)
 {

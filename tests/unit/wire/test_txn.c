@@ -78,7 +78,8 @@ Test(txn, every_prefix_and_longer_source_is_refused)
 Test(txn, values_that_mean_nothing_are_refused)
 {
     struct buf *buf = sample_txn();
-    /* The first condition is at 8, the second at 25, the first operation at 45. */
+    /* In the sample transaction, the conditions are at offsets 8 and 25, and the first operation is
+     * at offset 45. */
     const struct {
         size_t at;
         uint8_t value;
@@ -120,7 +121,7 @@ Test(txn, as_many_operations_as_there_may_be_are_accepted_and_no_more)
     cr_assert(accepts_txn(buf_bytes(buf)));
     struct buf *longer = buf_create(buf->count + 21);
     write_bytes(longer, buf_bytes(buf));
-    write_bytes(longer, bytes_make(buf->data + 8, 21)); /* its first operation once more */
+    write_bytes(longer, bytes_make(buf->data + 8, 21)); /* Append a copy of the first operation. */
     put_u16(longer->data + 2, TXN_COMPOUND_LIST_MAX + 1);
     cr_assert_not(accepts_txn(buf_bytes(longer)));
     buf_release(longer);
@@ -159,7 +160,8 @@ Test(txn, a_key_is_written_once_in_a_branch)
     struct txn txn = sample_txn_value();
     txn.ops[TXN_THEN][1].key = bytes_of("b");
     struct buf *twice = txn_encode(&txn);
-    twice->data[twice->count - 21 - 1] = 'a'; /* the increment's key, before the last operation */
+    /* Change the increment's key to a key that the branch already writes. */
+    twice->data[twice->count - 21 - 1] = 'a';
     cr_assert_not(accepts_txn(buf_bytes(twice)));
     buf_release(twice);
     buf_release(buf);
@@ -195,7 +197,8 @@ static struct txn *random_txn(struct prng *prng, uint32_t depth)
     return txn;
 }
 
-/* Returns whether `a` puts a key that `b` writes, by comparing all pairs. */
+/* Returns whether operation `a` puts a key that operation `b` writes, including their nested
+ * operations. */
 static bool puts_into(const struct txn_op *a, const struct txn_op *b)
 {
     const struct txn *nested = a->nested != NULL ? a->nested : b->nested;
@@ -271,7 +274,7 @@ Test(txn, a_condition_on_a_range_is_the_documented_one_and_read_back)
     buf_release(buf);
 }
 
-/* ---- in a command ---- */
+/* ---- a transaction inside a command ---- */
 
 static void assert_is_compound(struct buf *body, bool expected)
 {
@@ -318,7 +321,7 @@ Test(txn, a_command_holds_one_that_decodes_and_no_key)
     entry->data[ENTRY_HEADER_BYTES + 2] = CONDITION_EXISTS;
     cr_assert_eq(command_decode(entry_payload(entry), &received), TL_ERR_INVALID);
     entry->data[ENTRY_HEADER_BYTES + 2] = CONDITION_NONE;
-    entry->data[entry->count - body->count + 8] = 0; /* the first condition's type */
+    entry->data[entry->count - body->count + 8] = 0; /* Make the first condition's type invalid. */
     cr_assert_eq(command_decode(entry_payload(entry), &received), TL_ERR_INVALID);
     buf_release(entry);
     buf_release(body);

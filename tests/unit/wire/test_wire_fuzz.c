@@ -1,4 +1,4 @@
-/* wire_fuzz: seeded bytes through the fuzz target: samples with changes, and noise. */
+/* Runs the fuzz target of the wire decoders on mutated samples and on random bytes. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>
@@ -50,14 +50,16 @@ static const sample_function samples[] = {
     sample_cluster_event,
 };
 
-/* From an allocation of its own size, so that a sanitizer sees a read past the end. */
+/* Runs the fuzz target on an exactly sized copy of the input, so that sanitizers detect reads past
+ * the end. */
 static void feed(struct bytes source)
 {
     uint8_t *copy = malloc(source.count > 0 ? source.count : 1);
     if (source.count > 0) {
         memcpy(copy, source.data, source.count);
     }
-    (void)LLVMFuzzerTestOneInput(copy, source.count); /* always 0; aborts when it objects */
+    /* The fuzz target aborts if it finds a bug, and otherwise returns 0. */
+    (void)LLVMFuzzerTestOneInput(copy, source.count);
     free(copy);
 }
 
@@ -124,7 +126,8 @@ Test(wire_fuzz, noise_decodes_or_fails)
     uint8_t noise[NOISE_BYTES_MAX];
     for (uint32_t round = 0; round < ROUNDS_COUNT; round++) {
         size_t count = prng_below(&prng, NOISE_BYTES_MAX + 1);
-        /* Small numbers are likelier to be a known type or a length that fits. */
+        /* Half of the inputs use only small byte values, which more often form valid types and
+         * lengths. */
         uint64_t bound = prng_chance(&prng, 500000) ? 256 : 3;
         for (size_t i = 0; i < count; i++) noise[i] = (uint8_t)prng_below(&prng, bound);
         feed(bytes_make(noise, count));

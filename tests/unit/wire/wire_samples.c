@@ -1,4 +1,4 @@
-/* wire_samples.c - one valid value of every kind. */
+/* wire_samples.c - a valid sample of every encoded message and record. */
 
 #include "wire_samples.h"
 
@@ -112,7 +112,7 @@ const struct genesis sample_genesis_value = {
                 {.address = "b:8080", .peer_address = "b:9080", .store_id = STORE_ID(2)}},
 };
 
-/* Differs from others in the bits that the ids of replicas keep. */
+/* A store id that stays distinct from the other sample ids when a replica id is derived from it. */
 #define SHARDED_STORE_ID(n)                                \
     {                                                      \
         {                                                  \
@@ -175,7 +175,7 @@ struct buf *sample_raft_message(void)
     return buf;
 }
 
-/* The payload of an entry; the entry is released. */
+/* Returns a copy of a log entry's payload, and releases the entry. */
 static struct buf *payload_of(struct buf *entry)
 {
     struct buf *payload = buf_copy(entry_payload(entry));
@@ -347,7 +347,7 @@ void sample_placement_sharded_value(struct placement *out_placement)
         out_placement->tablets[i] =
             (struct tablet){.shard = shard, .replicas_count = 1, .replicas = {{.store = store}}};
     }
-    /* The last tablet has moved: the store that held it is not gone from it yet. */
+    /* The last tablet is being moved, so its old replica is still listed. */
     struct tablet *last = &out_placement->tablets[TABLETS_COUNT - 1];
     last->replicas[1] = (struct tablet_replica){.store = last->replicas[0].store, .joined = 4};
     last->replicas[0] = out_placement->tablets[0].replicas[0];
@@ -597,9 +597,10 @@ struct buf *sample_snapshot_chunk(void)
     return buf;
 }
 
-/* ---- FORMAT.md ---- */
+/* ---- reading the examples of FORMAT.md ---- */
 
-/* Reads hex digits up to '#' or the line's end; false at the fence that ends the block. */
+/* Appends the hex bytes of a line, up to any '#', to out_bytes. Returns false at the end of the
+ * Markdown code block. */
 static bool read_hex_line(const char *line, struct buf *out_bytes)
 {
     if (strncmp(line, "```", 3) == 0) {
@@ -636,7 +637,7 @@ static struct buf *read_format_example(const char *name)
         }
         is_inside = is_inside || strcmp(line, heading) == 0;
     }
-    (void)fclose(file); /* was only read */
+    (void)fclose(file); /* Closing a file that was only read cannot lose data. */
     cr_assert(is_inside, "FORMAT.md has no block \"example: %s\"", name);
     return bytes;
 }

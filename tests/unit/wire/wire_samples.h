@@ -17,29 +17,33 @@
 #include "trilith/wire/snapshot_chunk.h"
 #include "trilith/wire/txn.h"
 
-/* Every sample is a new buf, the caller's. */
-struct buf *sample_entry(void); /* sealed: index 7, term 2, group 1, previous hash zero */
+/* Each sample function returns a new buffer, which the caller must release. */
+/* Returns log entry 7 of group 1, with term 2 and a previous hash of zero. */
+struct buf *sample_entry(void);
 struct buf *sample_raft_message(void);
-struct buf *sample_command(void); /* payload only */
+struct buf *sample_command(void); /* Returns a command without its log entry header. */
 struct buf *sample_txn(void);
 struct buf *sample_compound_txn(void);
 struct buf *sample_txn_result(void);
-struct buf *sample_decide(void); /* payload only */
+struct buf *sample_decide(void); /* Returns a DECIDE command without its log entry header. */
 struct buf *sample_votes(void);
 struct buf *sample_kv_result(void);
 struct buf *sample_row(void);
 struct buf *sample_record(void);
 struct buf *sample_queue_item(void);
 struct buf *sample_group_state(void);
-struct buf *sample_genesis(void); /* payload only */
-struct buf *sample_conf(void);    /* payload only */
+struct buf *sample_genesis(void); /* Returns a genesis record without its log entry header. */
+struct buf *sample_conf(void);    /* Returns a Raft configuration without its log entry header. */
 struct buf *sample_bootstrap_message(void);
 struct buf *sample_placement(void);
-struct buf *sample_genesis_sharded(void); /* payload only */
+/* Returns a sharded cluster's genesis record without its log entry header. */
+struct buf *sample_genesis_sharded(void);
 struct buf *sample_placement_sharded(void);
 struct buf *sample_inquiry(void);
 struct buf *sample_cluster_event(void);
-struct buf *sample_hello(void); /* a frame, as the next ones */
+/* Returns a complete hello frame. The samples of other peer messages also include the frame
+ * header. */
+struct buf *sample_hello(void);
 struct buf *sample_raft_batch(void);
 struct buf *sample_forward(void);
 struct buf *sample_forward_reply(void);
@@ -47,17 +51,19 @@ struct buf *sample_disk_state(void);
 struct buf *sample_report(void);
 struct buf *sample_leader_transfer(void);
 struct buf *sample_leader_transfer_reply(void);
-struct buf *sample_fetch(void); /* of a row */
+struct buf *sample_fetch(void); /* Returns a request to fetch a single row. */
 struct buf *sample_fetch_page(void);
-struct buf *sample_fetch_reply(void); /* with the sample row */
+struct buf *sample_fetch_reply(void); /* Returns a fetch reply that contains the sample row. */
 struct buf *sample_snapshot_ack(void);
 struct buf *sample_digests(void);
-struct buf *sample_snapshot_info(void); /* chunk 0 */
+/* Returns chunk 0 of a snapshot, which describes the snapshot. */
+struct buf *sample_snapshot_info(void);
 struct buf *sample_snapshot_chunk(void);
 
-/* What the samples are made from. */
-struct raft_message sample_raft_message_value(void); /* owns its entries */
-struct txn sample_txn_value(void); /* its lists are static, and each call resets them */
+/* The following are the decoded values from which the encoded samples are built. */
+struct raft_message sample_raft_message_value(void); /* The returned message owns its entries. */
+/* Returns the sample transaction. Its lists are static, and each call resets them. */
+struct txn sample_txn_value(void);
 extern const struct txn_result sample_txn_result_value;
 extern const struct command sample_command_value;
 extern const struct kv_result sample_kv_result_value;
@@ -67,21 +73,21 @@ extern const struct queue_item sample_queue_item_value;
 extern const struct group_state sample_group_state_value;
 extern const struct genesis sample_genesis_value;
 extern const struct genesis sample_genesis_sharded_value;
-/* Two shards of one member each. */
+/* Fills in a sample placement with two shards of one member each. */
 void sample_placement_sharded_value(struct placement *out_placement);
-extern const struct raft_conf sample_conf_value; /* joint */
+extern const struct raft_conf sample_conf_value; /* a sample joint Raft configuration */
 
 /* Fails the test unless `actual` is the block "example: <name>" of FORMAT.md. */
 void assert_is_format_example(const char *name, struct bytes actual);
 
 typedef bool (*accepts_function)(struct bytes source);
 
-/* Asserts that every proper prefix is refused. Each is decoded from an allocation of its own size,
- * so that a sanitizer detects a read past the end. */
+/* Asserts that a decoder refuses every truncation of a valid encoding. Each input has an exactly
+ * sized buffer, so that sanitizers detect reads past the end. */
 void assert_refuses_prefixes(struct bytes good, accepts_function accepts);
-/* Asserts that the bytes with one more byte after them are refused. */
+/* Asserts that a decoder refuses a valid encoding followed by an extra byte. */
 void assert_refuses_one_byte_more(struct bytes good, accepts_function accepts);
-/* Asserts that the bytes with any one bit flipped are refused: for kinds with a checksum. */
+/* Asserts that a decoder refuses every single-bit change of a checksummed encoding. */
 void assert_refuses_bit_flips(struct bytes good, accepts_function accepts);
 
 #endif
