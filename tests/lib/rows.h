@@ -1,4 +1,4 @@
-/* rows.h - rows for tests of the store: a key, a text, an index.
+/* rows.h - builds encoded rows for the tests of the storage layer.
  *
  * Thread:     any.
  */
