@@ -17,7 +17,7 @@ void sys_fault_arm(uint32_t n, int error);
 /* Starts a new trace of system calls, and makes the next pwrite() write only half of its data. */
 void sys_fault_arm_short_write(void);
 
-/* From now on getrandom() gives zeros `count` times, then the kernel's bytes. */
+/* Makes the next `count` calls of getrandom() return zeros. */
 void sys_fault_random_zeros(uint32_t count);
 
 /* Makes statfs() report `type` for every file system. Zero restores the real types. */
