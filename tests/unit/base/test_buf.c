@@ -1,4 +1,4 @@
-/* buf: references are counted, and one release too many stops the process. */
+/* Tests that buffers count their references, and that an extra release aborts the process. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

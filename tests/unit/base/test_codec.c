@@ -1,4 +1,5 @@
-/* codec: a reader never runs past its end, and reads the values that were written. */
+/* Tests that the binary decoder returns the values that were written, and never reads past its
+ * input. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

@@ -1,4 +1,5 @@
-/* hash: parts have the hash of their concatenation, and digests do not depend on order. */
+/* Tests that hashing in parts equals hashing the concatenation, and that digests ignore the order
+ * of items. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>
