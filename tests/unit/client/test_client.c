@@ -865,7 +865,7 @@ Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600
     expect_request(&scene.servers[0], 3, "op=touch");
 }
 
-/* ---- sessions ---- */
+/* ---- writes in client sessions ---- */
 
 #define FORMAT(status, version, body) \
     HEAD(status) "Trilith-Format-Version: " version "\r\n\r\n" body
@@ -1006,7 +1006,7 @@ Test(client, renewals_have_no_key_and_are_retried, .timeout = 600)
     expect_keys(&scene.servers[0], "- - - - a");
 }
 
-/* ---- a single endpoint ---- */
+/* ---- a client with a single endpoint ---- */
 
 Test(client, single_endpoint_that_is_silent_gets_a_new_connection, .timeout = 600)
 {

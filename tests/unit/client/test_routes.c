@@ -1,4 +1,4 @@
-/* routes: which leader a client uses, and when it avoids a leader. */
+/* Tests of how the client routes requests to tablet leaders, and when it avoids a leader. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
