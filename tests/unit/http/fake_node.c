@@ -113,7 +113,7 @@ void fake_set_row(const char *key, const char *content_type, struct bytes value,
     memcpy(fake.row_key, key, strlen(key) + 1);
 }
 
-/* ---- a sharded cluster ---- */
+/* ---- the fake sharded cluster ---- */
 
 void fake_shard(void)
 {
@@ -767,7 +767,7 @@ const struct group_state *node_applied_state(const struct node *node, raft_group
     return &state;
 }
 
-/* The fake node has no events, so it can serve only reads at its present revision. */
+/* Returns no event history, so that the fake node serves reads only at its current revision. */
 struct history *node_history(const struct node *node, raft_group group)
 {
     (void)node;
@@ -957,7 +957,7 @@ void view_request_value(struct bytes value)
     (void)value;
 }
 
-/* The fake node has neither leases nor rows that expire. */
+/* Walks over no items, because the fake node has neither leases nor expiring rows. */
 enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
                       view_on_item on_item, void *context, struct tl_fault *out_fault)
 {

@@ -47,8 +47,8 @@ struct uv_loop_s *server_loop(void);
 /* Returns the paused request that the server will resume next, or NULL if none is paused. */
 struct exchange *server_paused(void);
 
-/* Serves a request without a connection. The node must hold the request, and the test ends it with
- * server_end_exchange() before it begins the next one. */
+/* Starts a request without a connection. The fake node must leave the request pending, and the test
+ * must call server_end_exchange() before starting another. */
 struct exchange *server_begin_exchange(const char *method, const char *target, const char *body);
 void server_end_exchange(struct exchange *exchange);
 

@@ -40,7 +40,7 @@ static void send_frame(int fd, uint8_t type, uint8_t flags, struct bytes payload
     client_send(fd, payload.data, payload.count);
 }
 
-/* Returns the next frame of stream 1. */
+/* Receives and returns the next HTTP/2 frame of stream 1. */
 static struct test_frame receive_frame(int fd)
 {
     for (;;) {
@@ -66,7 +66,7 @@ static void send_get(int fd)
                bytes_of(get_fields));
 }
 
-/* Returns a connection whose request waits for the node. */
+/* Sends a GET that the fake node leaves pending, and returns the connection. */
 static int begin_held_get(void)
 {
     fake.is_held = true;

@@ -1,4 +1,4 @@
-/* The allocator of nghttp2: its count of each session's memory, and its free lists. */
+/* Tests of the allocator for nghttp2: its per-session accounting and its free lists. */
 
 #include <criterion/criterion.h>
 #include <malloc.h>

@@ -75,7 +75,7 @@ static struct response *request_as(const char *token, const char *method, const 
     return request(method, target, all, body);
 }
 
-/* ---- the table of routes ---- */
+/* ---- the access rights that each route requires ---- */
 
 /* A valid read and a valid write of the key `k`, for the routes that have keys. */
 static const struct sample {
@@ -211,7 +211,7 @@ Test(http_access, every_call_of_etcd_needs_what_the_document_says)
     }
 }
 
-/* ---- tokens ---- */
+/* ---- stored access tokens ---- */
 
 Test(http_access, a_credential_must_be_one_bearer_token)
 {
@@ -342,7 +342,7 @@ Test(http_access_start, only_root_is_accepted_until_group_0_was_read)
     cr_assert_null(strstr(body_of(response), "removed tokens"));
 }
 
-/* ---- browsers ---- */
+/* ---- requests from browsers ---- */
 
 Test(http_browser, a_page_of_another_origin_cannot_write)
 {

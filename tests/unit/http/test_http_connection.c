@@ -1,4 +1,5 @@
-/* The limits on the memory that one client can occupy, and their effect on other clients. */
+/* Tests of the limits on the server memory that one client can occupy, and of their effect on other
+ * clients. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -60,7 +61,7 @@ static void close_all(const int *fds, size_t count)
     for (int i = 0; i < 50; i++) server_turn();
 }
 
-/* ---- bodies that do not arrive ---- */
+/* ---- request bodies that do not arrive ---- */
 
 static void fill_with_uploads(int fds[UPLOADS_MAX], const char *headers)
 {
@@ -392,7 +393,7 @@ Test(http_connection, a_refusal_that_waits_to_be_sent_holds_no_memory)
     client_send(fd, get, strlen(get));
     for (int i = 0; i < 1000 && fake.fetches_count == 0; i++) server_turn();
     fake.is_held = false;
-    fake_turn(); /* the request ends only in the next turn of the loop */
+    fake_turn(); /* The refusal is not sent until the event loop runs again. */
     const struct exchange *exchange =
         oldest_of(&server->http1->connections, offsetof(struct connection, link))->exchange;
     cr_assert(exchange->has_responded);
@@ -415,7 +416,7 @@ Test(http_connection, metrics_are_served_beyond_the_limit_but_not_without_a_limi
     server->held_bytes -= 8 * MIB;
 }
 
-/* ---- connections ---- */
+/* ---- the limit on open connections ---- */
 
 Test(http_connection, one_that_has_been_idle_is_closed_for_a_new_one)
 {

@@ -1,4 +1,4 @@
-/* Fault injection by HTTP: refused unless it is enabled, with strict checks of the input. */
+/* Tests that the HTTP fault injection endpoints are off by default and validate their input. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>
@@ -147,7 +147,7 @@ Test(http_faults, what_does_not_exist_is_404)
     }
 }
 
-/* ---- /v1/debug ---- */
+/* ---- the /v1/debug endpoints ---- */
 
 static const char *first_member(json_t *object)
 {

@@ -1,4 +1,4 @@
-/* The cursor over valid JSON returns the same values as jansson. */
+/* Tests that the streaming JSON reader returns the same values as the jansson library. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>

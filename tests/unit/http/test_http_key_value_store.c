@@ -18,7 +18,7 @@
 
 TestSuite(http_key_value_store, .init = server_begin, .fini = server_end);
 
-/* ---- keys ---- */
+/* ---- reading and writing single keys ---- */
 
 Test(http_key_value_store, put_reports_whether_the_key_existed)
 {
@@ -373,7 +373,7 @@ Test(http_key_value_store, requests_are_counted)
     }
 }
 
-/* ---- shards ---- */
+/* ---- the endpoints for shards ---- */
 
 Test(http_key_value_store, shards_as_they_are)
 {

@@ -1,4 +1,5 @@
-/* /key-value-store-view over HTTP: texts, statuses, and the requests for the node. */
+/* Tests of /key-value-store-view: its messages, its statuses, and the requests that it passes to
+ * the node. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

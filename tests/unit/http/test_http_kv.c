@@ -1,4 +1,4 @@
-/* /v1/kv/{key} over HTTP: the requests for the node, and the responses to the client. */
+/* Tests of /v1/kv/{key}: the requests that it passes to the node, and its HTTP responses. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>
@@ -23,7 +23,7 @@ static void assert_failure(const struct response *response, int status, const ch
     json_decref(root);
 }
 
-/* ---- writes ---- */
+/* ---- writing keys ---- */
 
 Test(http_kv, put_creates_with_201_and_returns_its_position)
 {
@@ -242,7 +242,7 @@ Test(http_kv, write_the_node_does_not_take_is_refused_at_once)
     assert_failure(response, 503, "starting", "not_executed");
 }
 
-/* ---- reads ---- */
+/* ---- reading keys ---- */
 
 Test(http_kv, get_gives_value_type_and_tag)
 {
@@ -419,7 +419,7 @@ Test(http_kv, full_table_of_idempotency_records_gives_retry_after)
     assert_failure(response, 429, "too_many_idempotency_keys", "not_executed");
 }
 
-/* ---- large values ---- */
+/* ---- responses with large values ---- */
 
 #define LARGE_BYTES (1024u * 1024u)
 #define LARGE_RESPONSE_BYTES_MAX (LARGE_BYTES + 4096u)
@@ -566,7 +566,7 @@ Test(http_kv, head_of_a_large_value_returns_its_length)
     (void)close(fd);
 }
 
-/* ---- refusals ---- */
+/* ---- requests that are refused ---- */
 
 Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
 {

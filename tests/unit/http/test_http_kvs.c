@@ -22,7 +22,7 @@ static void begin(void)
 
 TestSuite(http_kvs, .init = begin, .fini = server_end);
 
-/* ---- keys ---- */
+/* ---- reading and writing single keys ---- */
 
 Test(http_kvs, put_reports_whether_the_key_existed)
 {
@@ -314,7 +314,7 @@ Test(http_kvs, wrong_methods_and_paths)
     expect_untouched();
 }
 
-/* ---- partitions ---- */
+/* ---- the endpoints for partitions ---- */
 
 Test(http_kvs, partitions_are_shards_counted_from_0)
 {

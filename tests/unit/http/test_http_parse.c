@@ -283,7 +283,7 @@ Test(http_parse, utf8_of_random_strings_is_judged_as_defined)
     cr_assert_lt(valid_count, 100000);
 }
 
-/* ---- base64 ---- */
+/* ---- base64 conversion ---- */
 
 static bool decodes_to(const char *text, const char *expected, size_t expected_count)
 {

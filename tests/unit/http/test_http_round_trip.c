@@ -1,4 +1,4 @@
-/* The API accepts again what it has stored, and stores nothing that it would not accept. */
+/* Tests that every value that the API stores can be read and written back. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -19,7 +19,7 @@ static void begin(void)
 
 TestSuite(http_round_trip, .init = begin, .fini = server_end);
 
-/* Returns `depth` nested arrays in a static buffer. */
+/* Returns JSON text of `depth` nested arrays, in a static buffer. */
 static const char *nested(size_t depth)
 {
     static char text[2 * (JSON_DEPTH_MAX + 1) + 1];

@@ -1,4 +1,4 @@
-/* GET /v1/kv over HTTP: the parameters of the scan, and the form of its rows. */
+/* Tests of range scans with GET /v1/kv: query parameters and the format of the rows. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* The server as a whole: status pages, metrics, connections, closing. */
+/* Tests of the HTTP server's status pages, metrics, connection handling and shutdown. */
 
 #include <criterion/criterion.h>
 #include <fcntl.h>
@@ -410,7 +410,7 @@ Test(http_server, log_lines_that_are_dropped_are_counted)
     cr_assert_eq(sample(response, "trilith_log_lines_dropped_total"), 3);
 }
 
-/* ---- connections ---- */
+/* ---- handling of client connections ---- */
 
 Test(http_server, pipelined_requests_are_served_in_order)
 {
@@ -445,7 +445,8 @@ static double metric(const char *name)
     return sample(request("GET", "/metrics", "", NULL), name);
 }
 
-/* Sends the text, and reads responses up to an error, after which the server closes. */
+/* Sends a malformed request, and checks that the server responds with an error and closes the
+ * connection. */
 static void send_unreadable(const char *text)
 {
     int fd = client_connect();
@@ -634,7 +635,7 @@ Test(http_server, a_descriptor_that_is_used_again_serves_its_new_connection)
     }
 }
 
-/* ---- other protocols ---- */
+/* ---- clients that speak other protocols ---- */
 
 Test(http_server, upgrade_to_http2_is_ignored)
 {
@@ -690,7 +691,7 @@ Test(http_server, request_that_is_disposed_of_is_cancelled_at_the_node)
     cr_assert_eq(server->counters.abandoned_count, TL_COUNT_OF(waiting));
 }
 
-/* ---- closing ---- */
+/* ---- shutting down the server ---- */
 
 Test(http_server, close_ends_idle_connections_and_accepts_no_more)
 {
@@ -704,7 +705,7 @@ Test(http_server, close_ends_idle_connections_and_accepts_no_more)
     (void)close(fd);
 }
 
-/* The responses are larger than the socket buffers, and the client does not read them. */
+/* Shutdown must not wait for a client whose unread responses have filled the socket buffers. */
 Test(http_server, close_does_not_wait_for_a_client_that_does_not_read, .timeout = 600)
 {
     static uint8_t value[VALUE_BYTES_MAX];

@@ -191,7 +191,7 @@ Test(http_shard_status, a_node_names_its_shard)
     expect(document("/v1/status"), "shard", "null");
 }
 
-/* ---- routing ---- */
+/* ---- information for routing requests to leaders ---- */
 
 static const json_t *tablet_at(uint32_t number)
 {

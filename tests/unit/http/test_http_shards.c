@@ -60,7 +60,7 @@ static const char *target_of(const char *prefix, const char *key)
     return target;
 }
 
-/* ---- keys ---- */
+/* ---- reading and writing single keys ---- */
 
 Test(http_shards, a_write_goes_to_the_tablet_of_its_key)
 {
@@ -198,7 +198,7 @@ Test(http_shards, large_rows_that_arrive_together_are_all_served)
     }
 }
 
-/* ---- transactions ---- */
+/* ---- transactions in a sharded cluster ---- */
 
 Test(http_shards, a_transaction_with_one_tag_goes_to_its_tablet)
 {
@@ -256,7 +256,7 @@ Test(http_shards, a_checkpoint_has_the_revisions_of_all_tablets_and_no_unknown_o
     cr_assert_not_null(strstr(body_of(response), "\"outcome\":\"not_executed\""));
 }
 
-/* ---- scans ---- */
+/* ---- scans across tablets ---- */
 
 static void add_rows(uint32_t count, const char *prefix)
 {
@@ -329,7 +329,8 @@ Test(http_shards, a_scan_meets_every_row_once_in_both_directions)
     cr_assert_eq(walk("limit=100&reverse=1", 1500, "k", true), 15);
 }
 
-/* All keys with the same tag are in one tablet, which has to fill the whole page. */
+/* Keys with the same hash tag are in one tablet, so that tablet must supply the scan's whole
+ * page. */
 Test(http_shards, a_tablet_with_all_rows_is_asked_twice)
 {
     add_rows(1200, TAGGED);
@@ -675,7 +676,7 @@ Test(http_shards_as_strings, ids_are_joined)
     cr_assert_not_null(strstr(body_of(response), "\"shard-id\":\"3\"}"));
 }
 
-/* ---- status ---- */
+/* ---- status pages of a sharded cluster ---- */
 
 /* A node reports the Raft groups of which it has replicas, and these need not include group 1. */
 Test(http_shards, a_node_describes_the_tablets_that_it_has)

@@ -1,4 +1,4 @@
-/* POST /v1/txn over HTTP: the requests for the node, the responses to the client, and refusals. */
+/* Tests of POST /v1/txn: the requests that it passes to the node, its responses, and its errors. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>

@@ -1,4 +1,4 @@
-/* The dashboard: GET / and /ui/. The browser builds the page's content from other resources. */
+/* Tests of the dashboard's static files, which are served at / and /ui/. */
 
 #include <criterion/criterion.h>
 #include <regex.h>

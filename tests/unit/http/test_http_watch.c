@@ -139,7 +139,7 @@ Test(http_watch, a_get_with_the_present_revision_has_no_body)
     cr_assert_eq(request("GET", "/v1/kv/b", "If-None-Match: *\r\n", NULL)->status, 404);
 }
 
-/* ---- streams ---- */
+/* ---- the response streams of watches ---- */
 
 static void expect_bytes(int fd, const char *expected)
 {
