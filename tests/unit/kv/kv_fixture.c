@@ -193,7 +193,7 @@ void kv_fake_fail_get(struct kv_table *table, uint32_t n)
     table->fail_get_in = n;
 }
 
-/* ---- the fixture ---- */
+/* ---- applying entries through the fixture ---- */
 
 void kv_fixture_init(struct kv_fixture *fixture)
 {

@@ -100,8 +100,8 @@ static struct row_header header_of(const char *key)
     return header;
 }
 
-/* Returns a character for each comparison that holds, in the order "=><!". The key "a-b"
- * stands for the range from a to b. */
+/* Tries the four comparison operators on a key, and returns those that hold, in the order "=><!".
+ * The key "a-b" stands for the range from a to b. */
 static const char *holding(enum txn_condition_type type, const char *key, int64_t number,
                            const char *value)
 {
@@ -171,8 +171,8 @@ static void put_many(uint32_t count, const char *value)
     }
 }
 
-/* Returns whether the transaction stays within the limits with `count` comparisons of the keys
- * from `start` on. */
+/* Returns whether a transaction stays within its limits if it compares the key range from `start`
+ * on `count` times. */
 static bool may_compare(enum txn_condition_type type, enum txn_comparison comparison,
                         const char *start, uint32_t count)
 {

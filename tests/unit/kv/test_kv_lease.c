@@ -1,4 +1,4 @@
-/* The state machine's deadlines, leases and deletions of ranges, and the events of all changes. */
+/* Tests of the state machine's key expiry, leases, range deletions and change events. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,5 @@
-/* One tablet's part in transactions across tablets and in checkpoints: locks, decisions, holds. */
+/* Tests of how one tablet's state machine takes part in cross-tablet transactions and in
+ * checkpoints. */
 
 #include <criterion/criterion.h>
 
@@ -238,7 +239,7 @@ Test(kv_locks, a_missing_intent_is_damage)
     cr_assert_eq(kv_fixture_apply(&fixture, command_encode(&command), NULL), TL_ERR_CORRUPT);
 }
 
-/* ---- expiry ---- */
+/* ---- expiry of locked keys ---- */
 
 Test(kv_locks, a_tick_skips_a_locked_key_and_deletes_it_after_the_finish)
 {

@@ -72,7 +72,7 @@ static uint64_t results_dropped_count;
 static uint64_t replayed_count;
 static uint64_t evicted_count;
 
-/* ---- the model ---- */
+/* ---- the reference model ---- */
 
 /* Parses the row's value as a JSON array. Returns NULL if it is plain text or not an array. */
 static json_t *as_array(const struct model_row *row)
@@ -574,9 +574,9 @@ static uint64_t random_pause_us(struct prng *prng)
     return pauses[prng_below(prng, TL_COUNT_OF(pauses))];
 }
 
-/* ---- the runs ---- */
+/* ---- comparing the state machine with the model ---- */
 
-/* Stops the replica and starts it from its state as it is stored. */
+/* Simulates a restart of the replica by encoding and decoding its state. */
 static void restart(struct kv_fixture *fixture)
 {
     static uint8_t stored[GROUP_STATE_BYTES_MAX];

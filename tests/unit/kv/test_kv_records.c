@@ -78,7 +78,7 @@ static struct bytes queue_env_key(uint64_t sequence, uint8_t buffer[ENV_KEY_BYTE
     return env_key_make(ENV_KEY_QUEUE, bytes_make(number, sizeof number), buffer);
 }
 
-/* ---- replays ---- */
+/* ---- retries that return the recorded result ---- */
 
 Test(kv_records, a_repeat_gets_the_recorded_outcome_as_of_now_and_changes_nothing)
 {
@@ -170,7 +170,7 @@ Test(kv_records, requests_without_key_leave_none)
     cr_assert_eq(fixture.state.group.records_next, 0);
 }
 
-/* ---- eviction ---- */
+/* ---- eviction of idempotency records ---- */
 
 Test(kv_records, records_older_than_five_minutes_go_at_most_four_an_entry)
 {
@@ -288,7 +288,7 @@ Test(kv_records, the_queue_is_in_the_order_of_the_requests)
     }
 }
 
-/* ---- sessions ---- */
+/* ---- requests in client sessions ---- */
 
 #define RECORDS_MAX 8u
 
@@ -297,7 +297,7 @@ static void enable_sessions(void)
     kv_fixture_do(&fixture, &(struct command){.type = COMMAND_MARK, .by = FORMATS_SESSIONS});
 }
 
-/* Increments the row of session `n` by `by`. */
+/* Applies an increment as request number `sequence` of client session `n`. */
 static struct kv_result do_in_session(uint64_t n, uint64_t sequence, int64_t by)
 {
     struct command command = keyed(n, RECORDS_MAX);
@@ -432,7 +432,7 @@ Test(kv_records, a_loaded_record_is_repeated_and_its_age_counts_from_the_seal)
     cr_assert_null(stored_record(1));
 }
 
-/* ---- damage ---- */
+/* ---- damaged idempotency records ---- */
 
 static void assert_fails(uint64_t n, enum tl_err expected)
 {

@@ -1,4 +1,4 @@
-/* kv_state: the effect of every command on its row, and the fields that it does not change. */
+/* Tests of the effect of each state machine command on its row. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -81,7 +81,7 @@ static struct buf *stored_row_of_k(void)
     return kv_fake_find(fixture.table, bytes_of("rk"));
 }
 
-/* ---- entries ---- */
+/* ---- applying log entries ---- */
 
 Test(kv_state, genesis_sets_revision_one_and_the_first_write_gets_two)
 {
@@ -199,7 +199,7 @@ Test(kv_state, a_key_that_comes_back_begins_anew)
     cr_assert_eq(row_of_k().create_revision, 4);
 }
 
-/* ---- conditions ---- */
+/* ---- conditional writes ---- */
 
 static struct kv_result put_if(enum command_condition condition, uint64_t revision)
 {
@@ -251,7 +251,7 @@ Test(kv_state, every_command_checks_its_condition)
     }
 }
 
-/* ---- append ---- */
+/* ---- the append command ---- */
 
 Test(kv_state, append_to_an_absent_key_creates_it)
 {
@@ -450,7 +450,7 @@ Test(kv_state, list_append_of_what_is_no_string_is_refused)
     cr_assert_eq(fixture.state.group.rows_count, 0);
 }
 
-/* ---- increment ---- */
+/* ---- the increment command ---- */
 
 Test(kv_state, increment_of_an_absent_key_begins_at_zero)
 {
@@ -521,7 +521,7 @@ Test(kv_state, increment_that_would_overflow_changes_nothing)
     cr_assert_eq(fixture.state.group.revision, 3);
 }
 
-/* ---- damage ---- */
+/* ---- damaged entries and rows ---- */
 
 /* Asserts that applying the entry fails with `expected` and leaves the state unchanged. */
 static void assert_fails(struct buf *entry, enum tl_err expected)

@@ -1,4 +1,5 @@
-/* kv_txn: a transaction is executed as a whole or not at all, and reads the state before it. */
+/* Tests that a transaction is atomic, and that its operations read the state from before the
+ * transaction. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
