@@ -38,7 +38,7 @@ static uint64_t now_ns(void)
     return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
 }
 
-/* ---- stores ---- */
+/* ---- the fake storage layer ---- */
 
 static void stores_set_held(bool is_held)
 {
@@ -137,7 +137,7 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
     return stores_use(0, out_fault);
 }
 
-/* ---- the node ---- */
+/* ---- the fake node ---- */
 
 static void enter(struct node *node)
 {

@@ -93,7 +93,7 @@ static bool have_all(void *context)
            pump_node(high)->frames_count == PEER_CLASSES_COUNT;
 }
 
-/* ---- links ---- */
+/* ---- broken links between nodes ---- */
 
 static bool has_connected(void *context)
 {
@@ -142,7 +142,7 @@ Test(net_faults, link_broken_by_the_side_that_accepts_passes_nothing_until_it_is
     expect_all_passes();
 }
 
-/* A connection that has lost bytes never sends the rest of a frame. */
+/* A connection that has lost part of a frame must never send the rest of that frame. */
 Test(net_faults, frame_that_was_half_sent_does_not_damage_what_follows)
 {
     join();
@@ -240,7 +240,7 @@ Test(net_faults, port_of_several_nodes_names_none)
     cr_assert_eq(fault_break_link(low, "127.0.0.3:65000"), FAULT_LINK_CHANGED);
 }
 
-/* ---- disk and loop ---- */
+/* ---- slow disks and a paused event loop ---- */
 
 static bool is_log_done(void *context)
 {
@@ -285,7 +285,7 @@ Test(net_faults, loop_stands_still_once)
     cr_assert_gt(turns->count, count, "it goes on");
 }
 
-/* ---- inquiries ---- */
+/* ---- inquiries sent to other nodes ---- */
 
 static struct {
     size_t reply_bytes; /* the size of the reply to send, and afterwards of the reply received */

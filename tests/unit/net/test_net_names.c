@@ -1,5 +1,5 @@
-/* names: peers are found by names whose look-up is slow or fails, or that have several addresses,
- * some of which do not work. */
+/* Tests of connecting to peers whose host names resolve slowly, fail to resolve, or have some dead
+ * addresses. */
 
 #include <arpa/inet.h>
 #include <criterion/criterion.h>
@@ -43,7 +43,7 @@ static void teardown(void)
 }
 
 TestSuite(net_names, .init = setup, .fini = teardown, .timeout = 600);
-/* These tests need the address ::1; see main.c. */
+/* These tests need the IPv6 loopback address, and main.c skips them if the machine has none. */
 TestSuite(net_ipv6, .init = setup, .fini = teardown, .timeout = 600);
 
 /* Makes the two test nodes peers, so that `low` must resolve a host name to reach `high`. */
@@ -111,7 +111,7 @@ static void make_black_hole(const char *literal)
     }
 }
 
-/* ---- slow look-ups ---- */
+/* ---- slow host name lookups ---- */
 
 Test(net_names, look_up_may_take_longer_than_connect_and_hello)
 {
@@ -216,7 +216,7 @@ Test(net_names, stop_does_not_wait_for_a_look_up)
     world_run_for(50); /* The name lookup finishes after its resolver has been closed. */
 }
 
-/* ---- several addresses ---- */
+/* ---- host names with several addresses ---- */
 
 Test(net_names, addresses_are_tried_in_turn)
 {
@@ -310,7 +310,7 @@ Test(net_names, peer_is_not_gone_while_one_of_its_addresses_is_silent)
     cr_assert_eq(refusals_count(), 0);
 }
 
-/* ---- bootstrap ---- */
+/* ---- bootstrap requests to other nodes ---- */
 
 static void ask(const char *text)
 {
@@ -427,7 +427,7 @@ Test(net_names, endpoints_are_bounded)
     cr_assert_eq(node->bootstrap_replies_count, 1);
 }
 
-/* ---- listening ---- */
+/* ---- opening listening sockets ---- */
 
 static bool can_connect(int family, const char *literal, uint16_t port)
 {
@@ -456,7 +456,7 @@ Test(net_ipv6, node_listens_at_every_address_of_its_name)
     world_close(pump);
 }
 
-/* 192.0.2.0/24 is reserved for documentation (RFC 5737). */
+/* The test uses 192.0.2.0/24, which RFC 5737 reserves for documentation, as a non-local address. */
 Test(net_names, address_that_is_not_of_this_machine_is_left_out)
 {
     uint16_t port = 0;

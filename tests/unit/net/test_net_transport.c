@@ -91,7 +91,7 @@ static bool is_closed(int fd)
     return recv(fd, &byte, 1, MSG_DONTWAIT) == 0 || errno == ECONNRESET;
 }
 
-/* ---- connecting ---- */
+/* ---- establishing connections ---- */
 
 Test(net_transport, two_nodes_hold_one_connection_per_class_made_by_the_smaller_id)
 {
@@ -106,7 +106,7 @@ Test(net_transport, two_nodes_hold_one_connection_per_class_made_by_the_smaller_
     cr_assert_eq(pump_get_metrics(high)->connects_count, 0);
 }
 
-/* One node knows the cluster before the other, so it is refused at first and tries again. */
+/* A node that learns of the cluster before its peer is refused at first, and must try again. */
 Test(net_transport, peers_find_each_other_in_any_order_of_start)
 {
     uint32_t once = 1;
@@ -153,7 +153,7 @@ Test(net_transport, busy_peer_port_fails_the_open_and_leaves_nothing)
     cr_assert_neq(strstr(fault.reason, "in use"), NULL, "%s", fault.reason);
 }
 
-/* ---- frames ---- */
+/* ---- sending and receiving frames ---- */
 
 Test(net_transport, frames_arrive_whole_in_order_and_once)
 {
@@ -242,7 +242,7 @@ Test(net_transport, frame_with_a_wrong_checksum_is_not_handed_on)
     cr_assert_eq(pump_node(high)->frames_count, 0);
 }
 
-/* ---- unknown nodes ---- */
+/* ---- connections from unknown nodes ---- */
 
 Test(net_transport, garbage_closes_the_connection_and_is_counted)
 {
@@ -467,7 +467,7 @@ Test(net_transport, hello_may_arrive_byte_by_byte)
     (void)close(fd);
 }
 
-/* ---- features and failed hellos ---- */
+/* ---- feature negotiation and failed handshakes ---- */
 
 Test(net_transport, unknown_features_are_not_used)
 {
@@ -597,7 +597,7 @@ Test(net_transport, peer_that_refuses_is_called_again)
     (void)close(listener);
 }
 
-/* ---- large frames and small ones ---- */
+/* ---- small frames that overtake large frames ---- */
 
 static bool send_urgent_to(struct pump *from, uint8_t to, struct buf *frame)
 {
@@ -807,7 +807,7 @@ Test(net_transport, kernel_holds_little_that_is_not_sent)
     (void)close(fd);
 }
 
-/* ---- limits of a turn ---- */
+/* ---- I/O limits per iteration of the event loop ---- */
 
 #define WIDE_BYTES (4 * 1024 * 1024)
 
@@ -1117,7 +1117,7 @@ Test(net_transport, restarted_peer_is_found_again_within_the_back_off)
     cr_assert(world_run(are_up, &once, PUMP_BACKOFF_MAX_MS + 200));
 }
 
-/* ---- bootstrap ---- */
+/* ---- bootstrap requests to other nodes ---- */
 
 static struct buf *bootstrap_frame(const char *text)
 {

@@ -1,5 +1,5 @@
-/* Turns, timer and threads: the node gets a turn only after an event, every job is completed once
- * and in order, and no job is lost when the pump is stopped. */
+/* Tests of the event loop and the disk threads: the node runs only after an event, and each disk
+ * job completes once and in order, even at shutdown. */
 
 #include <criterion/criterion.h>
 #include <time.h>
@@ -146,7 +146,7 @@ Test(net_turn, deadline_moved_forward_is_met)
     cr_assert_lt(node->turn_ns, now_ns + 1000000000u);
 }
 
-/* ---- jobs ---- */
+/* ---- jobs for the disk threads ---- */
 
 static bool are_logs_done(void *context)
 {
@@ -321,7 +321,7 @@ Test(net_turn, storage_failure_ends_the_process_with_code_4, .exit_code = 4)
     node->io.fail(node->io.context, 4, &fault);
 }
 
-/* ---- stopping ---- */
+/* ---- shutting down the network layer ---- */
 
 static void on_stopped(void *context)
 {
