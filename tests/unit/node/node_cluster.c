@@ -11,7 +11,7 @@
 #define CLOCK_START_US 1700000000000000ull
 #define MAP_BYTES ((size_t)64 * 1024 * 1024)
 
-/* ---- the file system ---- */
+/* ---- simulated free disk space ---- */
 
 static struct cluster *cluster_now; /* the cluster of the running test */
 
@@ -27,7 +27,7 @@ uint64_t __wrap_data_dir_free_bytes(const struct data_dir *dir)
     return __real_data_dir_free_bytes(dir);
 }
 
-/* ---- missing replicas ---- */
+/* ---- simulating a missing replica ---- */
 
 struct node_group *__real_node_find_group(const struct node *node, raft_group group);
 struct node_group *__wrap_node_find_group(const struct node *node, raft_group group);
@@ -41,7 +41,7 @@ struct node_group *__wrap_node_find_group(const struct node *node, raft_group gr
     return __real_node_find_group(node, group);
 }
 
-/* ---- divergence ---- */
+/* ---- making a replica diverge ---- */
 
 static bool is_skewed(const struct kv_state *state)
 {
@@ -475,7 +475,7 @@ void site_empty_disk(struct site *site)
     tmpdir_destroy(site->dir);
 }
 
-/* ---- the network ---- */
+/* ---- the simulated network ---- */
 
 void cluster_cut(struct cluster *cluster, uint32_t a, uint32_t b)
 {
@@ -596,7 +596,7 @@ static bool deliver_all(struct cluster *cluster)
     return count > 0;
 }
 
-/* ---- jobs ---- */
+/* ---- executing the nodes' disk jobs ---- */
 
 static void run_read(struct site *site)
 {
@@ -702,7 +702,7 @@ static bool work(struct site *site)
     return has_worked;
 }
 
-/* ---- running ---- */
+/* ---- running the cluster in virtual time ---- */
 
 bool cluster_step(struct cluster *cluster)
 {
@@ -804,7 +804,7 @@ uint32_t cluster_form(struct cluster *cluster)
     return cluster_await_leader(cluster);
 }
 
-/* ---- requests ---- */
+/* ---- submitting requests to nodes ---- */
 
 struct buf *effort_entry(const char *key, const char *value, bool is_append,
                          uint64_t idempotency_key, uint64_t causal_token_us)

@@ -124,7 +124,7 @@ struct cluster {
     uint32_t parcels_count;
 };
 
-/* Sites with a view of `seeds_count` addresses; none is started. */
+/* Creates a test cluster with `seeds_count` initial members, without starting any node. */
 struct cluster *cluster_create(uint32_t seeds_count);
 void cluster_destroy(struct cluster *cluster);
 

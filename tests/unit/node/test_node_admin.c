@@ -1,4 +1,4 @@
-/* node: requests of operators have slots of their own, which clients cannot take. */
+/* Tests that operators have reserved request slots, which clients cannot occupy. */
 
 #include <criterion/criterion.h>
 

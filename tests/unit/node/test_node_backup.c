@@ -1,4 +1,4 @@
-/* node: the snapshots of tablets at a checkpoint. */
+/* Tests of the tablet snapshots that a backup takes at a cluster-wide checkpoint. */
 
 #include <criterion/criterion.h>
 

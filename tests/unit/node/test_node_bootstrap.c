@@ -1,4 +1,4 @@
-/* node: empty directories form one cluster, and never a second one. */
+/* Tests that nodes with empty data directories form exactly one cluster. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

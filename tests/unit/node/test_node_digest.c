@@ -416,14 +416,14 @@ Test(node_digest, two_of_five_that_have_diverged_leave_it_to_a_third)
     cluster_destroy(cluster);
 }
 
-/* ---- snapshots ---- */
+/* ---- divergence checks after a snapshot ---- */
 
 static bool has_installed(void *context)
 {
     return node_get_metrics(((struct site *)context)->node)->snapshots_installed_count > 0;
 }
 
-/* A snapshot has replaced the diverged state before a majority detects the difference. */
+/* A replica must not be declared diverged for a state that a snapshot has since replaced. */
 Test(node_digest, what_a_snapshot_has_replaced_is_not_judged_any_more)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);

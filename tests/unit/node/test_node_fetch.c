@@ -1,4 +1,4 @@
-/* node: reads of a group without a replica on this node. */
+/* Tests of fetches, with which a node reads from a Raft group of which it has no replica. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -131,7 +131,7 @@ static void write_rows(struct site *site, uint32_t first, uint32_t count, bool i
     free(efforts);
 }
 
-/* ---- results ---- */
+/* ---- the results of successful fetches ---- */
 
 Test(node_fetch, row_is_read_here_or_at_a_peer)
 {
@@ -177,7 +177,7 @@ Test(node_fetch, each_sees_the_write_before_it)
     cluster_destroy(cluster);
 }
 
-/* Reads all pages of the range into out_rows. Returns their number. */
+/* Reads all pages of a key range into out_rows, and returns the number of pages. */
 static uint32_t read_pages(struct site *site, struct fetch fetch, char *out_rows)
 {
     static struct query query;
@@ -327,7 +327,7 @@ Test(node_fetch, count_and_page_go_on_in_slices)
     cluster_destroy(cluster);
 }
 
-/* ---- failures ---- */
+/* ---- fetches that fail or are retried ---- */
 
 Test(node_fetch, cancelled_ones_are_not_heard_of_again)
 {
@@ -371,7 +371,7 @@ Test(node_fetch, lost_link_is_followed_by_another_try)
     cluster_destroy(cluster);
 }
 
-/* The connection is lost, so the peer's fetches are cancelled. */
+/* A node cancels the fetches that it serves for a peer when the peer's connection is lost. */
 Test(node_fetch, those_of_a_peer_end_with_its_link)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -554,7 +554,7 @@ Test(node_fetch, close_and_drain_end_all)
     cluster_destroy(cluster);
 }
 
-/* ---- hostile peers ---- */
+/* ---- invalid messages from peers ---- */
 
 static enum tl_err deliver(struct site *site, raft_id from, enum frame_type type, struct buf *frame)
 {
@@ -639,7 +639,7 @@ Test(node_fetch, as_many_may_wait_as_there_may_be_requests)
     cluster_destroy(cluster);
 }
 
-/* ---- prefetches ---- */
+/* ---- prefetching pages for reads ---- */
 
 static uint32_t count_prefetch_jobs(const struct site *site)
 {
@@ -743,7 +743,7 @@ Test(node_fetch, a_turn_stops_applying_when_its_time_is_up)
     cluster_destroy(site->cluster);
 }
 
-/* ---- past revisions ---- */
+/* ---- reads at past revisions ---- */
 
 static struct fetch at(uint64_t position, struct fetch fetch)
 {

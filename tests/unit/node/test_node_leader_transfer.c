@@ -1,12 +1,11 @@
-/* node: leadership transfers by request, because a node is being stopped, and because a disk hangs.
- */
+/* Tests of leadership transfers on request, at shutdown, and when the leader's disk hangs. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
 
 #include "node_cluster.h"
 
-/* ---- transfers ---- */
+/* ---- requested leadership transfers ---- */
 
 static uint64_t term_of(struct site *site)
 {
@@ -171,7 +170,7 @@ Test(node_leader_transfer, a_target_that_does_not_take_over_is_reported_and_the_
     cluster_destroy(cluster);
 }
 
-/* The leader does not send TIMEOUT_NOW, because the target lacks a write. */
+/* A leadership transfer fails for certain if the target lags and so was never sent TIMEOUT_NOW. */
 Test(node_leader_transfer, a_target_that_got_no_timeout_now_is_certain_not_to_take_over)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

@@ -1,4 +1,4 @@
-/* node: the progress of transactions across tablets, and of the requests that wait for locks. */
+/* Tests that cross-tablet transactions, and requests that wait for their locks, make progress. */
 
 #include <criterion/criterion.h>
 

@@ -1,4 +1,4 @@
-/* node: members are added and removed, and return with empty disks. */
+/* Tests of adding members, removing members, and members that return with empty disks. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -191,8 +191,9 @@ Test(node_member, changes_go_on_through_restarts_of_everyone)
     cluster_destroy(cluster);
 }
 
-/* The only member has a configuration with a new voter in its log, and can commit nothing without
- * that voter. So it has to find the voter's address again after a crash at any time. */
+/* Crashes a cluster while it grows from one member to two. Once the new voter is in the log,
+ * nothing can commit without it, so the first member must still know its address after the
+ * crash. */
 static void grow_to_two_and_crash(uint64_t after_ns, bool is_all)
 {
     struct cluster *cluster = cluster_create(1);
@@ -511,7 +512,8 @@ Test(node_member, a_node_whose_members_have_all_gone_asks_its_join_addresses)
     cluster_destroy(cluster);
 }
 
-/* There is no leader, and the new member may need the vote of a node that does not know it yet. */
+/* A member without a leader sends its member list to its peers, because it may need the vote of a
+ * node that does not know it yet. */
 Test(node_member, a_member_without_a_leader_sends_its_members_with_its_question)
 {
     struct cluster *cluster = formed();
@@ -554,7 +556,7 @@ Test(node_member, a_node_that_was_away_while_the_others_changed_finds_them)
     cluster_destroy(cluster);
 }
 
-/* ---- emptied disks ---- */
+/* ---- members that return with an empty disk ---- */
 
 static void empty(struct site *site)
 {

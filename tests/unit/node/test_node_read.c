@@ -1,4 +1,4 @@
-/* node: the conditions for serving a read. */
+/* Tests of the conditions under which a node serves a read. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

@@ -1,4 +1,4 @@
-/* node: the rules of readiness, and what "caught up" means. */
+/* Tests of when a node reports that it is ready and has caught up. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -100,7 +100,7 @@ Test(node_readiness, a_follower_that_needs_a_snapshot_is_not_caught_up)
     cluster_destroy(cluster);
 }
 
-/* The follower's disk completes its commits only after the next write is committed. */
+/* A follower counts as caught up even if its disk is always one write behind the leader. */
 Test(node_readiness, a_follower_that_always_lags_a_little_is_caught_up)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

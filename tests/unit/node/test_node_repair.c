@@ -1,4 +1,4 @@
-/* test_node_repair.c - the format mark, restore, snapshots for backups, repair and rewrite. */
+/* Tests of format upgrades, restores, backup snapshots, and the repair and rewriting of tables. */
 
 #include <criterion/criterion.h>
 
@@ -98,7 +98,7 @@ Test(node_formats, data_groups_copy_the_mark_of_group_0)
     cluster_destroy(cluster);
 }
 
-/* ---- restore ---- */
+/* ---- restoring a backup ---- */
 
 #define ROW_BYTES (ROW_HEADER_BYTES + 1u)
 #define ITEM_BYTES (SNAPSHOT_ITEM_HEAD_BYTES + 2u + ROW_BYTES)
@@ -208,7 +208,7 @@ Test(node_backup, a_follower_cuts_all_acknowledged_writes_and_forgets_an_unused_
     cluster_destroy(cluster);
 }
 
-/* ---- repair ---- */
+/* ---- repairing a damaged replica ---- */
 
 Test(node_repair, a_damaged_leader_hands_over_and_is_repaired)
 {
@@ -377,7 +377,7 @@ Test(node_repair, a_snapshot_that_reaches_the_reserve_is_dropped_and_then_needs_
     cluster_destroy(cluster);
 }
 
-/* ---- rewrite and scrub ---- */
+/* ---- rewriting and scrubbing tables ---- */
 
 Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
 {

@@ -1,4 +1,5 @@
-/* node: the automatic replacement of dead members, and what a large cluster's members know. */
+/* Tests of the automatic replacement of dead members, and of failure detection in large
+ * clusters. */
 
 #include <criterion/criterion.h>
 

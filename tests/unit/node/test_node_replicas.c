@@ -1,4 +1,4 @@
-/* node: a tablet gets replicas on other stores, as the placement lists them. */
+/* Tests that nodes create and destroy the replicas of a tablet when its placement changes. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -39,7 +39,7 @@ static struct site *holder(struct cluster *cluster)
     return &cluster->sites[cluster_await_leader(cluster)];
 }
 
-/* ---- placements ---- */
+/* ---- helpers that move a tablet's replicas ---- */
 
 struct await {
     struct cluster *cluster;
@@ -132,7 +132,7 @@ static void move(struct cluster *cluster, uint32_t places)
               places);
 }
 
-/* ---- rows ---- */
+/* ---- helpers that write and check rows ---- */
 
 static void put_rows(struct cluster *cluster, const char *value)
 {
@@ -159,7 +159,7 @@ static uint32_t bit(const struct site *site)
     return 1u << site->place;
 }
 
-/* ---- creation ---- */
+/* ---- creating replicas ---- */
 
 Test(node_replicas, a_tablet_moves_to_a_store_that_never_had_it)
 {
@@ -364,7 +364,7 @@ Test(node_replicas, a_replica_is_filled_by_a_snapshot)
     cluster_destroy(cluster);
 }
 
-/* ---- destruction ---- */
+/* ---- destroying replicas ---- */
 
 static bool is_aborted(void *context)
 {

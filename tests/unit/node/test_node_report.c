@@ -18,7 +18,7 @@ static bool is_up(const struct site *at, const struct site *about)
     return false;
 }
 
-/* ---- reports ---- */
+/* ---- status reports between members ---- */
 
 Test(node_report, followers_hear_each_other_ten_times_a_second)
 {
@@ -46,7 +46,7 @@ Test(node_report, a_node_alone_is_not_kept_awake)
     cluster_destroy(cluster);
 }
 
-/* ---- members that are up ---- */
+/* ---- detecting which members are up ---- */
 
 Test(node_report, a_member_that_is_silent_is_up_for_five_seconds)
 {
@@ -106,7 +106,7 @@ Test(node_report, one_line_says_that_a_member_has_gone_and_one_that_it_is_back)
     cluster_destroy(cluster);
 }
 
-/* ---- awaited changes ---- */
+/* ---- waiting for membership changes to complete ---- */
 
 static void start(struct request *request, struct site *at, enum node_change_kind kind,
                   const struct site *about)

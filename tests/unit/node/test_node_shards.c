@@ -10,7 +10,7 @@ TestSuite(node_shards, .timeout = 600);
 
 #define KEYS_COUNT 48u
 
-/* ---- keys of any tablet ---- */
+/* ---- helpers for keys in all tablets ---- */
 
 static void make_key(uint32_t i, char out_key[16])
 {
@@ -110,7 +110,7 @@ static void expect_keys(struct site *site, const char *value)
     }
 }
 
-/* ---- changes ---- */
+/* ---- changing the shards and members ---- */
 
 /* Requests a membership or shard change and returns its report. `about` is the affected node, or
  * NULL for a cluster-wide change. */
@@ -459,7 +459,7 @@ Test(node_shards, the_next_snapshot_is_cut_while_the_last_one_is_sent)
     cluster_destroy(cluster);
 }
 
-/* ---- without a quorum ---- */
+/* ---- requests to a node without a quorum ---- */
 
 /* Writes the keys for which the node accepts writes without a quorum. Returns their number. */
 static uint32_t keep_keys(struct site *site, const char *value)
@@ -504,7 +504,7 @@ Test(node_shards, writes_that_were_kept_follow_their_tablets)
     cluster_destroy(cluster);
 }
 
-/* ---- reads that pause ---- */
+/* ---- reads that span several loop iterations ---- */
 
 static bool has_all_replicas(void *context)
 {
@@ -541,7 +541,7 @@ Test(node_shards, a_paused_read_does_not_continue_on_a_new_replica)
     cluster_destroy(cluster);
 }
 
-/* ---- one broken link ---- */
+/* ---- a broken link between two nodes ---- */
 
 Test(node_shards, writes_go_around_a_broken_link)
 {
@@ -576,7 +576,8 @@ static uint32_t count_led(const struct site *site)
     return count;
 }
 
-/* Restarts the preferred leader with these features, and returns how many tablets it gets back. */
+/* Restarts the preferred leader with the given feature flags, and returns how many tablets it leads
+ * again. */
 static uint32_t count_returned(struct cluster *cluster, uint32_t features)
 {
     struct site *site = &cluster->sites[0];
@@ -596,7 +597,7 @@ Test(node_shards, no_tablet_is_returned_to_a_preferred_leader_of_an_older_versio
     cluster_destroy(cluster);
 }
 
-/* ---- rates ---- */
+/* ---- request rates of tablets ---- */
 
 /* Simulates 100 reads and 10 writes per second for tablet 5 on each node. */
 static void count_requests(struct cluster *cluster, uint32_t sites_count)
@@ -755,7 +756,7 @@ Test(node_shards, a_tablet_without_a_quorum_does_not_block_the_outbox)
     cluster_destroy(cluster);
 }
 
-/* ---- checkpoints ---- */
+/* ---- checkpoints across all tablets ---- */
 
 static void start_checkpoint(struct effort *effort, struct site *site, uint64_t id)
 {

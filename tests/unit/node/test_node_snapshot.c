@@ -1,4 +1,4 @@
-/* Snapshots between whole nodes, for a follower that was away for longer than the log is kept. */
+/* Tests of snapshot transfers to a follower that needs log entries that have been deleted. */
 
 #include <criterion/criterion.h>
 #include <errno.h>

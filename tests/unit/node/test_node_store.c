@@ -1,4 +1,4 @@
-/* node: restarts, full memtables and failing disks. */
+/* Tests of a node's storage under restarts, full memtables and disk failures. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -412,7 +412,7 @@ Test(node_store, lagging_follower_is_fed_from_the_log)
     uint32_t lagging = (leader + 1) % CLUSTER_NODES;
     site_kill(&cluster->sites[lagging]);
     for (uint32_t i = 0; i < 10; i++) put_many(&cluster->sites[leader], i * 1000, 1000);
-    /* A restarted leader has only its uncommitted tail in memory. */
+    /* Restart all nodes, so that the leader must read committed entries from its disk. */
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) site_kill(&cluster->sites[i]);
     site_start_all(cluster);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));

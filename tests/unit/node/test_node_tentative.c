@@ -137,7 +137,7 @@ static void expect_counts(struct site *site, uint64_t committed, uint64_t droppe
     cr_assert_eq(metrics->tentative_dropped_count, dropped);
 }
 
-/* ---- without a quorum ---- */
+/* ---- requests to a node without a quorum ---- */
 
 Test(node_tentative, writes_are_seen_here_alone_and_then_everywhere)
 {
@@ -340,8 +340,8 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
     }
 }
 
-/* Lets the node send a tentative write that creates a key, and drops the reply. Once the key is
- * deleted and the idempotency record is evicted, a retry would bring the key back. */
+/* Kills the node after the leader has applied its tentative write of a new key, and then deletes
+ * the key. Executing the write again would bring the key back. */
 static void lose_reply(struct cluster *cluster, struct site *site)
 {
     keep(site, "a", "1", KV_CREATED);
@@ -391,7 +391,7 @@ Test(node_tentative, deleted_key_is_not_created_again_when_the_record_has_gone)
     cluster_destroy(cluster);
 }
 
-/* ---- members ---- */
+/* ---- tentative writes and membership changes ---- */
 
 Test(node_tentative, member_that_is_removed_sends_its_writes_first)
 {

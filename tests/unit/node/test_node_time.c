@@ -1,4 +1,4 @@
-/* node: entry times with wrong clocks, and the checks of causal tokens. */
+/* Tests of log entry timestamps under wrong clocks, and of the validation of causal tokens. */
 
 #include <criterion/criterion.h>
 

@@ -101,7 +101,7 @@ static struct cluster *create_in_zones(uint16_t shards_count, uint8_t formats)
     return cluster;
 }
 
-/* ---- forming ---- */
+/* ---- forming a cluster with zones ---- */
 
 Test(node_traits, zones_of_the_view_are_recorded_and_survive_a_restart)
 {
@@ -194,7 +194,7 @@ Test(node_traits, older_formats_store_no_zones_and_need_all_to_vote)
     cluster_destroy(cluster);
 }
 
-/* ---- joining ---- */
+/* ---- joining a cluster with zones ---- */
 
 /* Forms a cluster, and returns an unstarted node that will join as a non-voter in zone d. */
 static struct site *form_with_joiner(uint16_t shards_count, uint8_t formats)

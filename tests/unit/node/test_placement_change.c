@@ -48,7 +48,7 @@ static enum member_role role_of(raft_id id)
     return member != NULL ? member->role : (enum member_role)0;
 }
 
-/* ---- changes ---- */
+/* ---- adding and removing members ---- */
 
 Test(placement_change, a_store_under_a_new_address_is_to_vote)
 {
@@ -199,7 +199,7 @@ Test(placement_change, tablets_can_lose_fewer_than_the_members)
     cr_assert_eq(placement_all_can_lose(&placement, is_below, &end), -1, "one of three");
 }
 
-/* ---- derived configurations ---- */
+/* ---- Raft configurations derived from the member list ---- */
 
 /* The committed configuration of each group of a cluster, and whether it is joint. */
 struct world {
@@ -637,7 +637,7 @@ Test(placement_follow, fifteen_voters_are_exchanged_for_seven_others)
     cr_assert(votes(&conf, id_at(15)) && votes(&conf, id_at(21)));
 }
 
-/* ---- any sequence of changes, any leaders, any crashes ---- */
+/* ---- random membership changes, leaders and crashes ---- */
 
 struct history {
     struct prng prng;

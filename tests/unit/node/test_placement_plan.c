@@ -92,7 +92,7 @@ static void form(uint32_t members_count, uint32_t shards_count, uint32_t replica
     cr_assert(placement_is_valid(&placement));
 }
 
-/* ---- changes ---- */
+/* ---- helpers that change the placement ---- */
 
 static bool is_replica_gone(const void *context, raft_group tablet,
                             const struct tablet_replica *replica)
@@ -140,7 +140,7 @@ static struct plan_result reshard(uint32_t shards_count)
     return placement_plan_reshard(&placement, shards_count, &outlook);
 }
 
-/* ---- invariants ---- */
+/* ---- invariants of every placement ---- */
 
 static const struct tablet_replica *find(raft_group tablet, raft_id store)
 {
@@ -219,7 +219,7 @@ static void check_plan(void)
     }
 }
 
-/* ---- sequences ---- */
+/* ---- scripted sequences of placement changes ---- */
 
 struct step {
     enum { FORM_SHARDS, FORM_REPLICAS, JOIN, REMOVE, ASSIGN, RESHARD, DIE, LIVE } change;
@@ -351,7 +351,7 @@ Test(placement_plan, sequences_give_fixed_plans)
     }
 }
 
-/* ---- single plans ---- */
+/* ---- individual placement changes ---- */
 
 static void expect_result(struct plan_result result, enum plan_verdict verdict, uint32_t shard)
 {
@@ -488,7 +488,7 @@ Test(placement_plan, a_member_leaves_group_0_after_its_replicas_are_gone)
     cr_assert_eq(placement_settle(&placement, store_id_raft(&member.store_id)), PLACEMENT_CHANGED);
 }
 
-/* ---- any sequence ---- */
+/* ---- random sequences of placement changes ---- */
 
 static uint32_t draw_member(struct prng *prng)
 {
@@ -685,7 +685,7 @@ Test(placement_plan, any_mixture_of_changes_is_planned_or_refused)
     cr_assert_gt(changes_count, 10 * SEQUENCES_COUNT);
 }
 
-/* ---- keys ---- */
+/* ---- the distribution of keys over shards ---- */
 
 static void expect_counts(uint32_t count, uint32_t least, uint32_t most)
 {
@@ -710,7 +710,7 @@ Test(placement_plan, keys_are_spread_over_the_shards)
     expect_counts(2, 226, 374);
 }
 
-/* ---- free space ---- */
+/* ---- planning with limited disk space ---- */
 
 static void remove_unfilled(const char *address)
 {

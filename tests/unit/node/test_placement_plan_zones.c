@@ -213,7 +213,7 @@ static void random_zones(struct prng *prng, char *zones, uint32_t count)
     zones[count] = '\0';
 }
 
-/* ---- exhaustive search ---- */
+/* ---- comparison with an exhaustive search ---- */
 
 /* Returns the size of the largest group of at most seven members that keeps a majority after the
  * loss of any zone, or 0 if there is no such group. */
@@ -283,7 +283,7 @@ Test(placement_zones, small_clusters_match_an_exhaustive_search)
     }
 }
 
-/* ---- random sequences ---- */
+/* ---- random sequences of membership changes ---- */
 
 /* Checks that a change has only replaced the replicas on the member `dead`. If `dead` is
  * RAFT_ID_NONE, only replicas outside their tablet's shard may have been replaced. */
@@ -405,7 +405,7 @@ Test(placement_zones, every_plan_survives_the_loss_of_a_zone_if_possible)
     }
 }
 
-/* ---- examples ---- */
+/* ---- hand-written examples of placements ---- */
 
 Test(placement_zones, a_view_that_is_sorted_by_zone_is_mixed_and_leaders_take_turns)
 {

@@ -92,7 +92,7 @@ static struct placement *placement_at(const struct state *state, uint8_t epoch)
     return &scratch;
 }
 
-/* ---- the search ---- */
+/* ---- the breadth-first search over states ---- */
 
 static void reach(struct search *search, const struct state *state)
 {
@@ -112,7 +112,7 @@ static void reach(struct search *search, const struct state *state)
     search->edges[search->edges_count++][1] = search->table[slot] - 1;
 }
 
-/* ---- steps ---- */
+/* ---- the model's state transitions ---- */
 
 static void add_row(struct search *search, struct state next, const struct listed *row)
 {
@@ -290,7 +290,7 @@ static void step_store(struct search *search, const struct state *state, uint32_
     destroy(search, state, i);
 }
 
-/* ---- invariants ---- */
+/* ---- the invariants of every state ---- */
 
 static bool is_safe(const struct state *state)
 {

@@ -1,4 +1,4 @@
-/* send_rate: the rate at which a snapshot is sent during log commits. */
+/* Tests of how a snapshot's sending rate adapts to the latency of log commits. */
 
 #include <criterion/criterion.h>
 
