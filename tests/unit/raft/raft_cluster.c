@@ -63,7 +63,7 @@ void cluster_add_spares(struct cluster *cluster, uint32_t count)
     }
 }
 
-/* ---- disk ---- */
+/* ---- the simulated disk ---- */
 
 static void disk_truncate(struct cluster_node *node, raft_index from)
 {

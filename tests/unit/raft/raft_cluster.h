@@ -34,7 +34,7 @@ struct cluster_op {
     struct raft_install install;
 };
 
-/* A snapshot that is being sent. */
+/* A snapshot in transit between two test nodes. */
 struct cluster_snapshot {
     raft_id from;
     raft_id to; /* the snapshot's receiver, or RAFT_ID_NONE if there is no snapshot */
@@ -53,7 +53,7 @@ struct cluster_node {
     /* The following fields are the simulated disk, which survives a restart. */
     struct raft_hard_state hard_state;
     struct raft_base base;
-    struct buf **entries; /* entries[i] has index base.index + 1 + i */
+    struct buf **entries; /* the stored log; entries[i] has the index base.index + 1 + i */
     uint32_t entries_count;
     uint32_t entries_capacity;
     raft_index applied;
@@ -169,7 +169,7 @@ void cluster_deliver_snapshot(struct cluster *cluster, bool is_lost);
 uint64_t cluster_read(struct cluster *cluster, raft_id id);
 void cluster_compact(struct cluster *cluster, raft_id id, raft_index index);
 
-/* Elects `id` by its election timeout, with all messages delivered. */
+/* Elects node `id` by letting its election timer expire and delivering all messages. */
 void cluster_elect(struct cluster *cluster, raft_id id);
 
 struct raft_status cluster_status(struct cluster *cluster, raft_id id);

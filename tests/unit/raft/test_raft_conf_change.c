@@ -97,7 +97,7 @@ static struct sets draw(struct prng *prng, uint64_t epoch)
     return sets;
 }
 
-/* ---- accepted changes ---- */
+/* ---- which configuration changes are accepted ---- */
 
 /* Returns the expected result of proposing `target`, if all nodes are up and have caught up. */
 static enum tl_err verdict_of(struct sets now, struct sets target)
@@ -150,7 +150,7 @@ Test(raft_conf_change, id_none_is_no_member)
     cr_assert_eq(cluster_propose_conf(c, 1, &target), TL_ERR_INVALID);
 }
 
-/* ---- results of a change ---- */
+/* ---- the results of configuration changes ---- */
 
 static void change_to(struct cluster *cluster, struct sets target)
 {
@@ -336,9 +336,8 @@ Test(raft_conf_change, voter_that_falls_silent_deposes_its_leader_after_a_timeou
     cr_assert_eq(cluster_status(c, 1).role, RAFT_FOLLOWER);
 }
 
-/* The entry that leaves the joint configuration is in force when it is appended. The entries before
- * it then need only the new voters, and are committed at once. [etcd-io/raft
- * TestCommitAfterRemoveNode] */
+/* A final configuration takes effect as soon as it is appended, so pending entries then need only
+ * the new voters to commit. Compare TestCommitAfterRemoveNode in etcd-io/raft. */
 Test(raft_conf_change, what_waited_for_the_larger_quorum_is_committed_with_the_smaller)
 {
     c = cluster_create(2, 0);

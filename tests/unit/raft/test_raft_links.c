@@ -34,7 +34,7 @@ static void make_leader(void)
     cluster_run(c, 3 * MS);
 }
 
-/* ---- heartbeats ---- */
+/* ---- the timing of heartbeats ---- */
 
 /* Heartbeats are aligned to multiples of their interval, so that all Raft groups of a node send
  * them together. */
@@ -53,7 +53,7 @@ Test(raft_links, heartbeats_are_due_at_multiples_of_the_interval)
     }
 }
 
-/* ---- backlogs ---- */
+/* ---- peers with a long send queue ---- */
 
 Test(raft_links, peer_with_a_backlog_is_sent_no_entries_but_heartbeats)
 {
@@ -163,7 +163,7 @@ Test(raft_links, probe_is_not_lost_while_it_waits_to_be_sent)
     cr_assert_eq(cluster_count(c, RAFT_APPEND, 1, 2), 2);
 }
 
-/* ---- messages that are arriving ---- */
+/* ---- partly received messages ---- */
 
 Test(raft_links, arriving_bytes_of_the_leader_keep_a_follower_from_campaigning)
 {

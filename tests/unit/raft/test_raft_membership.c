@@ -49,7 +49,7 @@ static void lead(uint32_t voters_count, uint32_t learners_count, uint32_t spares
     cluster_run(c, 100 * MS);
 }
 
-/* ---- learners ---- */
+/* ---- learners, which replicate but do not vote ---- */
 
 Test(raft_membership, learner_does_not_campaign)
 {
@@ -116,7 +116,7 @@ static void expect_all_commit(raft_id leader, raft_id first)
     }
 }
 
-/* The list of peers grows while the leader replicates. */
+/* Learners are added up to the maximum group size while the leader replicates. */
 Test(raft_membership, largest_group_replicates_to_all_learners_across_an_election)
 {
     lead(3, 0, CLUSTER_MEMBERS_MAX - 3);
@@ -135,7 +135,7 @@ Test(raft_membership, largest_group_replicates_to_all_learners_across_an_electio
     cr_assert_neq(cluster_status(c, leader).role, RAFT_LEADER, "learners are no quorum");
 }
 
-/* ---- changes ---- */
+/* ---- configuration changes ---- */
 
 Test(raft_membership, fifteen_voters_become_seven_without_the_leader)
 {
@@ -169,8 +169,8 @@ Test(raft_membership, voters_are_swapped_at_once)
     cr_assert_eq(cluster_status(c, leader).commit, last);
 }
 
-/* A leader that has become a learner steps down at the end of the turn in which that is committed.
- * It may be asked for its return in the same turn. */
+/* A leader that has demoted itself steps down only at the end of the loop iteration. Until then it
+ * can still be asked to become a voter again. */
 Test(raft_membership, leader_that_became_a_learner_can_make_itself_a_voter_again)
 {
     lead(3, 0, 0);
@@ -248,7 +248,7 @@ Test(raft_membership, entry_that_is_no_configuration_is_not_taken)
     cr_assert_eq(cluster_status(c, 1).messages_dropped_count, 1);
 }
 
-/* ---- transfers ---- */
+/* ---- leadership transfers ---- */
 
 Test(raft_membership, nothing_is_proposed_during_a_transfer_and_reads_go_on)
 {
@@ -279,7 +279,7 @@ Test(raft_membership, transfer_takes_no_election_timeout)
     cr_assert_eq(cluster_propose(c, leader, "x"), TL_OK);
 }
 
-/* ---- disks ---- */
+/* ---- slow and hanging disks ---- */
 
 Test(raft_membership, stalled_disk_is_noticed_by_the_clock_alone)
 {
@@ -366,8 +366,8 @@ Test(raft_membership, no_automatic_transfer_goes_to_an_unfit_member)
     }
 }
 
-/* CheckQuorum gives a new leader an election timeout. A change of voters must not count peers that
- * the leader has not heard from: if they are down, the new quorum is lost for good. */
+/* A new leader must not assume that silent peers are up when it changes the voters. If those peers
+ * are down, the new configuration never has a quorum. */
 Test(raft_membership, new_leader_counts_on_no_member_it_has_not_heard)
 {
     lead(5, 0, 0);
@@ -387,7 +387,7 @@ Test(raft_membership, new_leader_counts_on_no_member_it_has_not_heard)
     cr_assert(chosen != 1 && chosen != 4);
 }
 
-/* ---- snapshots ---- */
+/* ---- installing snapshots ---- */
 
 Test(raft_membership, snapshot_is_wanted_only_above_the_commit_index_and_not_by_a_leader)
 {
@@ -516,8 +516,8 @@ Test(raft_membership, term_heard_during_the_switch_is_durable_before_it_is_ackno
     cr_assert_eq(reply->index, 2);
 }
 
-/* A snapshot may end in a later term than the leader's, without the leader or the receiver knowing.
- * The leader's log may then have a different entry at the snapshot's index. */
+/* A node must not acknowledge a snapshot to a leader of another term than the snapshot's last
+ * entry, because that leader's log may differ at the snapshot's index. */
 Test(raft_membership, leader_of_a_later_term_than_the_snapshots_last_entry_has_to_ask_for_it)
 {
     leave_entry_2_uncommitted_at_3();
@@ -573,7 +573,7 @@ Test(raft_membership, term_of_a_snapshot_is_adopted_first)
     cr_assert_eq(cluster_status(c, 2).last, 7);
 }
 
-/* ---- faults ---- */
+/* ---- crashes, partitions and other faults ---- */
 
 Test(raft_membership, an_isolated_leader_steps_down)
 {
@@ -612,8 +612,8 @@ Test(raft_membership, an_isolated_follower_returns_without_an_election)
     cr_assert_eq(cluster_status(c, 1).term, term);
 }
 
-/* After a restart the node needs the committed entries before the configuration, because they
- * contain the addresses of the members. */
+/* A restarted node must know that the entries before a configuration are committed, because those
+ * entries contain the members' addresses. */
 Test(raft_membership, a_configuration_is_stored_with_the_commit_index)
 {
     c = cluster_create(3, 1);

@@ -33,7 +33,7 @@ static void inject(struct raft_message message)
     cluster_inject(c, &message);
 }
 
-/* Gives node 1 this role, without messages from the other nodes. */
+/* Brings node 1 into the given Raft role without running the other nodes. */
 static void bring_to(enum raft_role role)
 {
     if (role >= RAFT_PRECANDIDATE) {

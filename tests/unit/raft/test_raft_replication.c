@@ -1,4 +1,4 @@
-/* raft: replication and the log, one test for each property. */
+/* Tests of Raft's log replication. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>
@@ -492,9 +492,8 @@ Test(raft_replication, log_stays_that_does_not_go_on_as_a_leader_has_not_committ
     }
 }
 
-/* A leader caps the commit index in a heartbeat at the index that this store has acknowledged. An
- * earlier process may have sent that acknowledgement, before the disk was replaced by an old copy.
- */
+/* A follower must not blindly trust a heartbeat's commit index. The leader bases that index on
+ * earlier acknowledgements, but the follower's disk may since have been replaced by an old copy. */
 Test(raft_replication, leaders_word_commits_nothing_that_is_not_seen_to_be_its_log)
 {
     const struct raft_message word = {.from = 2, .to = 1, .term = 2, .commit = 3};

@@ -21,8 +21,8 @@ static void restart(raft_id id)
     cluster_start(c, id);
 }
 
-/* The leader's reply to a read of node 2 before its restart arrives after the restarted node has
- * asked again. Its read index may be older than writes acknowledged before the second read. */
+/* A restarted node must ignore the reply to a read from before its restart, because that read index
+ * may miss writes acknowledged since. */
 Test(raft_restart, a_read_is_not_served_by_a_reply_to_an_earlier_incarnation)
 {
     c = cluster_create(3, 0);

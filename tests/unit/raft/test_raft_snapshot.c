@@ -1,4 +1,4 @@
-/* raft: the state of a node after a snapshot and after a start. */
+/* Tests of a Raft node's state after it installs a snapshot or restarts. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>
@@ -85,7 +85,7 @@ Test(raft_snapshot, learners_that_it_names_are_not_asked_for_votes)
     cr_assert_eq(cluster_status(c, 3).conf.learners_count, 2);
 }
 
-/* ---- the leader's side ---- */
+/* ---- how a leader sends snapshots ---- */
 
 /* Elects node 1, isolates node `away`, and compacts the leader's log past the end of that node's
  * log. */
@@ -170,8 +170,8 @@ Test(raft_snapshot, late_rejects_of_before_it_change_nothing)
 
 /* ---- messages during a snapshot installation ---- */
 
-/* No correct leader can report entries as committed that contradict the snapshot. A peer that does
- * so must not stop this node. */
+/* Sends a node a commit index that contradicts the snapshot it is installing. Only a faulty peer
+ * would do so, but the node must not crash. */
 static void hear_commit_during_the_switch(enum raft_message_type type)
 {
     static const raft_term terms[] = {1, 2, 2, 2, 2, 2, 2, 2};
@@ -256,7 +256,7 @@ Test(raft_snapshot, at_the_end_of_the_log_needs_no_known_leader)
     cr_assert_eq(install_from(1, 8, 4), TL_OK);
 }
 
-/* ---- start ---- */
+/* ---- starting from stored state ---- */
 
 /* A node restarts from a snapshot and the following entries. Compare
  * start/oneSnapshotAndSomeFollowUpEntries in cowsql/raft and TestNodeRestartFromSnapshot in
