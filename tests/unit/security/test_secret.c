@@ -1,4 +1,4 @@
-/* secret: the syntax of the secret file, the derived keys, and reloading. */
+/* Tests of the cluster's secret file: its syntax, key derivation and reloading. */
 
 #include <criterion/criterion.h>
 #include <openssl/pem.h>

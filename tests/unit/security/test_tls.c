@@ -1,4 +1,4 @@
-/* tls: sessions of peers and of clients, connected in memory. */
+/* Tests of peer and client TLS sessions over in-memory connections. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>
