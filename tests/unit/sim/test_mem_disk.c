@@ -105,7 +105,7 @@ Test(mem_disk, tables_that_are_not_kept_are_deleted)
     cr_assert_eq(kept.number, 0);
 }
 
-/* ---- cut off at a crash point ---- */
+/* ---- operations interrupted at a crash point ---- */
 
 static const char *cut_at;
 
@@ -141,7 +141,7 @@ Test(mem_disk, what_is_written_after_the_disk_is_cut_off_has_no_effect)
     }
 }
 
-/* ---- the log ---- */
+/* ---- the in-memory log store ---- */
 
 static struct log_store *store;
 static struct buf *entries[30];
