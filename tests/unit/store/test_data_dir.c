@@ -1,4 +1,4 @@
-/* data_dir: the owner of a directory, its durable identity, and refused directories. */
+/* Tests of the data directory: locking, the identity file, and directories that are refused. */
 
 #include <criterion/criterion.h>
 #include <ctype.h>
@@ -93,7 +93,7 @@ static void make_log(void)
     write_text("log/data.mdb", "the log");
 }
 
-/* ---- bootstrap ---- */
+/* ---- initializing a new data directory ---- */
 
 Test(data_dir, is_made_with_its_parents_and_has_an_identity)
 {
@@ -265,7 +265,7 @@ Test(data_dir, the_documented_example_is_read)
     for (uint8_t i = 0; i < 16; i++) cr_assert_eq(data_dir_store_id(dir)->bytes[i], i);
 }
 
-/* ---- a lost log ---- */
+/* ---- a data directory that has lost its log ---- */
 
 Test(data_dir, an_identity_that_never_had_a_log_is_replaced)
 {
@@ -384,7 +384,7 @@ Test(data_dir, a_newer_format_is_refused_as_such)
     cr_assert_not_null(strstr(fault.reason, "newer"));
 }
 
-/* ---- lock ---- */
+/* ---- locking the data directory ---- */
 
 Test(data_dir, is_locked_against_another_process)
 {
@@ -414,7 +414,7 @@ Test(data_dir, the_lock_ends_with_close)
     data_dir_close(NULL);
 }
 
-/* ---- file systems ---- */
+/* ---- checks of the file system type ---- */
 
 Test(data_dir, a_file_system_in_memory_is_refused_unless_allowed)
 {
@@ -508,7 +508,7 @@ Test(data_dir, a_sub_directory_elsewhere_stops_the_process, .signal = SIGABRT)
     (void)!data_dir_sub(dir, "../log", sub, sizeof sub, &fault);
 }
 
-/* ---- tables ---- */
+/* ---- the directories of tables ---- */
 
 static void make_table(raft_group group, uint64_t number)
 {
@@ -579,7 +579,7 @@ Test(data_dir, tables_that_are_not_kept_are_deleted)
     cr_assert_neq(access(in_dir("kv.2.0"), F_OK), 0);
 }
 
-/* ---- inspection ---- */
+/* ---- inspecting a data directory ---- */
 
 static enum tl_err try_look(void)
 {

@@ -134,7 +134,7 @@ Test(history, rewound_revisions_can_be_added_again)
     }
 }
 
-/* ---- tables ---- */
+/* ---- storing the history in a table ---- */
 
 static char dir[TMPDIR_PATH_BYTES_MAX];
 static struct table *table;

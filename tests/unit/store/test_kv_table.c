@@ -1,4 +1,4 @@
-/* kv_table: the contract of kv_table.h, one test for each statement. */
+/* Tests of each guarantee that kv_table.h documents. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

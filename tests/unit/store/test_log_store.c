@@ -22,7 +22,7 @@ static struct log_group_info recover(raft_group group)
     return info;
 }
 
-/* ---- groups ---- */
+/* ---- the logs of separate Raft groups ---- */
 
 Test(log_store, a_new_store_has_no_group)
 {
@@ -62,7 +62,7 @@ Test(log_store, one_group_too_many_stops_the_process, .signal = SIGABRT)
     (void)!log_store_commit(fixture_store, ops, LOG_STORE_GROUPS_MAX + 1, NULL);
 }
 
-/* ---- commits ---- */
+/* ---- committing to the log ---- */
 
 Test(log_store, entries_and_hard_state_survive_a_reopen_unchanged)
 {
@@ -308,7 +308,7 @@ Test(log_store, deletable_above_the_end_stops_the_process, .signal = SIGABRT)
     commit_or_stop((struct log_op){.group = 1, .deletable = 6});
 }
 
-/* ---- configurations ---- */
+/* ---- stored Raft configurations ---- */
 
 Test(log_store, the_newest_configuration_is_recovered)
 {
@@ -361,7 +361,7 @@ Test(log_store, truncation_brings_the_configuration_before_back)
     cr_assert(fixture_conf_is(1, NULL));
 }
 
-/* ---- reading ---- */
+/* ---- reading log entries ---- */
 
 Test(log_store, reads_give_the_range_and_no_more)
 {
@@ -467,7 +467,7 @@ Test(log_store, readers_are_many_and_their_limit_is_reported)
     log_reader_destroy(NULL);
 }
 
-/* ---- retention ---- */
+/* ---- deleting old log entries ---- */
 
 static void reopen_with_retention(uint64_t retain_bytes)
 {
@@ -665,7 +665,7 @@ Test(log_store, truncation_at_the_base_stops_the_process, .signal = SIGABRT)
     commit_or_stop((struct log_op){.group = 1, .truncate_from = model->base.index});
 }
 
-/* ---- the data file ---- */
+/* ---- the log's LMDB file ---- */
 
 static void replace_with_new_store(size_t prefill_bytes)
 {
@@ -732,7 +732,7 @@ Test(log_store, what_a_crash_in_creation_left_is_built_again)
     model_append(model_create(1), 3, 3);
 }
 
-/* A child that is exec'd must not keep the file open. */
+/* The log's file descriptor must not be inherited across exec(). */
 Test(log_store, the_data_file_is_closed_on_exec)
 {
     DIR *stream = opendir("/proc/self/fd");

@@ -1,4 +1,5 @@
-/* log_store: damage is reported, and never served, or mistaken for the end of the log. */
+/* Tests that a damaged log entry is reported, and is neither returned nor taken for the end of the
+ * log. */
 
 #include <criterion/criterion.h>
 #include <fcntl.h>
@@ -100,7 +101,7 @@ static void assert_open_is_refused(raft_index index)
     assert_fault(index);
 }
 
-/* ---- entries ---- */
+/* ---- damaged log entries ---- */
 
 /* Offsets that cover every field of a log entry's header, and its payload. */
 static const size_t entry_bytes[] = {0, 1, 2, 4, 8, 12, 16, 24, 32, 40, 48, 55, 56, 63, 64, 363};
@@ -313,7 +314,7 @@ Test(log_store_damage, a_damaged_entry_before_a_truncation_stops_it)
     assert_fault(49);
 }
 
-/* ---- small records ---- */
+/* ---- damaged metadata records ---- */
 
 static void flip_record(const char *database, size_t at)
 {
@@ -448,7 +449,7 @@ Test(log_store_damage, a_configuration_after_the_end_is_noticed_at_open)
     assert_open_is_refused(ENTRIES_COUNT + 1);
 }
 
-/* ---- the file as a whole ---- */
+/* ---- damage to the log's file as a whole ---- */
 
 static void put_format(const uint8_t *mark, size_t rewind_bytes)
 {

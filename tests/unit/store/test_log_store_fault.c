@@ -15,7 +15,7 @@
 
 TestSuite(log_store_fault, .init = fixture_setup, .fini = fixture_teardown, .timeout = 600);
 
-/* ---- commit ---- */
+/* ---- failures during a commit ---- */
 
 static struct log_model *before; /* the log of group 1 before the commit under test */
 static struct log_model *after;  /* the log of group 1 after the commit under test */
@@ -159,7 +159,7 @@ Test(log_store_fault, a_commit_that_fails_may_have_written_all_of_it)
         sweep_commit(LMDB_FAULT_COMMIT_TAKES_EFFECT, ENOSPC, TL_ERR_NO_SPACE, &faults_count), 3);
 }
 
-/* ---- read ---- */
+/* ---- failures during a read ---- */
 
 Test(log_store_fault, a_failed_read_gives_nothing_and_the_next_one_works)
 {
@@ -194,7 +194,7 @@ Test(log_store_fault, a_reader_that_cannot_be_made_is_reported)
     cr_assert_null(reader);
 }
 
-/* ---- open and recover ---- */
+/* ---- failures during opening and recovery ---- */
 
 /* A common interface for injecting faults into either LMDB calls or system calls. */
 struct injector {

@@ -250,7 +250,7 @@ Test(log_store_install, entries_in_the_same_op_stop_the_process, .signal = SIGAB
     cr_assert_fail("came back: %s", tl_err_name(err));
 }
 
-/* ---- all or nothing ---- */
+/* ---- atomicity of a snapshot installation ---- */
 
 static bool is_installed(struct log_model *model, bool keeps_suffix, const char *when)
 {
@@ -342,7 +342,7 @@ Test(log_store_install, killed_after_the_switch_it_has_happened)
     cr_assert(installed_after_kill_at("switch-after-commit"));
 }
 
-/* ---- entries kept for a transfer ---- */
+/* ---- log entries kept for a snapshot transfer ---- */
 
 static raft_index base_after_appends(uint64_t retain_bytes, raft_index keep_from)
 {
@@ -383,7 +383,7 @@ Test(log_store_install, a_transfer_keeps_no_more_than_four_times_the_retention)
     cr_assert_leq(used_bytes, 4 * (200u << 10) + (64u << 10));
 }
 
-/* ---- inspection ---- */
+/* ---- read-only inspection of a log ---- */
 
 struct progress {
     uint32_t calls_count;
@@ -517,7 +517,7 @@ Test(log_store_install, writing_to_a_log_opened_to_look_at_stops_the_process, .s
     cr_assert_fail("came back: %s", tl_err_name(err));
 }
 
-/* ---- replicas ---- */
+/* ---- creating and destroying replicas ---- */
 
 static struct log_group_info info_of(raft_group group)
 {

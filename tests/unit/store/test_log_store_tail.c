@@ -110,7 +110,7 @@ static bool flip_last(size_t at)
     return at < TAIL_KEY_BYTES + value.mv_size;
 }
 
-/* ---- tests ---- */
+/* ---- tests of the shared tail ---- */
 
 Test(log_store_tail, short_entries_stay_in_the_tail_until_it_is_full)
 {

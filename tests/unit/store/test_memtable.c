@@ -1,4 +1,4 @@
-/* memtable: the contract of memtable.h, one test for each statement. */
+/* Tests of each guarantee that memtable.h documents. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>

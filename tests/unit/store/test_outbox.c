@@ -211,7 +211,7 @@ Test(outbox, keys_differ_by_store_and_number)
     cr_assert_not(hash_equal(outbox_key(&one, 3), outbox_key(&other, 3)));
 }
 
-/* ---- damage ---- */
+/* ---- damaged outbox records ---- */
 
 static void put_raw(uint64_t key, const void *data, size_t bytes)
 {

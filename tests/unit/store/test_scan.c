@@ -54,7 +54,7 @@ static struct bytes item_key(const struct item *item)
     return bytes_make(item->key, item->key_bytes);
 }
 
-/* ---- writing ---- */
+/* ---- helpers that write rows ---- */
 
 static size_t model_find(struct bytes key)
 {
@@ -116,7 +116,7 @@ static void flush(void)
     views_flushed(views);
 }
 
-/* ---- reading ---- */
+/* ---- helpers that scan and check rows ---- */
 
 struct seen {
     struct item items[PAGE_ROWS_MAX];
@@ -216,7 +216,7 @@ static void assert_scan_is_valid(const struct scan_range *range, uint32_t rows_m
     cr_assert_eq(at, expected_count);
 }
 
-/* ---- the tests ---- */
+/* ---- tests of scans ---- */
 
 /* Returns a random key from a small alphabet, so that keys share prefixes. The bytes 0xfe and 0xff
  * test the computation of a prefix's upper bound. */

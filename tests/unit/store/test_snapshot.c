@@ -1,4 +1,4 @@
-/* snapshot: the contract of snapshot.h, one test for each statement. */
+/* Tests of each guarantee that snapshot.h documents. */
 
 #include <criterion/criterion.h>
 #include <dirent.h>
@@ -724,7 +724,7 @@ Test(snapshot, writing_to_a_broken_stage_stops_the_process, .signal = SIGABRT)
     cr_assert_fail("came back: %s", tl_err_name(err));
 }
 
-/* ---- every call fails once ---- */
+/* ---- failing each LMDB and system call in turn ---- */
 
 static enum tl_err stage_all(void)
 {
@@ -876,7 +876,7 @@ Test(snapshot, a_spool_that_cannot_be_read_is_reported)
     cr_assert_null(buf);
 }
 
-/* ---- killed in the middle ---- */
+/* ---- crashes while a snapshot is received ---- */
 
 /* Receives a snapshot in a child process that is killed at the crash point. Returns whether the
  * child left a complete table. */

@@ -53,7 +53,7 @@ static const char *in_root(const char *name)
     return path;
 }
 
-/* ---- the log ---- */
+/* ---- durability of the log ---- */
 
 static const char *log_path(void)
 {
@@ -132,7 +132,7 @@ Test(log_durable, looking_at_a_log_writes_nothing)
     cr_assert_str_eq(sync_trace_calls(), "");
 }
 
-/* ---- the table ---- */
+/* ---- durability of a table ---- */
 
 static void open_table(void)
 {
@@ -205,7 +205,7 @@ Test(store_durable, a_table_in_the_cache_alone_is_on_the_disk_before_it_is_belie
     }
 }
 
-/* ---- a snapshot ---- */
+/* ---- durability of a received snapshot ---- */
 
 static struct snapshot *cut(const struct full_table *content)
 {
@@ -272,7 +272,7 @@ Test(store_durable, a_write_back_that_failed_ends_the_stage)
     snapshot_destroy(snapshot);
 }
 
-/* ---- the data directory ---- */
+/* ---- durability of the data directory ---- */
 
 static void open_dir(const char *name, struct data_dir **out_dir)
 {

@@ -1,4 +1,4 @@
-/* table: the contract of table.h, one test for each statement. */
+/* Tests of each guarantee that table.h documents. */
 
 #include <criterion/criterion.h>
 #include <errno.h>

@@ -80,7 +80,7 @@ Test(table_verify, looking_can_be_stopped)
     cr_assert_eq(progress.calls_count, 1);
 }
 
-/* ---- damage ---- */
+/* ---- verifying damaged tables ---- */
 
 struct edit {
     MDB_env *env;
@@ -253,7 +253,7 @@ Test(table_verify, a_key_of_no_known_kind_is_found)
     assert_corrupt("no known kind");
 }
 
-/* ---- inspection ---- */
+/* ---- inspecting a table ---- */
 
 static struct table_options looking(void)
 {
@@ -297,7 +297,7 @@ Test(table_verify, closing_a_table_that_is_read_stops_the_process, .signal = SIG
     table_close(table);
 }
 
-/* ---- deleting ---- */
+/* ---- deleting a table ---- */
 
 Test(table_verify, a_deleted_table_is_gone_and_may_be_deleted_again)
 {

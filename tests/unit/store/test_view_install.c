@@ -1,4 +1,4 @@
-/* view: the contract of views_install() in view.h, one test for each statement. */
+/* Tests of views_install(), which switches readers to the table of an installed snapshot. */
 
 #include <criterion/criterion.h>
 #include <lmdb.h>
@@ -248,7 +248,7 @@ Test(view_install, apply_reads_the_new_table)
     kv_table_destroy(kv);
 }
 
-/* ---- between two steps of a read ---- */
+/* ---- installing a table between two steps of a read ---- */
 
 static int install_at_step;
 
@@ -307,7 +307,7 @@ Test(view_install, a_read_amid_it_is_at_the_new_index)
     cr_assert_eq(install_at_step, -1, "it was read");
 }
 
-/* ---- preconditions ---- */
+/* ---- the preconditions of views_install() ---- */
 
 Test(view_install, an_open_kv_table_stops_the_process, .signal = SIGABRT)
 {
