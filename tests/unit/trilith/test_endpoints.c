@@ -1,4 +1,4 @@
-/* endpoints: the forms that a user may type, and the reasons why others are refused. */
+/* Tests of parsing the server addresses that a user gives to the command-line client. */
 
 #include <criterion/criterion.h>
 

@@ -1,4 +1,5 @@
-/* import_input: the three formats, and input that is damaged or incomplete. */
+/* Tests of reading the import command's three input formats, including damaged and truncated
+ * input. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>

@@ -1,4 +1,4 @@
-/* import_row: lines of an export, valid and invalid, and the transactions made of them. */
+/* Tests of parsing exported rows and turning them into import transactions. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,4 @@
-/* output_file: the mode, the temporary name, and the files that may be replaced. */
+/* Tests of output files: permissions, temporary names, and which existing files may be replaced. */
 
 #include <criterion/criterion.h>
 #include <criterion/redirect.h>

@@ -1,4 +1,5 @@
-/* restore_intents: the unfinished transactions of a backup. */
+/* Tests of how a restore resolves the transactions that were unfinished when the backup was
+ * taken. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
