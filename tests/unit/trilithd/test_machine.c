@@ -1,4 +1,4 @@
-/* machine and backoff: the memory limits of cgroups, and delays after failures. */
+/* Tests of reading cgroup memory limits, and of the restart delay after repeated failures. */
 
 #include <criterion/criterion.h>
 #include <fcntl.h>
@@ -29,7 +29,7 @@ static void remove_root(void)
 TestSuite(machine, .init = create_root, .fini = remove_root);
 TestSuite(backoff, .init = create_root, .fini = remove_root);
 
-/* Writes a file below the root, and creates its directories. */
+/* Writes a file in the test's directory, creating any missing parent directories. */
 static void write_file(const char *name, const char *text)
 {
     char path[PATH_MAX];

@@ -1,4 +1,4 @@
-/* options: the precedence of sources, the range of every value, and refusals of invalid ones. */
+/* Tests of the server's options: precedence of their sources, valid ranges and error messages. */
 
 #include <argp.h>
 #include <criterion/criterion.h>
@@ -437,7 +437,7 @@ Test(options, version_exits_with_0, .exit_code = 0)
     _exit(9);
 }
 
-/* ---- environment ---- */
+/* ---- options from environment variables ---- */
 
 Test(options, every_option_is_also_a_variable)
 {
@@ -494,7 +494,7 @@ Test(options, wrong_value_of_a_variable_is_refused_by_its_name)
     cr_assert_neq(strstr(message, "TRILITH_LOG_RETAIN"), NULL, "%s", message);
 }
 
-/* ---- file and precedence ---- */
+/* ---- the configuration file, and the precedence of sources ---- */
 
 static char path[64];
 
