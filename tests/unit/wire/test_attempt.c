@@ -1,4 +1,4 @@
-/* The commands, votes and items of transactions across tablets. */
+/* Tests of the encodings of the commands, votes and stored items of cross-tablet transactions. */
 
 #include <criterion/criterion.h>
 

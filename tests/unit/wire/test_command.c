@@ -1,4 +1,4 @@
-/* command: decoding returns the encoded request and result. */
+/* Tests of encoding and decoding commands and their results. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -156,7 +156,7 @@ Test(command, encoding_an_empty_key_stops_the_process, .signal = SIGABRT)
     (void)command_encode(&command);
 }
 
-/* ---- fingerprint ---- */
+/* ---- fingerprints of commands ---- */
 
 static bool same_fingerprint(const struct command *other)
 {
@@ -226,7 +226,7 @@ Test(command, fingerprint_sees_where_one_field_ends_and_the_next_begins)
     cr_assert_not(hash_equal(command_fingerprint(&a), command_fingerprint(&b)));
 }
 
-/* ---- results ---- */
+/* ---- encoded command results ---- */
 
 Test(kv_result, encoding_is_the_documented_one)
 {

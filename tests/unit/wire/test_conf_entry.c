@@ -1,4 +1,4 @@
-/* conf_entry: the encoding of a configuration is fixed, and invalid ones are refused. */
+/* Tests of the encoding and validation of Raft configuration entries. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

@@ -1,4 +1,4 @@
-/* fetch: decoders accept only valid reads of peers, and only valid replies. */
+/* Tests of the encoding and validation of read requests between nodes, and of their replies. */
 
 #include <criterion/criterion.h>
 
@@ -25,7 +25,7 @@ static bool accepts_row(struct bytes source)
            fetch_is_served(&fetch, &reply.result);
 }
 
-/* ---- fetch ---- */
+/* ---- fetch requests ---- */
 
 Test(fetch, of_a_row_is_the_documented_one_and_read_back)
 {
@@ -160,7 +160,7 @@ Test(fetch, of_a_lease_is_read_back)
     buf_release(frame);
 }
 
-/* ---- replies ---- */
+/* ---- replies to fetch requests ---- */
 
 static bool accepts_lease_page(uint32_t keys_count, const char *key, bool has_more)
 {
@@ -298,7 +298,7 @@ Test(fetch_reply, a_result_has_the_form_that_was_asked_for)
     buf_release(frame);
 }
 
-/* ---- records ---- */
+/* ---- fetching idempotency records ---- */
 
 Test(fetch, of_a_record_has_a_hash_as_its_key)
 {

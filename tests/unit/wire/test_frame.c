@@ -119,7 +119,7 @@ Test(frame, sealing_too_large_a_payload_stops_the_process, .signal = SIGABRT)
     frame_seal(frame, FRAME_RAFT);
 }
 
-/* ---- hello ---- */
+/* ---- the hello frame that opens a connection ---- */
 
 Test(hello, is_the_documented_one_and_read_back)
 {
@@ -341,7 +341,7 @@ Test(forward_reply, an_error_this_version_does_not_know_is_an_unknown_outcome)
     buf_release(frame);
 }
 
-/* ---- digests ---- */
+/* ---- frames with state digests ---- */
 
 static bool accepts_digests(struct bytes source)
 {
@@ -411,7 +411,7 @@ Test(group_state, digest_is_over_every_field)
     cr_assert(hash_equal(group_state_digest(&state), digest));
 }
 
-/* ---- reports ---- */
+/* ---- frames with members' status reports ---- */
 
 static bool accepts_report(struct bytes source)
 {
@@ -518,7 +518,7 @@ Test(report, groups_are_read_back_and_have_to_end_with_the_frame)
     buf_release(frame);
 }
 
-/* ---- positions ---- */
+/* ---- frames with log positions ---- */
 
 static bool accepts_disk_state(struct bytes source)
 {

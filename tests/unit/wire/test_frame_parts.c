@@ -1,4 +1,4 @@
-/* frame_parts: parts are reassembled, and parts that no correct sender makes are refused. */
+/* Tests that large frames are reassembled from their parts, and that invalid parts are refused. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>
@@ -116,7 +116,7 @@ Test(frame_parts, memory_grows_with_what_has_arrived)
     buf_release(frame);
 }
 
-/* ---- hostile senders ---- */
+/* ---- invalid parts from a malicious sender ---- */
 
 static enum tl_err add_bytes(enum frame_type type, struct bytes part)
 {

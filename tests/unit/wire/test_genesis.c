@@ -360,7 +360,7 @@ Test(seeds_hash, covers_order_and_numbers)
     }
 }
 
-/* ---- identities ---- */
+/* ---- the identities of stores ---- */
 
 Test(store_id, is_formatted_compared_and_shortened)
 {

@@ -1,4 +1,4 @@
-/* inquiry: inquiries and cluster events have the documented bytes, and invalid ones are refused. */
+/* Tests of the encoding and validation of inquiries between nodes and of cluster events. */
 
 #include <criterion/criterion.h>
 

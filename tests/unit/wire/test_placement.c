@@ -1,4 +1,4 @@
-/* placement: the encoding of a placement is fixed, and invalid ones are refused. */
+/* Tests of the encoding and validation of the placement, which assigns replicas to members. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

@@ -1,4 +1,4 @@
-/* raft_message: decoding returns the encoded message, and refuses invalid bytes of a peer. */
+/* Tests of the encoding and validation of Raft messages. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

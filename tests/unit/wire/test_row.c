@@ -30,7 +30,7 @@ static bool accepts_group_state(struct bytes source)
     return group_state_decode(source, &state, &conf) == TL_OK;
 }
 
-/* ---- rows ---- */
+/* ---- the encoding of rows ---- */
 
 Test(row, encoding_is_the_documented_one)
 {
@@ -156,7 +156,7 @@ Test(row, env_keys_are_one_kind_byte_and_the_rest)
     cr_assert(bytes_equal(env_key_make(ENV_KEY_META, bytes_make(NULL, 0), buffer), bytes_of("m")));
 }
 
-/* ---- records and the queue ---- */
+/* ---- idempotency records and their eviction queue ---- */
 
 Test(record, encoding_is_the_documented_one)
 {
@@ -233,7 +233,7 @@ Test(queue_item, is_the_documented_one_and_read_back_or_refused)
     buf_release(buf);
 }
 
-/* ---- the group's state ---- */
+/* ---- the stored state of a Raft group ---- */
 
 Test(group_state, encoding_is_the_documented_one)
 {

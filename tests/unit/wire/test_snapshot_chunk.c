@@ -1,4 +1,4 @@
-/* snapshot_chunk: the contracts of snapshot_chunk.h and src/wire/FORMAT.md 10. */
+/* Tests of the encoding of snapshot chunks, as specified in section 10 of src/wire/FORMAT.md. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

@@ -1,4 +1,5 @@
-/* token: the encoding of stored tokens, and their rights against a model. */
+/* Tests of the encoding of access tokens, and of their permission checks against a reference
+ * model. */
 
 #include <criterion/criterion.h>
 

@@ -1,4 +1,4 @@
-/* txn: decoding returns the encoded transactions and results. */
+/* Tests of encoding and decoding transactions and their results. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -327,7 +327,7 @@ Test(txn, a_command_holds_one_that_decodes_and_no_key)
     buf_release(body);
 }
 
-/* ---- results ---- */
+/* ---- encoded transaction results ---- */
 
 Test(txn_result, is_the_documented_one_and_read_back)
 {

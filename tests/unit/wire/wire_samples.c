@@ -130,7 +130,7 @@ const struct genesis sample_genesis_sharded_value = {
     .replicas_count = 1,
 };
 
-/* ---- the samples ---- */
+/* ---- building the encoded samples ---- */
 
 static struct buf *entry_at(raft_index index, const char *payload)
 {
