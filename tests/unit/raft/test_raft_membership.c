@@ -347,8 +347,7 @@ Test(raft_membership, old_report_of_a_disk_counts_for_nothing)
     cr_assert_eq(cluster_status(c, 1).transfers_count, 0);
 }
 
-/* Of two equally up-to-date voters, one is marked as unfit and must not be chosen as the next
- * leader. */
+/* A voter that is marked as unfit must not be chosen as the next leader, even with a full log. */
 Test(raft_membership, no_automatic_transfer_goes_to_an_unfit_member)
 {
     for (raft_id unfit = 2; unfit <= 3; unfit++) {

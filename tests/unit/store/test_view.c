@@ -1,8 +1,8 @@
 /* view: the contract of view.h, one test for each statement.
  *
  * Each entry of the workload is a transaction: entry i puts i into "ra" and "rb", puts "rd<i>" and
- * deletes "rd<i-1>", and puts i into "rk<i mod 16>". So the expected state of a reader depends on R
- * alone.
+ * deletes "rd<i-1>", and puts i into "rk<i mod 16>". So the expected state of a reader depends
+ * only on the log index that it has reached.
  */
 
 #include <criterion/criterion.h>

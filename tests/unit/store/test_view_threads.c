@@ -1,6 +1,6 @@
 /* view: one writer that also installs tables, a flusher and two readers at the same time.
  *
- * Goal:   a reader at R sees every entry up to R and none above, whole entries only, while
+ * Goal:   a reader at index R sees every entry up to R and none above, whole entries only, while
  *         memtables are frozen, flushed, dropped and freed under it, and the table is replaced,
  *         closed and deleted. Under TSan: no data race.
  * Method: entry i puts i under "rs" and under "rk<i mod 64>", and puts or deletes "rt" by turns: so

@@ -518,7 +518,7 @@ Test(report, groups_are_read_back_and_have_to_end_with_the_frame)
     buf_release(frame);
 }
 
-/* ---- frames with log positions ---- */
+/* ---- frames that report a node's disk state ---- */
 
 static bool accepts_disk_state(struct bytes source)
 {
