@@ -73,6 +73,7 @@ def print_table(figures):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", type=lambda text: text.split(","), help="names of tests")
+    parser.add_argument("--report", action="store_true", help="fail only if a test fails, not for a figure beyond its limit")
     args = parser.parse_args()
     path = os.path.abspath("figures.jsonl")
     open(path, "w").close()
@@ -85,7 +86,7 @@ def main():
     print_table(figures)
     beyond = sum(not is_within for *_, is_within in figures)
     print(f"{len(figures)} figures, {beyond} beyond their limits" + "".join(f"\n{text}" for text in failed))
-    sys.exit(1 if beyond or failed or not figures else 0)
+    sys.exit(1 if (beyond and not args.report) or failed or not figures else 0)
 
 
 if __name__ == "__main__":

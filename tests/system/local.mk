@@ -88,7 +88,7 @@ check-scale: $(system_test_needs)
 check-crash-points: $(system_test_needs)
 	$(run_system) crash_points
 check-timing: $(system_test_needs)
-	$(system_test_environment) $(srcdir)/tests/system/limits.py
+	$(system_test_environment) $(srcdir)/tests/system/limits.py $(OPTIONS)
 .PHONY: check-crash-points check-timing
 
 # ---- programs that were written for etcd ----
@@ -131,7 +131,7 @@ check-containers: $(system_test_needs)
 	$(run_system) containers
 check-package:
 	$(install_packages) git
-	RELEASE='$(RELEASE)' $(run_system) package
+	RELEASE='$(RELEASE)' $(run_system) package $(OPTIONS)
 check-statefulset: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(install_packages)
 	$(run_system) statefulset --bin '$(KUBERNETES_BIN)'

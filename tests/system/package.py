@@ -8,6 +8,7 @@ keeps the images trilith-test-minimal and trilith-test-machine, which have nothi
 import argparse
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -306,7 +307,9 @@ def check(manual, suite, older, newer, libraries):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--packages", metavar="DIRECTORY", help="test these packages of the release instead of building them")
-    packages = parser.parse_args().packages
+    parser.add_argument("--output", metavar="DIRECTORY", help="copy the packages to this directory after the test")
+    options = parser.parse_args()
+    packages = options.packages
     release = choose_release(packages)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     manual = Manual()
@@ -317,6 +320,8 @@ def main():
         older = make_older(newer, directory)
         check(manual, SUITES[release], older, newer, libraries)
         assert not manual.unused, f"blocks that were not run: {sorted(manual.unused)}"
+        if options.output:
+            shutil.copytree(packages, options.output, ignore=shutil.ignore_patterns("*.log"), dirs_exist_ok=True)
         print(f"package: Debian {release}: installed {field(older, 'Version')}, upgraded to {field(newer, 'Version')}, "
               f"ran the {sum(map(len, manual.blocks.values()))} blocks of {len(PAGES)} pages, and purged")
     if not can_limit_memory():
