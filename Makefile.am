@@ -32,6 +32,7 @@ EXTRA_DIST += clients/javascript/package.json clients/javascript/src clients/jav
 EXTRA_DIST += clients/python/pyproject.toml clients/python/tests clients/python/trilith
 EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
+EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh
 dist-hook:
 	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +
 	$(srcdir)/scripts/version >$(distdir)/.tarball-version
@@ -101,6 +102,12 @@ deb:
 lint:
 	@status=0; for test in $(lint_tests); do \
 	    srcdir='$(srcdir)' builddir=. $(srcdir)/$$test || test $$? -eq 77 || status=1; done; exit $$status
+shellcheck:
+	srcdir='$(srcdir)' $(srcdir)/tests/lint/shellcheck.sh
+analyze: version.h src/http/ui_files.inc src/http/etcd/etcd.pb-c.c
+	@srcdir='$(srcdir)' $(srcdir)/tests/lint/analyze.sh -std=c11 $(DEFS) $(DEFAULT_INCLUDES) $(libhttp_a_CPPFLAGS) \
+	    $(libstore_a_CPPFLAGS) $(libtrilith_a_CPPFLAGS) $(trilith_CPPFLAGS) $(CPPFLAGS)
+.PHONY: analyze shellcheck
 check-threads: tests/unit/test_view_threads trilithd trilith trilith-bench tests/system/sync_shim.so
 	tests/unit/test_view_threads
 	$(run_system) basic
@@ -146,4 +153,4 @@ clean-local:
 	    unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:
-	rm -rf first-tier-logs old-* tmpdir.*
+	rm -rf analyze.stamps first-tier-logs old-* tmpdir.*

@@ -1,6 +1,6 @@
 # groups.sh - the groups of a partition, as they are given on a command line. For partition.sh and scripts/lab, whose
 # text $usage is.
-# shellcheck shell=bash disable=SC2154
+# shellcheck shell=bash
 
 nodes=(node1 node2 node3 node4 node5)
 declare -A deaf # deaf[NODE]: the nodes that NODE does not hear, separated by spaces
@@ -27,7 +27,7 @@ parse_groups() { # [--one-way | --put KEY=VALUE] "NODE NODE ..." "NODE ..." ...
     case ${1:-} in
     --one-way) one_way=1 && shift ;;
     --put)
-        [[ ${2:-} == ?*=* ]] || fail 2 "--put needs KEY=VALUE"$'\n'"$usage"
+        [[ ${2:-} == ?*=* ]] || fail 2 "--put needs KEY=VALUE"$'\n'"${usage:?}"
         put=$2 && shift 2
         ;;
     esac

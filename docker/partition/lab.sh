@@ -24,7 +24,7 @@ apply() {
         addresses[$node]=$address is_running[$node]=$running
     done <<<"$lab"
     directory=$(mktemp -d)
-    # shellcheck disable=SC2064
+    # shellcheck disable=SC2064 # The values are expanded now on purpose.
     trap "rm -r '$directory'" EXIT
     for node in "${nodes[@]}"; do
         {

@@ -18,6 +18,7 @@ trilith_folders="load common literal keys cluster admin backup export shell"
 # the public header of a layer declares functions of all its folders. The first pass finds the functions.
 check_folders() { # layer folders [a folder that may also use the files at the top]
     files=$(find "src/$1" -name '*.[ch]' | sort)
+    # shellcheck disable=SC2086 # The list is split into files.
     awk -v folders="$2" -v top="${3:-}" '
         BEGIN {
             n = split(folders, r, " ")
@@ -55,6 +56,7 @@ check_folders() { # layer folders [a folder that may also use the files at the t
 errors=$(
     # A file includes the public headers of its own layer and of lower ones. Third-party headers are confined to
     # the modules that own them.
+    # shellcheck disable=SC2086 # The list is split into files.
     awk '
         BEGIN {
             n = split("base security wire raft store kv node net http trilithd", order, " ")
@@ -88,6 +90,7 @@ errors=$(
     check_folders trilith "$trilith_folders" shell
     find src -name '*.[ch]' -o -name '*.js' | sed 's,/[^/]*$,,' | sort | uniq -c |
         awk '$1 > 25 { print $2 ": folder has more than 25 source files" }'
+    # shellcheck disable=SC2086 # The list is split into files.
     awk '
         function report(text) { print FILENAME ":" FNR ": " text }
         function file_end() {

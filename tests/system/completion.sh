@@ -19,7 +19,9 @@ expect()
     fi
 }
 
+# shellcheck source=scripts/completions/trilith
 . "$source_dir/trilith"
+# shellcheck source=scripts/completions/trilithd
 . "$source_dir/trilithd"
 complete -p trilith trilithd >/dev/null || failures=1
 
@@ -72,6 +74,7 @@ expect 'trilithd --alias ' ''
 
 # Bash suggests the names of files for each option that takes one.
 for option in $("$build_dir/trilithd" --help | sed -n 's/^ *\(--[a-z-]*\)=\(FILE\|DIR\).*/\1/p'); do
+    # shellcheck disable=SC2317 # The completion function calls compopt.
     if [[ $(compopt() { echo "$*"; }; expect "trilithd $option " '') != '-o default' ]]; then
         echo "trilithd $option: no names of files"
         failures=$((failures + 1))
@@ -83,10 +86,10 @@ takes()
 {
     local option=$1
     shift
-    [[ $option == --consistency= ]] && option+=local
-    [[ $option == --mode= ]] && option+=get
-    [[ $option == --idempotency= ]] && option+=key
-    [[ $option == *= ]] && option+=1
+    [[ $option == --consistency= ]] && option+='local'
+    [[ $option == --mode= ]] && option+='get'
+    [[ $option == --idempotency= ]] && option+='key'
+    [[ $option == *= ]] && option+='1'
     # The invalid TMPDIR keeps `trilith demo` from really starting a cluster.
     ! TMPDIR=/nowhere "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
 }
@@ -98,12 +101,13 @@ for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p'
     'inspect /nowhere' shell demo bench 'members list' 'members add a' 'members remove a' \
     'members keep a' 'members can-stop a' 'leader transfer' 'fault print' 'upgrade finish' scrub defrag 'init /nowhere/d' 'token add a' 'token list' \
     'token rotate a' 'token remove a' 'secret wait /nowhere' 'touch k' watch checkpoint 'lease grant' 'lease renew 1' 'lease keep 1' 'lease show 1' 'lease revoke 1' 'lock k'; do
+    read -ra arguments <<<"$words"
     taken=
     for option in $own_options; do
-        takes "$option" $words && taken+="${option%=}"$'\n'
+        takes "$option" "${arguments[@]}" && taken+="${option%=}"$'\n'
     done
     suggested=
-    COMP_WORDS=(trilith $words --)
+    COMP_WORDS=(trilith "${arguments[@]}" --)
     COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
     _trilith "$build_dir/trilith"
     for option in "${COMPREPLY[@]}"; do

@@ -3,6 +3,6 @@
 set -eu
 export TRILITH_TEST_LOGS="${builddir:-.}/first-tier-logs"
 rm -rf "$TRILITH_TEST_LOGS"
-# shellcheck disable=SC2086
+# shellcheck disable=SC2086 # The list is split into words.
 "$(dirname "$0")/run.py" --batch ${SYSTEM_TESTS:-1}
 if sed -n 's/^SKIP /first_tier: skipped: /p' "$TRILITH_TEST_LOGS/results" | grep .; then exit 77; fi

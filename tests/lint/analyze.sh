@@ -1,0 +1,30 @@
+#!/bin/bash
+# analyze.sh - runs clang's static analyzer on the C files in src. `make analyze` calls it in the build directory.
+#
+# analyze.sh COMPILER-OPTION...
+#
+# The version of clang is fixed, because other versions have other findings. A file without findings gets a stamp in
+# analyze.stamps, with a checksum of its preprocessed text. The file is analyzed again only if that text, the options, the
+# compiler or this script has changed.
+set -euo pipefail
+export srcdir=${srcdir:-.}
+
+analyze() { # file compiler-option...
+    local source=$srcdir/src/$1 stamp=analyze.stamps/$1.stamp checksum findings
+    shift
+    checksum=$({ echo "$setup" && clang-19 -E -P "$@" "$source"; } | sha256sum) || return 1
+    [[ -f $stamp && $(<"$stamp") == "$checksum" ]] && return
+    # The findings of a file are printed at once, because several files are analyzed concurrently.
+    if ! findings=$(clang-19 --analyze --analyzer-output text -Xclang -analyzer-werror -fno-caret-diagnostics "$@" "$source" 2>&1); then
+        printf '%s\n' "$findings"
+        return 1
+    fi
+    mkdir -p "${stamp%/*}" && echo "$checksum" >"$stamp"
+}
+
+setup="$(sha256sum <"$0") $* $(clang-19 --version)"
+export setup
+export -f analyze
+# A build in the source tree leaves the output of protoc-c there.
+find "$srcdir/src" -name '*.c' ! -name '*.pb-c.c' -printf '%P\n' | sort |
+    xargs -P "$(nproc)" -I {} bash -o pipefail -c 'analyze "$@"' analyze {} "$@"
