@@ -89,7 +89,7 @@ def write_data(cluster, kind, name):
 
 
 def write_kind(kind, directory):
-    """Fills the directory, and returns the format version of the data."""
+    """Saves a node's data directory, backup and responses in `directory`, and returns their format version."""
     os.mkdir(directory)
     with FixedCluster(kind) as cluster:
         tokens = {}
@@ -103,7 +103,7 @@ def write_kind(kind, directory):
             json.dump({"tokens": tokens, "responses": responses}, file, indent=1)
         cluster.node.kill()
         subprocess.run(["cp", "-r", "--sparse=always", cluster.node.dir, os.path.join(directory, "data")], check=True)
-        cluster.node.start()                        # A backup flushes the tables, so it is made after the copy.
+        cluster.node.start()                        # The backup comes last, because it would flush the tables.
         cluster.wait_ready()
         cluster.trilith("backup", os.path.join(directory, "backup"))
         return cluster.read("/v1/cluster")["format_version"]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A rolling upgrade from the previous version, and back, under load, with the programs of both versions.
+"""Tests a rolling upgrade from the previous version and its rollback under load, with the programs of both versions.
 
 upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded|tokens]
 
@@ -36,13 +36,14 @@ from lib.secured import add_token, ask, bearer
 OLD_FORMAT, NEW_FORMAT = 4, 5
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 LARGE = 1024 * 1024 - 64
-OUTAGE_S = 5                    # The longest write. A node that is being stopped transfers its leadership first.
-MIXED_S = 16                    # Tablets return to a restarted preferred leader after 10 s.
-# The changes of a group's leader in that time. One is expected. Two nodes that disagree make about two each second.
+OUTAGE_S = 5                    # the longest time that a write may take while nodes are restarted
+MIXED_S = 16                    # Mixed versions run for longer than the 10 s after which a restarted node leads again.
+# The limit of leader changes per group while versions are mixed. One change is expected, whereas nodes that disagree
+# about the preferred leader cause about two per second.
 LEADER_CHANGES_MAX = 3
 
 
-# ---- clients ----
+# ---- clients that write during the upgrade ----
 
 def increment(node, key, idempotency_key, sequence=None):
     headers = {"Idempotency-Key": idempotency_key, **({"Trilith-Sequence": str(sequence)} if sequence else {})}
@@ -107,7 +108,7 @@ def check_old_record(node):
     assert response.headers["Trilith-Replayed"] == "true" and node.get("once").body == b"1", response
 
 
-# ---- the cluster ----
+# ---- querying the state of the cluster ----
 
 
 def formats_of(nodes):
@@ -118,7 +119,7 @@ def is_connected(node):
     return all(member["live"] for member in node.request("GET", "/v1/cluster").json()["members"])
 
 
-# ---- the stages ----
+# ---- the stages of an upgrade ----
 
 def check_mixed(c, upgraded):
     """Checks a cluster with both versions, and returns the number of leader changes in MIXED_S."""
@@ -157,7 +158,7 @@ def use_attempts(c):
 
 
 def check_unfinished(c, versions):
-    """All nodes run the new version before and after this check, and the upgrade remains unfinished."""
+    """Checks that `upgrade finish` is refused while a member is down, and that a rollback remains possible."""
     first, last = c.nodes[0], c.nodes[-1]
     wait_for(lambda: "The upgrade is not finished" in status_text(c.nodes), 10, "status to report the unfinished upgrade")
     check_sessions_are_refused(first)
@@ -165,7 +166,7 @@ def check_unfinished(c, versions):
     assert last.kill(signal.SIGTERM) == 0
     wait_for(lambda: not is_connected(first), 10, "the loss of the connection")
     expect(1, f"{last.address} is not connected (member_down", [first], "upgrade", "finish")
-    replace(c, [last], versions["old"])     # The refused command has not prevented a rollback.
+    replace(c, [last], versions["old"])     # A refused `upgrade finish` must not prevent a rollback.
     replace(c, [last], versions["new"])
     assert formats_of(c.nodes) == {OLD_FORMAT}
     expect(0, "saved one after the other" if "--shards" in c.options else "Saved", c.nodes, "backup", "/dev/null")
@@ -208,7 +209,8 @@ def check_restore(path, is_sharded):
 
 
 def roll(c, versions, rounds):
-    """Upgrades the cluster, and rolls it back and upgrades it again in each round. Returns the result of check_mixed()."""
+    """Upgrades the cluster, and rolls it back and upgrades it again in each round. Returns the number of leader
+    changes while the versions were mixed."""
     steps = steps_of(c)
     replace(c, steps[0], versions["new"])
     changes = check_mixed(c, steps[0])
