@@ -14,7 +14,7 @@ info:
     another node. A client saves a hop by sending the next keys of that tablet there; see /v1/tablets.
 
     The response to a request with an Idempotency-Key also has the header Trilith-Format-Version, the
-    format version of the cluster. Trilith-Sequence needs version 5.
+    format version of the cluster.
 
     Any request may have the header Trilith-Intended-Node, with the address (HOST:PORT) of the only node
     that may execute it. Other nodes respond with 421 and the code wrong_node.

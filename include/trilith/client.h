@@ -4,9 +4,8 @@
  *             retries requests that were certainly not executed. The client adds an Idempotency-Key
  *             to writes, so it can repeat a write whose response was lost, and the write still
  *             takes effect once.
- * Sessions:   once a response has shown that the cluster has sessions, all writes of a client share
- *             one record there, instead of taking one each. So keep a client for many writes. The
- *             child of a fork() gets a session and connections of its own.
+ * Sessions:   all writes of a client share one idempotency record in the cluster, so keep a client
+ *             for many writes. The child of a fork() gets a session and connections of its own.
  * Routing:    in a cluster with shards, a client that makes more than a few requests sends each key
  *             to the leader of its tablet: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
@@ -161,7 +160,7 @@ void trilith_client_set_cluster(struct trilith_client *client, const char *clust
  * Trilith-Intended-Node, so that other nodes refuse them, and are repeated until that node
  * responds. Even a single attempt includes these repetitions. If the node is not reached, a request
  * ends with TRILITH_UNAVAILABLE. It ends with TRILITH_ERROR and the code wrong_node if it is not a
- * GET, and another node, of a version that ignores the header, may have executed it.
+ * GET, and another node may have executed it because a proxy has dropped the header.
  *
  * address  as in the field `node` of a response, or "" to accept any node again */
 void trilith_client_set_node(struct trilith_client *client, const char *address);

@@ -4,7 +4,6 @@ libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base
     src/base/histogram.c src/base/log.c src/base/prng.c src/base/std_streams.c src/base/utf8.c \
     src/base/variables.c include/trilith/base/variables.h \
     src/base/duration.c include/trilith/base/duration.h \
-    src/base/old_names.c include/trilith/base/old_names.h \
     src/base/base64.c include/trilith/base/base64.h \
     include/trilith/base/address.h include/trilith/base/assert.h include/trilith/base/buf.h \
     include/trilith/base/codec.h include/trilith/base/crash_point.h include/trilith/base/error.h \
@@ -18,7 +17,7 @@ tests_unit_test_base_SOURCES = tests/unit/base/test_address.c tests/unit/base/te
     tests/unit/base/test_codec.c tests/unit/base/test_crash_point.c tests/unit/base/test_error.c \
     tests/unit/base/test_duration.c tests/unit/base/test_fault_command.c \
     tests/unit/base/test_hash.c tests/unit/base/test_histogram.c tests/unit/base/test_log.c \
-    tests/unit/base/test_old_names.c tests/unit/base/test_std_streams.c
+    tests/unit/base/test_std_streams.c
 tests_unit_test_base_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_base_LDADD = libbase.a $(CRITERION_LIBS)
 endif

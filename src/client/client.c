@@ -103,9 +103,6 @@ struct request {
     const char *path;
     const void *body;
     size_t body_bytes;
-    const struct trilith_header *own_headers; /* the caller's headers; may be NULL */
-    enum client_key key;
-    bool has_changed_key;
     struct curl_slist *headers; /* the caller's headers plus those that the library adds */
     bool is_write;
     bool is_renewal; /* true for a lease or lock renewal, which is safe to repeat */
@@ -649,7 +646,7 @@ static enum client_verdict send_to_node(struct trilith_client *client, const cha
     for (uint32_t misses = 0, same = 0; misses < MISSES_MAX && same < SAME_MISSES_MAX; misses++) {
         enum client_verdict verdict = send_to(client, client->endpoint, hint, &request, response);
         if (!is_from_other_node(client, response, response->http_status)) return verdict;
-        /* An older node ignores Trilith-Intended-Node, so it may have executed the request. */
+        /* If a proxy drops Trilith-Intended-Node, the other node may have executed the request. */
         may_be_executed = strcmp(request.method, "GET") != 0 && verdict != CLIENT_NOT_EXECUTED &&
                           strcmp(response->code, "wrong_node") != 0;
         same = strcmp(other, response->node) == 0 ? same + 1 : 0;
@@ -871,23 +868,6 @@ static bool is_retry_useless(const struct trilith_client *client,
     return is_not_enabled(client, response, tried) || strcmp(response->code, "stale_sequence") == 0;
 }
 
-/* Switches a refused write from a one-time Idempotency-Key to the client's reusable key with a
- * sequence number, or back, if the error calls for that. Returns whether it did. A request switches
- * at most once, so that nodes of different versions cannot keep the client in a loop. */
-static bool maybe_change_key(struct trilith_client *client, struct request *request,
-                             const struct trilith_response *response)
-{
-    enum client_key key = client_key_after_refusal(request->key, response);
-    if (key == request->key || request->has_changed_key || client->is_single_attempt) return false;
-    struct curl_slist *headers = client_make_headers(request->own_headers, key, &client->session);
-    if (headers == NULL) return false;
-    curl_slist_free_all(request->headers);
-    request->headers = headers;
-    request->key = key;
-    request->has_changed_key = true;
-    return true;
-}
-
 /* Makes attempts until a response is final, a retry is not allowed, or the timeout has passed. */
 static enum trilith_status run(struct trilith_client *client, struct request *request,
                                struct trilith_response *response)
@@ -902,10 +882,6 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
     for (uint32_t tried = 1;; tried++) {
         uint64_t asked_ms = clock_ms();
         enum client_verdict verdict = attempt(client, request, response);
-        if (!is_unknown && verdict == CLIENT_NOT_EXECUTED &&
-            maybe_change_key(client, request, response)) {
-            verdict = attempt(client, request, response);
-        }
         if (record_tls(client, verdict)) {
             (void)snprintf(response->code, sizeof response->code, TRILITH_CODE_TLS_FAILED);
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_UNAVAILABLE;
@@ -1067,14 +1043,12 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
 
 /* ---- requests ---- */
 
-static enum client_key choose_key(const struct trilith_client *client,
-                                  const struct request *request)
+/* Returns whether the response shows that another process, such as a clone of this virtual machine,
+ * has used the session's idempotency key. */
+static bool is_session_shared(const struct trilith_response *response)
 {
-    if (!request->is_write || request->is_once || request->is_renewal ||
-        client_has_header(request->own_headers, "Idempotency-Key")) {
-        return CLIENT_KEY_NONE;
-    }
-    return client->session.is_enabled ? CLIENT_KEY_SESSION : CLIENT_KEY_PLAIN;
+    return strcmp(response->code, "stale_sequence") == 0 ||
+           strcmp(response->code, "idempotency_key_reused") == 0;
 }
 
 /* Sets the headers and the times of the request, and sends it. */
@@ -1096,14 +1070,14 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
     }
     request->begin_ms = clock_ms();
     request->deadline_ms = request->begin_ms + client->timeout_ms;
-    request->own_headers = headers;
-    request->key = choose_key(client, request);
-    request->headers = client_make_headers(headers, request->key, &client->session);
+    bool is_in_session = request->is_write && !request->is_once && !request->is_renewal &&
+                         !client_has_header(headers, "Idempotency-Key");
+    request->headers = client_make_headers(headers, is_in_session ? &client->session : NULL);
     if (request->headers == NULL) {
         return client_fail(out_response, TRILITH_USAGE, "a header is not valid");
     }
     enum trilith_status status = run(client, request, out_response);
-    client_session_update(&client->session, request->key, status, out_response);
+    if (is_in_session && is_session_shared(out_response)) client->session.sequence = 0;
     curl_slist_free_all(request->headers);
     return status;
 }

@@ -42,12 +42,6 @@ static bool make_key(char out_key[CLIENT_KEY_BYTES])
     return true;
 }
 
-static bool append_plain_key(struct curl_slist **list)
-{
-    char key[CLIENT_KEY_BYTES];
-    return make_key(key) && append_header(list, "Idempotency-Key", key);
-}
-
 static bool append_next_sequence(struct curl_slist **list, struct client_session *session)
 {
     if (session->sequence == 0 && !make_key(session->key)) return false;
@@ -57,7 +51,7 @@ static bool append_next_sequence(struct curl_slist **list, struct client_session
            append_header(list, "Trilith-Sequence", sequence);
 }
 
-struct curl_slist *client_make_headers(const struct trilith_header *headers, enum client_key key,
+struct curl_slist *client_make_headers(const struct trilith_header *headers,
                                        struct client_session *session)
 {
     struct curl_slist *list = NULL;
@@ -66,17 +60,11 @@ struct curl_slist *client_make_headers(const struct trilith_header *headers, enu
     for (const struct trilith_header *h = headers; is_ok && h != NULL && h->name != NULL; h++) {
         /* curl omits a header without a value, so an empty Idempotency-Key would not be sent. */
         is_ok = h->value[0] != '\0' && append_header(&list, h->name, h->value);
-        /* Send a causal token under its old header name too, the only name older nodes know. */
-        if (is_ok && curl_strequal(h->name, CLIENT_CAUSAL_HEADER) != 0 &&
-            !client_has_header(headers, CLIENT_OLD_CAUSAL_HEADER)) {
-            is_ok = append_header(&list, CLIENT_OLD_CAUSAL_HEADER, h->value);
-        }
     }
     if (is_ok && !client_has_header(headers, "Content-Type")) {
         is_ok = append_header(&list, "Content-Type", "application/octet-stream");
     }
-    if (is_ok && key == CLIENT_KEY_PLAIN) is_ok = append_plain_key(&list);
-    if (is_ok && key == CLIENT_KEY_SESSION) is_ok = append_next_sequence(&list, session);
+    if (is_ok && session != NULL) is_ok = append_next_sequence(&list, session);
     if (is_ok) return list;
     curl_slist_free_all(list);
     return NULL;

@@ -140,31 +140,16 @@ enum trilith_status client_queue_find_predecessor(struct trilith_client *client,
  * too long, the entry is left to expire. */
 void client_queue_leave(struct trilith_client *client, const struct trilith_lock *lock);
 
-/* ---- client_session.c ---- */
+/* ---- sessions ---- */
 
 #define CLIENT_KEY_BYTES 33u
-
-/* The kind of Idempotency-Key added to a request: none, a random key for this write only (plain),
- * or the session's key with a sequence number. */
-enum client_key { CLIENT_KEY_NONE, CLIENT_KEY_PLAIN, CLIENT_KEY_SESSION };
 
 /* A session: a series of writes that share one Idempotency-Key and have increasing sequence
  * numbers. All zeros is the initial state. */
 struct client_session {
-    bool is_enabled;   /* true if the last response to a write showed support for sessions */
     uint64_t sequence; /* the last sequence number; 0 if the next write begins a new session */
     char key[CLIENT_KEY_BYTES];
 };
-
-/* Given that a write sent with this kind of Idempotency-Key was refused, returns the kind to use
- * for the retry. The caller must not change the key if any attempt may have been executed, because
- * the cluster would no longer recognize the retry as a duplicate. */
-enum client_key client_key_after_refusal(enum client_key key,
-                                         const struct trilith_response *response);
-/* Decides from the result of a write whether the next write continues the idempotency session,
- * begins a new one, or uses a one-time key. */
-void client_session_update(struct client_session *session, enum client_key key,
-                           enum trilith_status status, const struct trilith_response *response);
 
 /* ---- client_names.c ---- */
 
@@ -266,19 +251,12 @@ uint32_t client_write_idle_s(uint32_t idle_s, uint64_t elapsed_ms, uint32_t time
  * unknown. */
 bool client_is_retry_too_late(uint64_t elapsed_ms, uint64_t timeout_ms);
 
-#define CLIENT_CAUSAL_HEADER "Trilith-Causal-Token"
-#define CLIENT_OLD_CAUSAL_HEADER "Trilith-Token" /* the causal token header of older nodes */
-
 struct curl_slist;
 bool client_has_header(const struct trilith_header *headers, const char *name);
-/* Returns a request's headers as a libcurl list, with the Idempotency-Key that `key` selects: a new
- * random key, or the session's key and its next sequence number. Returns NULL if a header is not
- * valid, or memory or random bytes are not available. */
-struct curl_slist *client_make_headers(const struct trilith_header *headers, enum client_key key,
+/* Returns a request's headers as a libcurl list. Unless `session` is NULL, the list has the
+ * session's Idempotency-Key and its next sequence number. Returns NULL if a header is not valid, or
+ * memory or random bytes are not available. */
+struct curl_slist *client_make_headers(const struct trilith_header *headers,
                                        struct client_session *session);
-
-/* Translates an error code from an older node to its current name. Returns other codes
- * unchanged. */
-const char *client_current_code(const char *code);
 
 #endif

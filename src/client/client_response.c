@@ -63,9 +63,7 @@ size_t client_on_header(char *data, size_t size, size_t count, void *context)
     } else if (!header_is(data, bytes, "Trilith-Node", response->node, sizeof response->node) &&
                !header_is(data, bytes, "Trilith-Leader", response->leader,
                           sizeof response->leader) &&
-               !header_is(data, bytes, CLIENT_CAUSAL_HEADER, response->causal_token,
-                          sizeof response->causal_token) &&
-               !header_is(data, bytes, CLIENT_OLD_CAUSAL_HEADER, response->causal_token,
+               !header_is(data, bytes, "Trilith-Causal-Token", response->causal_token,
                           sizeof response->causal_token)) {
         (void)header_is(data, bytes, "Content-Type", response->content_type,
                         sizeof response->content_type);
@@ -97,7 +95,7 @@ static void parse_error(struct trilith_response *response, char *out_outcome, si
     const char *outcome = NULL;
     if (root != NULL && json_unpack(root, "{s:{s:s, s?s, s?s}}", "error", "code", &code, "message",
                                     &message, "outcome", &outcome) == 0) {
-        (void)snprintf(response->code, sizeof response->code, "%s", client_current_code(code));
+        (void)snprintf(response->code, sizeof response->code, "%s", code);
         (void)snprintf(response->message, sizeof response->message, "%s",
                        message != NULL ? message : "");
         (void)snprintf(out_outcome, outcome_bytes, "%s", outcome != NULL ? outcome : "");

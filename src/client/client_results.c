@@ -165,17 +165,3 @@ const struct trilith_txn_result *trilith_txn_result(struct trilith_response *res
     }
     return decoder_finish(&decoder, response) ? &response->decoded->txn : NULL;
 }
-
-const char *client_current_code(const char *code)
-{
-    static const char *const renames[][2] = {
-        {"token_ahead", "causal_token_ahead"},
-        {"no_room", "too_many_idempotency_keys"}, /* old name */
-        {"no_answer", "node_unreachable"},
-        {"not_heard", "target_unreachable"},
-    };
-    for (size_t i = 0; i < sizeof renames / sizeof renames[0]; i++) {
-        if (strcmp(code, renames[i][0]) == 0) return renames[i][1];
-    }
-    return code;
-}

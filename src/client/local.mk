@@ -2,7 +2,7 @@ lib_LIBRARIES += libtrilith.a
 libtrilith_a_SOURCES = src/client/client.c src/client/client_names.c src/client/client_ops.c \
     src/client/client_lock.c src/client/client_retry.c src/client/client_routes.c src/client/client_watch.c \
     src/client/client_results.c src/client/client_txn.c src/client/client_headers.c \
-    src/client/client_response.c src/client/client_session.c src/base/base64.c \
+    src/client/client_response.c src/base/base64.c \
     src/client/client_queue.c src/client/client_tls.c src/client/client_tls.h \
     src/client/client_pool.c src/client/client_internal.h include/trilith/client/client_pool.h \
     src/client/client_credentials.c include/trilith/client/client_credentials.h $(secret_sources)

@@ -27,7 +27,6 @@ struct kv_apply {
     struct history *history;   /* kv_state.history; may be NULL */
     struct history *deletions; /* kv_state.deletions; may be NULL */
     size_t previous_bytes; /* total size of the previous rows in this entry's watch events so far */
-    bool has_begun_history; /* true if this entry has raised `formats` to FORMATS_WATCH or above */
     struct kv_attempts *attempts; /* points to kv_state.attempts */
     /* the results for the idempotency record, if they differ from those of the result; owned */
     struct buf *recorded_results;
@@ -40,13 +39,6 @@ struct kv_apply {
     const char *fault_reason; /* set with TL_ERR_CORRUPT; static */
     bool is_entry_invalid;    /* true if fault_reason refers to the log entry, not to the table */
 };
-
-/* Returns the key checksum for a new row or record, or 0 if the group's format is older than
- * FORMATS_BACKUP. */
-static inline uint64_t kv_apply_key_checksum(const struct kv_apply *apply, struct bytes env_key)
-{
-    return apply->group.formats >= FORMATS_BACKUP ? env_key_checksum(env_key) : 0;
-}
 
 /* Sets the reason, and returns TL_ERR_CORRUPT. */
 enum tl_err kv_apply_corrupt(struct kv_apply *apply, const char *reason);

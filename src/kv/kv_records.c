@@ -135,7 +135,7 @@ static uint64_t count_excess(const struct kv_apply *apply, const struct command 
     uint64_t count_max = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
     uint64_t count = group_state_records_count(group) + 1;
     uint64_t excess = count - TL_MIN(count_max, count);
-    if (command->sequence != 0 || group->formats < FORMATS_SESSIONS) return excess;
+    if (command->sequence != 0) return excess;
     uint64_t plain_count = count - group->sessions_count;
     return TL_MAX(excess, plain_count - TL_MIN(records_plain_max(count_max), plain_count));
 }
@@ -212,7 +212,7 @@ static bool store(struct kv_apply *apply, const struct kv_record *old, struct re
     uint8_t buffer[RECORD_KEY_BYTES];
     struct bytes env_key = record_key(old->key, buffer);
     record->time_us = apply->time_us;
-    record->key_checksum = kv_apply_key_checksum(apply, env_key);
+    record->key_checksum = env_key_checksum(env_key);
     record->position = old->record.position;
     bool is_appended =
         !old->exists || record_queue_time_us(record) != record_queue_time_us(&old->record);

@@ -98,7 +98,7 @@ void kv_restore_seal(struct kv_apply *apply, const struct command *command,
         apply->revision = sealed_revision(apply, &seal);
         group->revision = apply->revision;
         /* Clients can retry only from now on, so the age of the loaded records counts from now. */
-        if (group->formats >= FORMATS_SESSIONS) group->records_restored_us = apply->time_us;
+        group->records_restored_us = apply->time_us;
         /* The loaded rows have no events, so no watch can continue across the seal. */
         if (apply->history != NULL) history_skip(apply->history, group->revision - 1);
         if (apply->deletions != NULL) history_skip(apply->deletions, group->revision - 1);

@@ -55,7 +55,7 @@ struct row_header kv_row_new_header(const struct kv_apply *apply, const struct c
         .revision = apply->revision,
         .version = old->exists ? old->header.version + 1 : 1,
         .expiry = value->expiry,
-        .key_checksum = kv_apply_key_checksum(apply, env_key),
+        .key_checksum = env_key_checksum(env_key),
         .value_bytes = (uint32_t)kv_value_bytes(value),
         .content_type_bytes = (uint16_t)value->content_type.count,
     };

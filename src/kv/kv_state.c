@@ -201,12 +201,6 @@ static enum tl_err do_command(struct kv_apply *apply, const struct command *comm
                            command->type == COMMAND_RELEASE || command->type == COMMAND_TICK;
     switch (command->type) {
     case COMMAND_MARK:
-        /* The mark that enables watch events gets a revision of its own, so that a watch can always
-         * begin at the group's current revision. A group that has never been written keeps revision
-         * 1, because a restore may still fill it. */
-        if (apply->has_begun_history && apply->group.revision > 1) {
-            apply->group.revision = apply->revision;
-        }
         result->status = KV_CREATED; /* apply_entry() has raised `formats` */
         return TL_OK;
     case COMMAND_LOAD:
@@ -250,9 +244,10 @@ static enum tl_err apply_command(struct kv_apply *apply, struct bytes payload,
 static enum tl_err apply_entry(struct kv_apply *apply, const struct buf *entry,
                                struct kv_result *out_result)
 {
-    uint64_t formats = entry_formats(entry);
-    apply->has_begun_history = apply->group.formats < FORMATS_WATCH && formats >= FORMATS_WATCH;
-    apply->group.formats = TL_MAX(apply->group.formats, formats);
+    apply->group.formats = TL_MAX(apply->group.formats, (uint64_t)entry_formats(entry));
+    if (apply->group.formats < FORMATS_OLDEST) {
+        return refuse_entry(apply, "the log begins in a format that is too old for this version");
+    }
     if (apply->group.formats > FORMATS_NEWEST) {
         return refuse_entry(apply, "a log entry has the mark of a newer version");
     }

@@ -73,7 +73,7 @@ struct command kv_txn_op_command(const struct command *command, const struct txn
 
 /* ---- conditions ---- */
 
-/* Returns whether the conditions have exceeded a limit. Older formats have no such limits. */
+/* Returns whether the conditions have exceeded a limit. Only compound transactions have any. */
 static bool has_compared_too_much(const struct plan *plan)
 {
     return plan->command->is_compound && (plan->compared_ranges_count > TXN_COMPARED_RANGES_MAX ||

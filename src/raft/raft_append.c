@@ -260,8 +260,8 @@ void raft_step_heartbeat(struct raft *raft, const struct raft_message *heartbeat
 {
     TL_ASSERT(heartbeat->term == raft->term);
     raft_hear_leader(raft, heartbeat->from);
-    /* Record the leader's commit index, which is in heartbeat->index. Leaders that run an older
-     * release send 0 there, so heartbeat->commit is used as a lower bound. */
+    /* Record the leader's commit index, which is in heartbeat->index. That index is never below
+     * heartbeat->commit, which is limited to the entries that this follower has. */
     raft->leader_commit = TL_MAX(raft->leader_commit, TL_MAX(heartbeat->index, heartbeat->commit));
     /* Commit only as far as this log is known to match the leader's. */
     raft_index commit = TL_MIN(heartbeat->commit, raft_common_index(raft));

@@ -4,7 +4,7 @@
  *        read and compare, or create.
  *
  * Invariants of an open directory:
- * (1) this process holds the lock, under which the identity is read and written
+ * (1) this process holds the lock, under which the identity is loaded and written
  * (2) the identity is durable and has an address and a store id that is a valid member id
  */
 
@@ -447,12 +447,11 @@ static enum tl_err identity_parse(const char *text, size_t text_bytes, struct da
     dir->store_id = id;
     dir->formats = formats;
     memcpy(dir->address, address, sizeof address);
-    return TL_OK;
+    return formats_is_too_old(formats) ? TL_ERR_OLDER_FORMAT : TL_OK;
 }
 
 static enum tl_err identity_load(struct data_dir *dir, const char *path, struct tl_fault *fault)
 {
-    TL_ASSERT(dir->lock_fd >= 0); /* invariant 1 */
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         return fail(path, "open", errno, fault);
@@ -469,9 +468,28 @@ static enum tl_err identity_load(struct data_dir *dir, const char *path, struct 
     if (err == TL_ERR_NEWER_FORMAT) {
         tl_fault_set(fault, path, UINT32_MAX, 0,
                      "the directory was written by a newer version of trilithd");
+    } else if (err == TL_ERR_OLDER_FORMAT) {
+        tl_fault_set(
+            fault, path, UINT32_MAX, 0,
+            "the directory has format %u, which is too old; this version reads formats %u to %u",
+            dir->formats, FORMATS_OLDEST, FORMATS_NEWEST);
     } else if (err != TL_OK) {
         tl_fault_set(fault, path, UINT32_MAX, 0, "the identity file fails its checksum");
     }
+    return err;
+}
+
+/* Refuses a directory whose format is too old, before taking the lock changes the lock file. Other
+ * problems of the identity are reported when it is loaded under the lock. */
+static enum tl_err check_not_too_old(const char *dir_path, struct tl_fault *fault)
+{
+    char path[PATH_MAX];
+    struct data_dir unlocked = {.lock_fd = -1};
+    struct tl_fault found;
+    enum tl_err err = join(dir_path, NAME_IDENTITY, path, sizeof path, &found);
+    if (err == TL_OK) err = identity_load(&unlocked, path, &found);
+    if (err != TL_ERR_OLDER_FORMAT) return TL_OK;
+    if (fault != NULL) *fault = found;
     return err;
 }
 
@@ -551,12 +569,12 @@ static enum tl_err identity_create(struct data_dir *dir, const char *address,
         return err;
     }
     char text[IDENTITY_BYTES_MAX];
-    err = identity_write(dir, text, identity_format(&store_id, address, 0, text), fault);
+    err = identity_write(dir, text, identity_format(&store_id, address, FORMATS_NONE, text), fault);
     if (err == TL_OK) err = flush_parent(dir->path, fault);
     if (err != TL_OK) {
         return err;
     }
-    dir->formats = 0;
+    dir->formats = FORMATS_NONE;
     dir->store_id = store_id;
     memcpy(dir->address, address, strlen(address) + 1);
     dir->is_new = true;
@@ -647,6 +665,7 @@ static enum tl_err open_locked(struct data_dir *dir, const char *address, bool a
     if (err == TL_OK) err = make_path(dir->path, !is_made, fault);
     if (err == TL_OK && !allow_any_fs) err = check_fs(dir->path, &dir->unknown_fs, fault);
     if (err == TL_OK) err = check_ours(dir->path, fault);
+    if (err == TL_OK) err = check_not_too_old(dir->path, fault);
     if (err == TL_OK) err = lock(dir, fault);
     if (err == TL_OK) err = data_dir_finish_move(dir, fault);
     if (err == TL_OK) err = identity_open(dir, address, fault);
@@ -721,7 +740,8 @@ static enum tl_err inspect_locked(struct data_dir *dir, bool is_read_only,
         tl_fault_set(fault, dir->path, UINT32_MAX, 0, "not a data directory of trilithd");
         return TL_ERR_FOREIGN;
     }
-    err = is_read_only ? lock_to_read(dir, fault) : lock(dir, fault);
+    err = check_not_too_old(dir->path, fault);
+    if (err == TL_OK) err = is_read_only ? lock_to_read(dir, fault) : lock(dir, fault);
     if (err == TL_OK) err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
     if (err != TL_OK) return err;
     err = identity_load(dir, path, needs_identity ? fault : identity_fault);
@@ -822,7 +842,7 @@ enum tl_err data_dir_raise_formats(struct data_dir *dir, uint32_t formats,
 {
     data_dir_check(dir);
     TL_ASSERT(formats > dir->formats);
-    TL_ASSERT(formats <= FORMATS_NEWEST);
+    TL_ASSERT(formats >= FORMATS_OLDEST && formats <= FORMATS_NEWEST);
     char text[IDENTITY_BYTES_MAX];
     size_t text_bytes = identity_format(&dir->store_id, dir->address, formats, text);
     enum tl_err err = identity_write(dir, text, text_bytes, out_fault);

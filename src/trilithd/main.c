@@ -244,6 +244,7 @@ static int exit_code_of(enum tl_err err)
         return EXIT_USAGE;
     case TL_ERR_FOREIGN:
     case TL_ERR_NEWER_FORMAT:
+    case TL_ERR_OLDER_FORMAT:
         return EXIT_DIR;
     case TL_ERR_IO:
     case TL_ERR_CORRUPT:

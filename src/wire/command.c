@@ -8,7 +8,6 @@
 
 #define TYPE_AT 1u /* offset in the payload, like the other *_AT constants */
 #define FLAGS_AT 3u
-#define VALUE_BYTES_AT 8u
 #define RECORDS_MAX_AT 16u
 #define BY_AT 32u
 #define COMMAND_FORMAT 1u
@@ -177,7 +176,8 @@ static bool body_is_valid(const struct command *command)
     case COMMAND_RENEW:
         return leases_ascend(command);
     case COMMAND_MARK:
-        return command->value.count == 0 && command->by >= 1 && command->by <= FORMATS_NEWEST;
+        return command->value.count == 0 && command->by >= FORMATS_OLDEST &&
+               command->by <= FORMATS_NEWEST;
     case COMMAND_LOAD:
         return load_check_items(command->value, &traits) == NULL &&
                traits.is_timed == command->is_timed && traits.has_records == command->has_records;
@@ -343,40 +343,13 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     return TL_OK;
 }
 
-uint32_t command_required_formats(const struct command *command)
-{
-    if (command->type >= COMMAND_PREPARE) return FORMATS_ATTEMPTS;
-    if (command->sequence != 0 || command->has_records) return FORMATS_SESSIONS;
-    if (command->type == COMMAND_SEAL && command->value.count == SEAL_BYTES_MAX)
-        return FORMATS_SEAL_TIME;
-    if (command->type == COMMAND_GRANT && command->by != 0) return FORMATS_LEASE_TAGS;
-    if (is_renew_list(command)) return FORMATS_RENEW_LIST;
-    if (command->is_compound) return FORMATS_COMPOUND;
-    if (command->is_extended) return FORMATS_ETCD;
-    return command->type == COMMAND_DELETE_RANGE || command->is_timed ? FORMATS_WATCH : 0;
-}
-
 /* Reads the format version without decoding the payload, because the node calls this function for
  * every entry that it stores, and because the COMMAND_MARK of a later version would fail to
  * decode. */
 uint32_t command_formats(struct bytes payload)
 {
-    if (payload.count < HEAD_BYTES) return 0;
-    uint8_t type = payload.data[TYPE_AT];
-    if (type == COMMAND_MARK) return (uint32_t)TL_MIN(get_u64(payload.data + BY_AT), FORMATS_MAX);
-    if (type >= COMMAND_PREPARE && type <= COMMAND_RELEASE) return FORMATS_ATTEMPTS;
-    if ((payload.data[FLAGS_AT] & (FLAG_SEQUENCE | FLAG_RECORDS)) != 0) return FORMATS_SESSIONS;
-    if (type == COMMAND_SEAL && payload.count == HEAD_BYTES + SEAL_BYTES_MAX)
-        return FORMATS_SEAL_TIME;
-    if (type == COMMAND_GRANT && get_u64(payload.data + BY_AT) != 0) return FORMATS_LEASE_TAGS;
-    if (type == COMMAND_RENEW && get_u32(payload.data + VALUE_BYTES_AT) > 0)
-        return FORMATS_RENEW_LIST;
-    if ((payload.data[FLAGS_AT] & FLAG_COMPOUND) != 0) return FORMATS_COMPOUND;
-    if ((payload.data[FLAGS_AT] & FLAG_EXTENDED) != 0) return FORMATS_ETCD;
-    if (type == COMMAND_DELETE_RANGE || (payload.data[FLAGS_AT] & FLAG_TIMED) != 0) {
-        return FORMATS_WATCH;
-    }
-    return type == COMMAND_LOAD || type == COMMAND_SEAL ? FORMATS_BACKUP : 0;
+    if (payload.count < HEAD_BYTES || payload.data[TYPE_AT] != COMMAND_MARK) return FORMATS_NONE;
+    return (uint32_t)TL_MIN(get_u64(payload.data + BY_AT), FORMATS_MAX);
 }
 
 struct hash128 command_fingerprint(const struct command *command)

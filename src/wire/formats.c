@@ -16,5 +16,5 @@ uint32_t entry_formats(const struct buf *entry)
     case ENTRY_NOOP:
         break;
     }
-    return 0;
+    return FORMATS_NONE;
 }

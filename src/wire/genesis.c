@@ -2,7 +2,6 @@
 
 #include "trilith/wire/genesis.h"
 
-#include "trilith/wire/formats.h"
 #include "trilith/wire/row.h"
 
 #define GENESIS_FORMAT 1u
@@ -178,7 +177,6 @@ bool genesis_is_valid(const struct genesis *genesis)
         return false;
     }
     if (!are_counts_valid(genesis) || encoded_bytes(genesis) > GENESIS_BYTES_MAX) return false;
-    if (has_traits(genesis) && genesis->formats < FORMATS_ZONES) return false;
     for (uint32_t i = 0; i < genesis->members_count; i++) {
         const struct member *member = &genesis->members[i];
         if (genesis_ids_clash(genesis, store_id_raft(&member->store_id), RAFT_ID_NONE)) {

@@ -3,7 +3,6 @@
 #include "trilith/wire/placement.h"
 
 #include "trilith/wire/conf_entry.h"
-#include "trilith/wire/formats.h"
 
 #define PLACEMENT_FORMAT 1u
 #define PLACEMENT_FORMAT_SHARDED 2u
@@ -11,7 +10,7 @@
 #define MEMBER_HEAD_BYTES 24u
 #define TABLET_HEAD_BYTES 2u
 #define REPLICA_BYTES 24u
-#define FLAG_EXTENDED 1u /* the placement has the fields of FORMATS_ZONES */
+#define FLAG_EXTENDED 1u /* the placement ends with the extension */
 #define EXTENSION_BYTES (TABLETS_COUNT + 8u)
 
 _Static_assert(HEAD_BYTES + 4 + GENESIS_BYTES_MAX + 8 * PLACEMENT_REMOVED_MAX + EXTENSION_BYTES +
@@ -156,7 +155,7 @@ bool placement_is_valid(const struct placement *placement)
            shards_are_valid(placement, active_count);
 }
 
-uint32_t placement_formats(const struct placement *placement)
+bool placement_is_extended(const struct placement *placement)
 {
     bool is_extended =
         placement->members_count > RAFT_MEMBERS_MAX || placement->paused_until_us != 0;
@@ -169,7 +168,7 @@ uint32_t placement_formats(const struct placement *placement)
         is_extended = is_extended || placement->vacancies[shard] > 0;
     }
     bool is_large = genesis_is_sharded(&placement->genesis) && active_count >= RAFT_MEMBERS_MAX;
-    return is_extended || is_large ? FORMATS_ZONES : 0;
+    return is_extended || is_large;
 }
 
 struct buf *placement_first_entry(const struct placement *placement, raft_group group)
@@ -244,7 +243,7 @@ struct buf *placement_encode(const struct placement *placement)
     TL_ASSERT(placement_is_valid(placement));
     struct buf *genesis = genesis_encode(&placement->genesis);
     struct bytes payload = entry_payload(genesis);
-    bool is_extended = placement_formats(placement) > 0;
+    bool is_extended = placement_is_extended(placement);
     struct buf *buf = buf_create(encoded_bytes(placement, payload, is_extended));
     write_u8(buf, format_of(&placement->genesis));
     write_u8(buf, is_extended ? FLAG_EXTENDED : 0);
@@ -343,6 +342,6 @@ enum tl_err placement_decode(struct bytes source, struct placement *out_placemen
     bool is_extended = flags == FLAG_EXTENDED;
     if (is_extended && !read_extension(&reader, out_placement)) return TL_ERR_INVALID;
     bool is_valid = reader_is_done(&reader) && placement_is_valid(out_placement) &&
-                    is_extended == (placement_formats(out_placement) > 0);
+                    is_extended == placement_is_extended(out_placement);
     return is_valid ? TL_OK : TL_ERR_INVALID;
 }

@@ -67,9 +67,8 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_FORMATS 112u
 #define STATE_AT_ZERO_113 113u
 #define STATE_AT_CHECKSUM 120u
-/* The rest of a group state is its configuration. From FORMATS_WATCH on, the rest begins with the
- * extension fields below. The rest's length and checksum are still correct for an older version,
- * which therefore reports a newer format and not damage. */
+/* The rest of a group state consists of the extension fields below and the configuration. The
+ * state of a new table, which has FORMATS_NONE, lacks the extension. */
 #define STATE_AT_REST 128u
 #define STATE_AT_LEASE_TIME 128u
 #define STATE_AT_DEADLINES_COUNT 136u
@@ -83,9 +82,8 @@ _Static_assert(QUEUE_AT_CHECKSUM + 8 == QUEUE_ITEM_BYTES, "the layout fills the 
 #define STATE_AT_FENCE 200u
 #define STATE_AT_HOLD 208u
 #define STATE_AT_ZERO_216 216u
-#define STATE_EXTENSION_BYTES 64u
-#define STATE_LONG_EXTENSION_BYTES 128u /* from FORMATS_ATTEMPTS on */
-_Static_assert(STATE_AT_REST + STATE_LONG_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
+#define STATE_EXTENSION_BYTES 128u
+_Static_assert(STATE_AT_REST + STATE_EXTENSION_BYTES + GROUP_STATE_CONF_BYTES_MAX <=
                    GROUP_STATE_BYTES_MAX,
                "state and configuration fit");
 
@@ -351,10 +349,14 @@ bool group_state_records_are_valid(const struct group_state *state)
            state->sessions_count <= group_state_records_count(state);
 }
 
+bool group_state_is_too_old(const struct group_state *state)
+{
+    return state->index > 0 && state->formats < FORMATS_OLDEST;
+}
+
 static size_t extension_bytes_of(uint64_t formats)
 {
-    if (formats >= FORMATS_ATTEMPTS) return STATE_LONG_EXTENSION_BYTES;
-    return formats >= FORMATS_WATCH ? STATE_EXTENSION_BYTES : 0;
+    return formats == FORMATS_NONE ? 0 : STATE_EXTENSION_BYTES;
 }
 
 size_t group_state_encode(const struct group_state *state, struct bytes conf,
@@ -387,8 +389,6 @@ size_t group_state_encode(const struct group_state *state, struct bytes conf,
         put_u64(out_bytes + STATE_AT_RECORD_HOLES_COUNT, state->record_holes_count);
         put_u64(out_bytes + STATE_AT_SESSIONS_COUNT, state->sessions_count);
         put_u64(out_bytes + STATE_AT_RECORDS_RESTORED, state->records_restored_us);
-    }
-    if (state->formats >= FORMATS_ATTEMPTS) {
         put_u64(out_bytes + STATE_AT_INTENTS_COUNT, state->intents_count);
         put_u64(out_bytes + STATE_AT_COMMITS_COUNT, state->commits_count);
         put_u64(out_bytes + STATE_AT_FENCE, state->fence_us);
@@ -413,10 +413,7 @@ static enum tl_err decode_rest(struct bytes source, struct group_state *state,
     *out_conf = bytes_skip(source, conf_at);
     if (conf_at == STATE_AT_REST) return TL_OK;
     const uint8_t *at = source.data;
-    size_t zero_at = STATE_AT_COMPACTED;
-    if (state->formats >= FORMATS_ETCD) zero_at = STATE_AT_RECORD_HOLES_COUNT;
-    if (state->formats >= FORMATS_SESSIONS) zero_at = STATE_AT_ZERO_216;
-    if (!is_zero(at + zero_at, conf_at - zero_at)) return TL_ERR_NEWER_FORMAT;
+    if (!is_zero(at + STATE_AT_ZERO_216, conf_at - STATE_AT_ZERO_216)) return TL_ERR_NEWER_FORMAT;
     state->compacted_revision = get_u64(at + STATE_AT_COMPACTED);
     state->record_holes_count = get_u64(at + STATE_AT_RECORD_HOLES_COUNT);
     state->sessions_count = get_u64(at + STATE_AT_SESSIONS_COUNT);
@@ -424,12 +421,10 @@ static enum tl_err decode_rest(struct bytes source, struct group_state *state,
     state->lease_time_us = get_u64(at + STATE_AT_LEASE_TIME);
     state->deadlines_count = get_u64(at + STATE_AT_DEADLINES_COUNT);
     state->leases_count = get_u64(at + STATE_AT_LEASES_COUNT);
-    if (state->formats >= FORMATS_ATTEMPTS) {
-        state->intents_count = get_u64(at + STATE_AT_INTENTS_COUNT);
-        state->commits_count = get_u64(at + STATE_AT_COMMITS_COUNT);
-        state->fence_us = get_u64(at + STATE_AT_FENCE);
-        state->hold_id = get_u64(at + STATE_AT_HOLD);
-    }
+    state->intents_count = get_u64(at + STATE_AT_INTENTS_COUNT);
+    state->commits_count = get_u64(at + STATE_AT_COMMITS_COUNT);
+    state->fence_us = get_u64(at + STATE_AT_FENCE);
+    state->hold_id = get_u64(at + STATE_AT_HOLD);
     return state->lease_time_us < LEASE_TIME_LIMIT ? TL_OK : TL_ERR_CORRUPT;
 }
 
@@ -467,6 +462,7 @@ enum tl_err group_state_decode(struct bytes source, struct group_state *out_stat
         .records_next = get_u64(at + STATE_AT_RECORDS_NEXT),
         .formats = at[STATE_AT_FORMATS],
     };
+    if (formats_is_too_old(state.formats)) return TL_ERR_OLDER_FORMAT;
     err = decode_rest(source, &state, out_conf);
     if (err == TL_OK && !group_state_records_are_valid(&state)) return TL_ERR_CORRUPT;
     if (err == TL_OK) *out_state = state;

@@ -149,7 +149,7 @@ enum tl_err snapshot_info_decode(struct bytes source, struct snapshot_info *out_
     struct bytes conf;
     err = group_state_decode(state, &info.state, &conf);
     if (err != TL_OK) {
-        return err == TL_ERR_NEWER_FORMAT ? err : TL_ERR_INVALID;
+        return err == TL_ERR_NEWER_FORMAT || err == TL_ERR_OLDER_FORMAT ? err : TL_ERR_INVALID;
     }
     if (!is_plausible(&info) || !hash_equal(info.id, id_of(info.group, info.chunk_limit, state))) {
         return TL_ERR_INVALID;

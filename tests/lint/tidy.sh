@@ -4,7 +4,6 @@
 # Checks: layering of includes, calls into higher folders, sizes of folders, files, functions and lines, banned
 # calls, nonstandard terms, head comment and thread line of headers, unfinished marks, skipped tests,
 # commented-out assertions, imports of system tests, and crash points that are not counted or documented.
-# A line that translates a name of an older version may use a nonstandard term if it says "old name".
 set -eu
 cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
@@ -110,7 +109,7 @@ errors=$(
             if (length(columns) > 100) report("line exceeds 100 columns")
         }
         /(FIXME|TODO|XXX)/ && !/XXXXXX"/ { report("unfinished mark") } # but not a template of mkstemp()
-        FILENAME ~ /^(src|include)/ && FILENAME !~ /old_names/ && !/old name/ {
+        FILENAME ~ /^(src|include)/ {
             if (tolower($0) ~ /(^|[^a-z])(birth|newcomers?|room|is_right|carry_out|given_up)([^a-z]|$)/)
                 report("nonstandard term; see \"Terms\" in docs/style.md")
             if (/\/\* ([Oo]f|[Ll]ikewise|[Aa]s of)[^a-z]/) report("comment cannot be read alone")

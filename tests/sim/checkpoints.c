@@ -45,8 +45,7 @@ void checkpoints_on_event(struct sim *sim, const struct sim_event *event)
     struct checkpoint_client *client = &sim->checkpoints.clients[event->peer];
     if (sim->checkpoints.has_recovered) return;
     struct sim_node *node = &sim->nodes[prng_below(&sim->cross_random, sim->swarm.nodes_count)];
-    if (!host_has_cluster(node) || node->paused_until_ns > sim->now_ns ||
-        node_formats(node->node) < FORMATS_ATTEMPTS) {
+    if (!host_has_cluster(node) || node->paused_until_ns > sim->now_ns) {
         push_next(client);
         return;
     }
@@ -72,6 +71,5 @@ bool checkpoints_are_over(const struct sim *sim)
     for (uint32_t i = 0; i < SIM_CHECKPOINT_CLIENTS; i++) {
         if (sim->checkpoints.clients[i].is_busy) return false;
     }
-    return sim->swarm.checkpoint_mean_ns == 0 || !sim->upgrade.is_marked ||
-           sim->checkpoints.has_recovered;
+    return sim->swarm.checkpoint_mean_ns == 0 || sim->checkpoints.has_recovered;
 }

@@ -5,7 +5,6 @@
 #include "mem_disk.h"
 #include "mirror_log.h"
 #include "trilith/base/crash_point.h"
-#include "trilith/wire/formats.h"
 
 struct log_store {
     struct mem_disk *disk;
@@ -462,9 +461,6 @@ enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32
     for (uint32_t i = 0; i < ops_count; i++) {
         has_install = has_install || ops[i].install != NULL;
         has_conf = has_conf || op_has_conf(&ops[i]);
-        /* Older versions of the server cannot open a log whose newest entries are in a shared
-         * database. */
-        TL_ASSERT(!ops[i].may_use_tail || store->disk->formats >= FORMATS_TAIL);
     }
     if (has_install) CRASH_POINT("switch-before-commit");
     if (has_conf) CRASH_POINT("conf-before-commit");

@@ -120,12 +120,8 @@ struct placement *members_decode_next(const struct sim *sim, const struct buf *e
 
 void members_on_committed(struct sim *sim, const struct buf *entry)
 {
-    struct command command;
     if (entry_type_of(entry) == ENTRY_GENESIS) tablets_on_genesis(sim, entry);
     if (entry_type_of(entry) != ENTRY_COMMAND) return;
-    enum tl_err err = command_decode(entry_payload(entry), &command);
-    TL_ASSERT(err == TL_OK);
-    if (command.type == COMMAND_MARK) sim->upgrade.is_marked = true;
     struct placement *placement = members_decode_next(sim, entry);
     if (placement == NULL) return;
     replace_on_committed(sim, entry, placement);

@@ -618,15 +618,8 @@ static struct kv_result run_tick(struct model *model)
     }
 }
 
-/* Applies an entry that raises the format version. If that enables the history of changes, the
- * entry takes a revision of its own, unless the group's revision is still at most 1. */
 static struct kv_result run_mark(struct model *model, const struct command *command)
 {
-    if (model->formats < FORMATS_WATCH && command->by >= FORMATS_WATCH) {
-        if (model->revision > 1) model->revision++;
-        model->marked_revision = model->revision;
-    }
-    if (model->formats < FORMATS_DELETIONS) model->deletions_revision = model->revision;
     model->formats = TL_MAX(model->formats, (uint64_t)command->by);
     return (struct kv_result){.status = KV_CREATED};
 }
@@ -1044,7 +1037,7 @@ static uint64_t count_in_the_way(const struct model *model, const struct command
 {
     int64_t limit = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
     int64_t count = (int64_t)(model->plain_count + model->sessions_count) + 1 - limit;
-    if (command->sequence == 0 && model->formats >= FORMATS_SESSIONS) {
+    if (command->sequence == 0) {
         count = TL_MAX(count, (int64_t)model->plain_count + 1 - (7 * limit + 7) / 8);
     }
     return (uint64_t)TL_MAX(count, 0);
@@ -1149,7 +1142,6 @@ static enum tl_err step_command(struct model *model, const struct buf *entry,
     raft_index index = entry_index(entry);
     step->origin = command.origin;
     model->entry_hash = entry_hash(entry);
-    if (command.sequence != 0) model->formats = TL_MAX(model->formats, FORMATS_SESSIONS);
     model->lease_time_us = TL_MAX(model->lease_time_us, command.stamp_us);
     if (is_blocked(model, &command)) {
         step->result.status = KV_LOCKED;

@@ -117,8 +117,6 @@ struct model {
     uint64_t stale_sequences_count;
     uint64_t idempotent_retries_count;
     uint64_t formats;
-    uint64_t marked_revision;    /* the first revision whose watch events are stored in tables */
-    uint64_t deletions_revision; /* the first revision from which tables record deleted keys */
     uint64_t compacted_revision;
     uint64_t lease_time_us;
     struct hash128 entry_hash;  /* the hash of the entry that is being applied */

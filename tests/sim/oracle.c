@@ -478,14 +478,8 @@ static void take_command(struct sim *sim, const struct sim_node *node, raft_grou
     TL_ASSERT(err == TL_OK);
     const struct model *model = &sim->models[group];
     raft_index index = entry_index(entry);
-    if (entry_formats(entry) > model->formats) {
-        sim_fail(sim, "[101] group %" PRIu32 ": entry %" PRIu64 " precedes the mark that it needs",
-                 group, index);
-    }
     if (command.type == COMMAND_MARK) {
         sim->result->counters.marks++;
-        sim->result->counters.marks_with_revision +=
-            model->revision > model_step(model, index - 1)->revision;
     } else if (command.type == COMMAND_PREPARE || command.type == COMMAND_DECIDE ||
                command.type >= COMMAND_HOLD) {
         moments_note_step(sim, node, command.origin);

@@ -134,7 +134,6 @@
     X(absences)                 \
     X(commit_errors)            \
     X(marks)                    \
-    X(marks_with_revision)      \
     X(touches)                  \
     X(ranges_deleted)           \
     X(compound_txns)            \

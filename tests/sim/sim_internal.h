@@ -589,7 +589,6 @@ struct sim_expiry {
 
 struct sim_upgrade {
     struct node_write write;
-    bool is_marked; /* true once the upgrade to the newest format is committed */
 };
 
 /* ---- serial.c ---- */
@@ -1113,8 +1112,8 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
 void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t buffers[2][16],
                         struct fetch *out_fetch);
 /* Sometimes changes a read so that it asks for a recent past revision. */
-void tablets_maybe_read_past(const struct sim *sim, const struct sim_node *node,
-                             struct judgement *judgement, struct fetch *fetch);
+void tablets_maybe_read_past(const struct sim *sim, struct judgement *judgement,
+                             struct fetch *fetch);
 /* Stores the result of a fetch in `judgement`. `err` is TL_OK, or TL_ERR_NOT_FOUND for an absent
  * row. */
 void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err err,

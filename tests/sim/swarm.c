@@ -124,7 +124,7 @@ static void draw_more(struct draw *draw, struct swarm *swarm)
 static void draw_timed(struct draw *draw, struct swarm *swarm)
 {
     bool is_older = prng_chance(&draw->prng, 200000);
-    swarm->bootstrap_formats = (uint8_t)(is_older ? PICK(draw, 0, FORMATS_BACKUP) : FORMATS_NEWEST);
+    swarm->bootstrap_formats = is_older ? FORMATS_OLDEST : FORMATS_NEWEST;
     swarm->upgrade_ns = prng_below(&draw->prng, 8 * SIM_S);
     swarm->history_bytes =
         PICK(draw, 1, 4096, 200000, SIM_HISTORY_AMPLE_BYTES, SIM_HISTORY_AMPLE_BYTES);
@@ -731,7 +731,6 @@ static void profile_transactions(struct swarm *swarm)
     swarm->clients_count = TL_MAX(swarm->clients_count, 4);
     (variant == 0 ? profile_rebalance : profile_shards)(swarm);
     make_responsive(swarm);
-    swarm->bootstrap_formats = FORMATS_NEWEST;
     swarm->storm_ns = 12 * SIM_S;
     swarm->cross_ppm = 600000;
     swarm->checkpoint_mean_ns = 200 * SIM_MS;
@@ -769,7 +768,6 @@ static void profile_learners(struct swarm *swarm)
     swarm->operator_mean_ns = SIM_S;
     swarm->founders_count = 4 + swarm->clients_count % 2;
     swarm->non_voting_count = 2 + swarm->keys_count % 2;
-    swarm->bootstrap_formats = FORMATS_NEWEST;
 }
 
 /* A large sharded cluster with zones and spares has a few outages (outages.c), and replaces its
@@ -787,7 +785,6 @@ static void profile_zones(struct swarm *swarm)
     swarm->founders_count = nodes_count - spares_count;
     swarm->shards_count = (uint16_t)TL_MIN(swarm->founders_count / shard_size, TABLETS_COUNT);
     swarm->replicas_count = 0;
-    swarm->bootstrap_formats = FORMATS_NEWEST;
     swarm->has_snapshots = true;
     /* Clients keep writing during a snapshot transfer, so the log must retain enough entries for
      * the receiver to catch up. */

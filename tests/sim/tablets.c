@@ -272,13 +272,12 @@ void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint
     }
 }
 
-void tablets_maybe_read_past(const struct sim *sim, const struct sim_node *node,
-                             struct judgement *judgement, struct fetch *fetch)
+void tablets_maybe_read_past(const struct sim *sim, struct judgement *judgement,
+                             struct fetch *fetch)
 {
     const struct model *model = &sim->models[judgement->group];
     uint64_t age = judgement->attempt / 4 % 32; /* how many log entries the read goes back */
     if (judgement->attempt % 4 != 0 || model->steps_count <= age) return;
-    if (node_formats(node->node) < FORMATS_READ_AT) return;
     /* The final test requests must succeed, so they read no revision that may be compacted. */
     if (sim->has_probed) return;
     judgement->is_past = fetch->is_at = true;

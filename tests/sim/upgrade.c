@@ -13,8 +13,7 @@ static void push_upgrade(struct sim *sim, uint64_t time_ns)
 
 void upgrade_init(struct sim *sim)
 {
-    sim->upgrade.is_marked = sim->swarm.bootstrap_formats == FORMATS_NEWEST;
-    if (!sim->upgrade.is_marked) push_upgrade(sim, sim->swarm.upgrade_ns);
+    if (sim->swarm.bootstrap_formats < FORMATS_NEWEST) push_upgrade(sim, sim->swarm.upgrade_ns);
 }
 
 static void on_done(struct node_write *write, enum tl_err err, const struct kv_result *result)

@@ -195,10 +195,7 @@ static bool is_kept_by_all(const struct watcher *watcher, uint32_t place)
     uint64_t position = watcher->positions[place];
     size_t number = model_events_after(model, position);
     if (position == model->revision) return true;
-    if (sim->swarm.history_bytes < SIM_HISTORY_AMPLE_BYTES || model->formats < FORMATS_WATCH ||
-        position < model->marked_revision) {
-        return false;
-    }
+    if (sim->swarm.history_bytes < SIM_HISTORY_AMPLE_BYTES) return false;
     uint64_t before_bytes =
         number < model->events_count ? model->events[number].bytes_before : model->events_bytes;
     uint64_t bytes = model->events_bytes - before_bytes + TL_MIN(before_bytes, SEGMENT_BYTES);
@@ -212,7 +209,6 @@ static bool is_provable_by_all(const struct watcher *watcher, uint32_t place)
 {
     const struct model *model = model_of(watcher, place);
     uint64_t position = watcher->positions[place];
-    if (model->formats < FORMATS_DELETIONS || position < model->deletions_revision) return false;
     size_t number = model_events_after(model, position);
     if (next_selected(watcher, model, &number) != NULL) return false;
     uint64_t bytes = 0;

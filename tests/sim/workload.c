@@ -159,7 +159,7 @@ static void draw_type(struct sim *sim, struct client *client, uint32_t key)
 
 static bool is_timed(struct sim *sim)
 {
-    return sim->upgrade.is_marked && prng_chance(&sim->timed_random, sim->swarm.timed_ppm);
+    return prng_chance(&sim->timed_random, sim->swarm.timed_ppm);
 }
 
 static uint64_t draw_ttl_s(struct sim *sim)
@@ -368,7 +368,7 @@ static bool is_cross(const struct sim *sim, const struct command *command)
  * with expiring keys have them. */
 static bool is_extended(struct sim *sim)
 {
-    return sim->upgrade.is_marked && sim->swarm.timed_ppm > 0 && !sim_is_sharded(sim) &&
+    return sim->swarm.timed_ppm > 0 && !sim_is_sharded(sim) &&
            prng_chance(&sim->timed_random, 600000);
 }
 
@@ -471,11 +471,10 @@ static void draw_extended(struct sim *sim, struct client *client, uint32_t key)
 
 /* Sets the idempotency key. Every second client uses sessions once the cluster allows them. It
  * abandons its session from time to time, so that idle sessions exist too. */
-static void name_write(const struct sim *sim, struct client *client)
+static void name_write(struct client *client)
 {
     struct command *command = &client->command;
-    bool is_session =
-        command->has_idempotency_key && sim->upgrade.is_marked && client->number % 2 == 1;
+    bool is_session = command->has_idempotency_key && client->number % 2 == 1;
     const uint64_t name[] = {client->number, client->ops_count / (is_session ? SESSION_OPS : 1),
                              is_session};
     command->idempotency_key = hash_bytes(bytes_make(name, sizeof name));
@@ -492,7 +491,7 @@ static void draw_write(struct sim *sim, struct client *client)
     bool is_limited = prng_chance(&sim->work_random, 200000);
     command->value_bytes_max = is_limited ? 64 : TL_MAX(4096u, 2 * sim->swarm.padding_max);
     buf_release(TL_TAKE(&client->txn));
-    if (sim->upgrade.is_marked && prng_chance(&sim->cross_random, sim->swarm.cross_ppm)) {
+    if (prng_chance(&sim->cross_random, sim->swarm.cross_ppm)) {
         draw_cross_txn(sim, client);
     } else if (prng_chance(&sim->work_random, 150000)) {
         if (is_extended(sim)) {
@@ -508,7 +507,7 @@ static void draw_write(struct sim *sim, struct client *client)
     client->read_keys[0] = (uint8_t)key;
     command->has_idempotency_key =
         prng_chance(&sim->work_random, sim->swarm.keyed_ppm) && command->type != COMMAND_COMPACT;
-    name_write(sim, client);
+    name_write(client);
     command->causal_token_us = client->causal_token_us;
     if (prng_chance(&sim->work_random, sim->swarm.future_token_ppm)) clocks_disturb(sim, command);
 }
@@ -898,7 +897,7 @@ static void start_fetch(struct sim_node *node, struct request *request)
     struct node_fetch *fetch = request->fetch = calloc(1, sizeof *fetch);
     TL_ASSERT(fetch != NULL);
     tablets_make_fetch(request->sim, judgement, request->keys, &fetch->fetch);
-    tablets_maybe_read_past(request->sim, node, judgement, &fetch->fetch);
+    tablets_maybe_read_past(request->sim, judgement, &fetch->fetch);
     fetch->deadline_ns = request->read.deadline_ns;
     fetch->on_done = fetch_done;
     fetch->context = request;
@@ -919,13 +918,6 @@ static void on_request(struct sim *sim, struct request *request)
     if (node->node == NULL) {
         /* The node is not serving, so the client's connection is refused. */
         finish(request, TL_ERR_NO_LEADER, true);
-        return;
-    }
-    uint32_t formats = request->is_read ? 0 : entry_formats(request->entry);
-    if (request->judgement.is_cross) formats = TL_MAX(formats, FORMATS_ATTEMPTS);
-    if (formats > 0 && formats > node_formats(node->node)) {
-        /* The HTTP API would refuse this request with the error `not_enabled`. */
-        finish(request, TL_ERR_STARTING, true);
         return;
     }
     request->read.deadline_ns = host_node_time(node, sim->now_ns) + sim->swarm.request_timeout_ns;

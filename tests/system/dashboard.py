@@ -618,13 +618,6 @@ def check_limited_token(browser, node):
 
 # ---- the scenarios for each kind of cluster ----
 
-def check_old_names(browser):
-    old = '{"answered_by":"a:1","nodes":[{"report":{"life":"7","status":{"disk":{"room":"disk_full"}}}}]}'
-    parsed = browser.run("return import('./api.js').then(api => api.parseOverview(arguments[0]))", old)
-    assert parsed == {"served_by": "a:1",
-                      "nodes": [{"report": {"incarnation": "7", "status": {"disk": {"space": "disk_full"}}}}]}, parsed
-
-
 def check_new_cluster(browser, cluster):
     node = cluster.nodes[0].start()
     wait_for(lambda: succeeds("curl", "-f", "--noproxy", "*", f"http://{node.address}/livez"), 20, "the node", node)
@@ -632,7 +625,6 @@ def check_new_cluster(browser, cluster):
     browser.wait_summary("warn", "This node has no cluster yet")
     browser.show("overview")
     browser.inspect("no-cluster")
-    check_old_names(browser)
     for other in cluster.nodes[1:]:
         other.start()
     browser.wait_healthy()

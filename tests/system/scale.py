@@ -286,8 +286,7 @@ def upgrade(args):
             node.program = old
             node.start()
         cluster.wait_ready()
-        # The old version has no transactions across tablets.
-        with light_load(cluster, "upgrade", has_transactions=False) as wait_progress:
+        with light_load(cluster, "upgrade") as wait_progress:
             def restart_all():
                 for step in steps_of(cluster):
                     replace(cluster, step, program("trilithd"))
@@ -295,7 +294,6 @@ def upgrade(args):
                 wait_view(first, lambda view: all(member["live"] for member in view["members"]), "all members")
 
             restart_all()
-            assert len(voters_of(view_of(first), 0)) == 15, "the voters must not change while a rollback is possible"
             expect(0, "The upgrade is finished", cluster.nodes, "upgrade", "finish")
             sort_into_zones(cluster.nodes)
             restart_all()

@@ -29,7 +29,7 @@ def error_of(response):
 def check_sequences(cluster):
     a, b, c = cluster.nodes
     first = write(a, "s", 1)
-    assert (first.json()["value"], first.headers["Trilith-Format-Version"]) == (1, "5"), first
+    assert (first.json()["value"], first.headers["Trilith-Format-Version"]) == (1, "6"), first
     assert write(b, "s", 2).json()["value"] == 2
     assert write(c, "s", 2).json()["value"] == 2
     assert error_of(write(a, "s", 1)) == (409, "stale_sequence", "unknown")
@@ -66,7 +66,7 @@ def check_flood(cluster):
     responses = [write(node, f"plain-{i}", None, "PUT", "/v1/kv/count", "10") for i in range(RECORDS)]
     assert [r.status for r in responses].count(429) == RECORDS // 8
     assert error_of(responses[-1]) == (429, "too_many_idempotency_keys", "not_executed")
-    assert responses[-1].headers["Trilith-Format-Version"] == "5"
+    assert responses[-1].headers["Trilith-Format-Version"] == "6"
     assert write(node, "new", 1).json()["value"] == 11
     for sequence in range(3, 3 + RECORDS):
         assert write(node, "s", sequence).status == 200

@@ -7,14 +7,18 @@ stored_formats/N.tar.xz was written when format version N was closed, and never 
 shards, the archive has a data directory, a backup, and the responses to some reads. The node was killed, so half of its
 writes are in the tables, and the other half must be replayed from the log.
 
+stored_formats/too-old.tar.xz has a data directory and a backup in format 4. The programs must refuse both, and change no file.
+
 --write adds the archive for the format version of this build. First extend write_data() by what that version can store.
 """
 
 import argparse
 import base64
 import glob
+import hashlib
 import json
 import os
+import pathlib
 import signal
 import subprocess
 import sys
@@ -153,6 +157,29 @@ def check_kind(kind, directory):
         check_content(cluster, {ALL_ROWS: {"items": expected["responses"][ALL_ROWS]["items"]}}, expected["tokens"])
 
 
+def digests_of(directory):
+    """Returns the paths of all files and folders below the directory, with a digest for each file."""
+    return {path: path.is_file() and hashlib.sha256(path.read_bytes()).digest() for path in pathlib.Path(directory).rglob("*")}
+
+
+def check_too_old():
+    with Cluster(1) as empty, FixedCluster("single", start=False) as cluster:
+        directory, output = os.path.join(cluster.dir, "too-old"), os.path.join(cluster.dir, "output")
+        os.mkdir(directory)
+        subprocess.run(["tar", "-xmf", os.path.join(ARCHIVES, "too-old.tar.xz"), "-C", directory], check=True)
+        data, backup = os.path.join(directory, "data"), os.path.join(directory, "backup")
+        before = digests_of(directory)
+        cluster.node.dir = data
+        assert cluster.node.start().wait() == 3 and "format 4, which is too old" in cluster.node.log_text()
+        for words in (["inspect", data], ["backup", "--dir", data, output], ["backup", "--dir", data, "--salvage", output],
+                      ["verify", backup], ["export", "--backup", backup], ["restore", backup]):
+            done = run_trilith(empty.nodes, *words, text=True)
+            assert done.returncode != 0 and "too old" in done.stderr and "damaged" not in done.stderr, done
+        assert digests_of(directory) == before
+        expect(empty.nodes[0].put("new", "value"), 201)     # The refused restore has not begun.
+    print("stored_formats: a directory and a backup in format 4 are refused and unchanged")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--write", action="store_true")
@@ -161,7 +188,7 @@ def main():
         skip("the data directories are for little-endian machines with 64 bits")
     if args.write:
         write_archive()
-    archives = sorted(glob.glob(os.path.join(ARCHIVES, "*.tar.xz")))
+    archives = sorted(glob.glob(os.path.join(ARCHIVES, "[0-9]*.tar.xz")))
     assert archives, f"{ARCHIVES} is empty"
     for archive in archives:
         with tempfile.TemporaryDirectory(dir=base_directory()) as directory:
@@ -169,6 +196,7 @@ def main():
             for kind in KINDS:
                 check_kind(kind, os.path.join(directory, kind))
         print(f"stored_formats: {os.path.basename(archive)}: the data directories open, and the backups are restored")
+    check_too_old()
 
 
 if __name__ == "__main__":

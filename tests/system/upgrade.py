@@ -1,16 +1,17 @@
 #!/usr/bin/env python3
 """Tests a rolling upgrade from the previous version and its rollback under load, with the programs of both versions.
 
-upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded|tokens]
+upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded|tokens|directories]
 
 Two clusters are tested at the same time: three nodes without shards, and six nodes with two shards. Each starts with the
 old version, is upgraded, rolled back, and upgraded again. Clients meanwhile send increments with safe retries, and values
 of 1 MiB. Every increment must count once, and leaders must not be passed back and forth while the versions are mixed.
 
-Then the upgrade is finished, which is refused while a member is old or down. It enables sessions. Afterwards the old
-version refuses the data directories, and an old node is not admitted. Finally, a backup that the old programs have made
-is restored into a new cluster. A third, secured cluster shows that tokens work with both versions, and that expiry and
-rotation wait for the end of the upgrade.
+Then the upgrade is finished, which is refused while a member is old or down. Afterwards the old version refuses the data
+directories, and an old node is not admitted. Finally, a backup that the old programs have made is restored into a new cluster.
+
+The part `tokens` shows that the tokens of a secured cluster work with both versions. In the part `directories`, the new version
+opens the directories of an old node that waits to join, and of an old node that was killed before its first flush.
 
 --old names a directory with the old trilithd and trilith. Without it, they are built from a revision of this repository,
 in a directory that is kept for the next run.
@@ -33,7 +34,7 @@ from lib.limits import at_most
 from lib.old_version import REVISION, build_old, expect, groups_of, replace, run, steps_of, terms_of, wait_equal
 from lib.secured import add_token, ask, bearer
 
-OLD_FORMAT, NEW_FORMAT = 4, 5
+OLD_FORMAT, NEW_FORMAT = 5, 6
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 LARGE = 1024 * 1024 - 64
 OUTAGE_S = 5                    # the longest time that a write may take while nodes are restarted
@@ -98,7 +99,7 @@ def status_text(nodes):
 
 
 def check_equal_increments(nodes, key):
-    """The new client sends equal requests from one process. An old node would take those of a session for retries."""
+    """Sends equal requests in one session, and checks that none of them is taken for a retry."""
     expect(0, "", nodes, "shell", input=f"incr {key}\n" * 3)
     assert nodes[0].get(key).body == b"3", nodes[0].get(key)
 
@@ -127,8 +128,6 @@ def check_mixed(c, upgraded):
     new, old = upgraded[0], next(node for node in c.nodes if node not in upgraded)
     for node in (new, old):
         wait_for(lambda: is_connected(node), 10, "the connections")
-        shown = expect(0, '"space"', [node], "-o", "json", "status")
-        assert '"room"' not in shown, "the command line does not translate the fields of the old version"
         assert "upgrade" not in status_text([node])
         other = old if node is new else new
         wait_for(lambda: run_trilith([node], "members", "can-stop", other.address).returncode == 0, 10, "can-stop")
@@ -136,7 +135,7 @@ def check_mixed(c, upgraded):
                  "the reports of all members")
         check_equal_increments([node], f"mixed/{node.port}")
         check_old_record(node)
-    check_sessions_are_refused(new)
+        check_attempts(node)
     expect(1, "runs an older one (old_version", [new], "upgrade", "finish")
     time.sleep(max(0, end - time.monotonic()))
     changes = {group: term - before[group] for group, term in terms_of(c.nodes).items()}
@@ -144,32 +143,24 @@ def check_mixed(c, upgraded):
     return sum(changes.values())
 
 
-def check_sessions_are_refused(node):
-    response = node.request_once("POST", "/v1/kv/session?op=incr", None, {"Idempotency-Key": "s", "Trilith-Sequence": "1"}, 10)
-    assert response.status == 503 and response.json()["error"]["code"] == "not_enabled", response
-    assert response.headers["Trilith-Format-Version"] == str(OLD_FORMAT), response.headers
-
-
-def use_attempts(c):
-    """Returns the responses to a checkpoint and, with shards, to a transaction across tablets."""
-    body = json.dumps({"then": [{"op": "put", "key": key, "value": "1"} for key in ("a", "stone")]})
-    requests = [("/v1/checkpoints", None), *([("/v1/txn", body)] if "--shards" in c.options else [])]
-    return [c.nodes[0].request_once("POST", path, body, None, 30) for path, body in requests]
+def check_attempts(node):
+    """Checks that the node takes a checkpoint, and executes a transaction whose keys are in different tablets."""
+    txn = json.dumps({"then": [{"op": "put", "key": key, "value": "1"} for key in ("a", "stone")]})
+    expect(0, "", [node], "checkpoint")
+    expect(0, "", [node], "txn", txn)
 
 
 def check_unfinished(c, versions):
     """Checks that `upgrade finish` is refused while a member is down, and that a rollback remains possible."""
     first, last = c.nodes[0], c.nodes[-1]
     wait_for(lambda: "The upgrade is not finished" in status_text(c.nodes), 10, "status to report the unfinished upgrade")
-    check_sessions_are_refused(first)
-    assert {response.json()["error"]["code"] for response in use_attempts(c)} == {"not_enabled"}
     assert last.kill(signal.SIGTERM) == 0
     wait_for(lambda: not is_connected(first), 10, "the loss of the connection")
     expect(1, f"{last.address} is not connected (member_down", [first], "upgrade", "finish")
     replace(c, [last], versions["old"])     # A refused `upgrade finish` must not prevent a rollback.
     replace(c, [last], versions["new"])
     assert formats_of(c.nodes) == {OLD_FORMAT}
-    expect(0, "saved one after the other" if "--shards" in c.options else "Saved", c.nodes, "backup", "/dev/null")
+    expect(0, "Saved", c.nodes, "backup", "/dev/null")
 
 
 def check_finished(c, versions):
@@ -182,7 +173,7 @@ def check_finished(c, versions):
     assert [response.json().get("value") for response in responses] == [1, 2, 2], responses
     assert increment(c.nodes[0], "session", "s", 1).json()["error"]["code"] == "stale_sequence"
     check_equal_increments(c.nodes, "finished")
-    wait_for(lambda: all(response.status in (200, 201) for response in use_attempts(c)), 30, "a checkpoint and a transaction")
+    check_attempts(c.nodes[0])
     for node, how in zip(c.nodes, (signal.SIGTERM, signal.SIGKILL)):
         node.kill(how)
         node.program = versions["old"]
@@ -277,10 +268,6 @@ def upgrade_tokens(old):
         replace(c, [first], cluster.program("trilithd"))
         by_new = add_token(first, "new")
         assert statuses(by_old, by_new) == {200}
-        for node in c.nodes:
-            assert re.search(r"^old +bearer +- +never ", expect(0, "", [node], *root, "token", "list"), re.MULTILINE)
-            for words in (("add", "x", "--expires", "1h"), ("rotate", "old", "--overlap", "1h")):
-                expect(1, "trilith upgrade finish", [node], *root, "token", *words)
         replace(c, [second], cluster.program("trilithd"))
         wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
         expect(0, "The upgrade is finished", c.nodes, *root, "upgrade", "finish")
@@ -289,21 +276,61 @@ def upgrade_tokens(old):
     print("upgrade: tokens: ok", flush=True)
 
 
+def inspect(node):
+    return json.loads(expect(0, "", [node], "-o", "json", "inspect", node.dir))
+
+
+def kill_before_flush(c):
+    """Forms a cluster of one node, writes a key, and kills the node. A node flushes after five seconds, which may be sooner on a
+    busy machine. In that case the function empties the directory and returns False."""
+    node = c.nodes[0].start()
+    c.wait_ready()
+    assert node.put("logged", "1").status == 201
+    node.kill()
+    is_flushed = any(group["table"]["index"] > 0 for group in inspect(node)["groups"])
+    if is_flushed:
+        node.empty()
+    return not is_flushed
+
+
+def upgrade_directories(old):
+    """Opens directories in which the identity or the tables have no format version yet."""
+    with Cluster(1, start=False) as c:
+        first = c.nodes[0]
+        first.program = os.path.join(old, "trilithd")
+        wait_for(lambda: kill_before_flush(c), 60, "a kill before the first flush")
+        joiner = c.add(first)
+        joiner.program = first.program
+        joiner.start()
+        wait_for(lambda: joiner.address in status_text([joiner]), 30, "a node that waits to join", joiner)
+        joiner.kill()
+        assert [inspect(node)["format"] for node in c.nodes] == [OLD_FORMAT, 0]
+        for node in c.nodes:
+            node.program = cluster.program("trilithd")
+            node.start()
+        c.wait_ready()
+        c.wait_members(c.nodes)
+        wait_equal(c)
+        assert joiner.get("logged").body == b"1" and formats_of(c.nodes) == {OLD_FORMAT}
+    print("upgrade: directories: ok", flush=True)
+
+
 def main():
+    parts = {"tokens": upgrade_tokens, "directories": upgrade_directories}
     parser = argparse.ArgumentParser(description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--old", help="directory of the old trilithd and trilith")
     parser.add_argument("--revision", default=REVISION)
     parser.add_argument("--rounds", type=int, default=1)
-    parser.add_argument("--only", choices=[*KINDS, "tokens"])
+    parser.add_argument("--only", choices=[*KINDS, *parts])
     parser.add_argument("--build-only", action="store_true", help="build the old version, and start no node")
     args = parser.parse_args()
     old = args.old or build_old(args.revision)
     if args.build_only:
         return
     with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda kind: upgrade(kind, old, args.rounds) if kind in KINDS else upgrade_tokens(old),
-                      [args.only] if args.only else [*KINDS, "tokens"]))
+        list(pool.map(lambda kind: upgrade(kind, old, args.rounds) if kind in KINDS else parts[kind](old),
+                      [args.only] if args.only else [*KINDS, *parts]))
 
 
 if __name__ == "__main__":

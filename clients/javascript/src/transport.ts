@@ -36,7 +36,7 @@ export async function pause(ms: number, signal: AbortSignal): Promise<void> {
 }
 
 function withId({ method, path, headers, body, signal }: Request, id: WriteId): Request {
-  headers = { "idempotency-key": id.key, "trilith-sequence": id.sequence?.toString(), ...headers };
+  headers = { "idempotency-key": id.key, "trilith-sequence": id.sequence.toString(), ...headers };
   return { method, path, headers, body, signal };
 }
 
@@ -135,8 +135,7 @@ export class Transport {
   }
 
   async #run(call: Call, retries: Retries): Promise<Response> {
-    const firstId = call.isWrite ? this.#sessions.begin() : undefined;
-    let id = firstId;
+    const id = call.isWrite ? this.#sessions.begin() : undefined;
     let endpoint = this.#current;
     for (let isFirst = true; ; isFirst = false) {
       this.checkActive(call.signal, retries.outcome);
@@ -146,7 +145,7 @@ export class Transport {
       const response = result instanceof Response ? result : undefined;
       if (call.key && !call.signal?.aborted) this.#updateRoutes(call.key, leader, response, began);
       if (response && response.status < 300) {
-        if (id) this.#sessions.end(id, response);
+        if (id) this.#sessions.end(id);
         return response;
       }
 
@@ -155,13 +154,7 @@ export class Transport {
       this.checkActive(call.signal, retries.outcome);
       if (leader && (failure.isRetryable || DENIALS.includes(response?.status ?? 0))) continue;
       if (id && response && retries.outcome === "not_executed") {
-        // The id changes at most once, so that nodes of different versions cannot keep the call in a loop.
-        const otherId = id === firstId && this.#sessions.replace(firstId, failure.code, response);
-        if (otherId) {
-          id = otherId;
-          continue;
-        }
-        if (!failure.isRetryable && failure.code !== "idempotency_key_reused") this.#sessions.end(id, response);
+        if (!failure.isRetryable && failure.code !== "idempotency_key_reused") this.#sessions.end(id);
       }
       if (failure.isRetryable) endpoint = this.failOver(endpoint);
       const pauseMs = retries.pauseMs(failure, began, performance.now());

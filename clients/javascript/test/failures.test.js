@@ -75,7 +75,7 @@ test("an aborted write has an unknown outcome, and its session is abandoned", as
   server.once("request", () => controller.abort());
   await assert.rejects(db.put("k", "v", { signal: controller.signal }), { code: "aborted", outcome: "unknown" });
   await db.put("k", "v");
-  assert.deepEqual(writeIds(requests), ["a", "b1", "c1"]);
+  assert.deepEqual(writeIds(requests), ["a1", "a2", "b1"]);
 });
 
 test("64 calls are in progress at once, and close ends them and those that wait", async (t) => {

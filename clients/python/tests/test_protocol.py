@@ -202,7 +202,7 @@ class Requests(Base):
         await db.put("k", "v")
         await asyncio.wait([write := asyncio.create_task(db.put("k", "v"))])
         await db.put("k", "v")
-        self.assertEqual(len(set(server.header("Idempotency-Key"))), 3)
+        self.assertEqual(len(set(server.header("Idempotency-Key"))), 2)
 
     async def test_concurrency_is_bounded(self):
         server = await self.server(*["ok"] * 200)

@@ -113,8 +113,6 @@ class Transport:
         headers = request.headers | write.headers() if write else request.headers
         response = await connection.request(request.method, request.target, headers, request.body, deadline - now(),
                                             request.kind == "stream")
-        if write:
-            write.observe(response.headers)
         if request.key and self.settings.routing and (leader := response.headers.get("Trilith-Leader")):
             self.routes.learn(request.key, leader)
         if response.status in (200, 201):
@@ -208,10 +206,7 @@ class _Call(Generic[T]):
                 return await self._attempt(origin, seconds)
             except TrilithError as error:
                 transport.tasks.check_usable()
-                if self._write and not self._may_be_executed and self._write.is_wrong_kind(error.code):
-                    transport.sessions.end_write(self._write)
-                    self._write = transport.sessions.begin_write()
-                elif error.code in _ONCE_PER_ENDPOINT:
+                if error.code in _ONCE_PER_ENDPOINT:
                     # A node that is down may still have a valid certificate.
                     refused.add(origin)
                     if refused.issuperset(endpoints) or (error.status and tried >= len(endpoints)):

@@ -53,9 +53,6 @@ struct plan_outlook {
     /* Returns whether a majority has seen the member down for a minute. May be NULL. */
     bool (*is_lost)(const void *context, raft_id store);
     const void *context;
-    /* True if the cluster has FORMATS_ZONES. Otherwise no plan changes is_non_voting or records a
-     * vacancy. */
-    bool limits_voters;
     uint64_t tablet_bytes[TABLETS_COUNT]; /* the size of each tablet; group n is at index n - 1 */
     uint64_t free_bytes_min;              /* the free space that each member has to keep */
 };
@@ -92,8 +89,8 @@ static inline bool plan_is_accepted(struct plan_result result)
     return result.verdict == PLAN_CHANGED || result.verdict == PLAN_SAME;
 }
 
-/* Chooses the voters of group 0 for a new sharded cluster with FORMATS_ZONES, and sets
- * is_non_voting of all members. A genesis without shards is unchanged. */
+/* Chooses the voters of group 0 for a new sharded cluster, and sets is_non_voting of all members. A
+ * genesis without shards is unchanged. */
 void placement_plan_genesis(struct genesis *genesis);
 
 /* Builds the initial placement of a cluster, sharded or not, from the genesis alone. All its
@@ -125,7 +122,7 @@ struct plan_result placement_plan_members(struct placement *placement,
  * no such set, they are as many as possible, spread evenly. Only a member that is up becomes a
  * voter, and the spread is not improved while the new voters would lack a quorum. A lost voter is
  * exchanged for a member of its own zone, or of a zone that then has fewer than half of the voters.
- * Uses only is_up, is_lost and limits_voters of the outlook. The epoch rises by one. */
+ * Uses only is_up and is_lost of the outlook. The epoch rises by one. */
 struct plan_result placement_plan_voters(struct placement *placement,
                                          const struct plan_outlook *outlook);
 

@@ -32,7 +32,7 @@
 /* ---- writes and reads ---- */
 
 /* The group of a COMMAND_TXN whose keys are in several tablets. It must not be extended, or use a
- * lease. The cluster needs FORMATS_ATTEMPTS. */
+ * lease. */
 #define NODE_ACROSS_TABLETS (TABLETS_COUNT + 1)
 
 /* A write request. It is in the caller's memory until on_done or node_write_cancel(). */
@@ -114,7 +114,7 @@ TL_MUST_CHECK enum tl_err node_write(struct node *node, struct node_write *write
 /* Cancels a write whose client has disconnected, so that on_done will not be called. The write may
  * still be executed. */
 void node_write_cancel(struct node *node, struct node_write *write);
-/* Requests a checkpoint of a sharded cluster with FORMATS_ATTEMPTS: a moment after this call at
+/* Requests a checkpoint of a sharded cluster: a moment after this call at
  * which no transaction is incomplete. The caller sets deadline_ns, on_done and context, and zeroes
  * the rest of the write, which then behaves like that of node_write(). checkpoint_decode() reads
  * its results. No outcome has a lasting effect.

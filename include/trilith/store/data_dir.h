@@ -28,6 +28,7 @@ struct data_dir;
  * TL_ERR_IN_USE        another process holds the lock.
  * TL_ERR_FOREIGN       not empty and without an identity file, or created for another address.
  * TL_ERR_NEWER_FORMAT  written by a newer version.
+ * TL_ERR_OLDER_FORMAT  has a format below FORMATS_OLDEST; no file has been changed.
  * TL_ERR_CORRUPT       the identity fails its checksum.
  * TL_ERR_DENIED        no permission, or a path that is too long or cannot be resolved.
  * TL_ERR_INVALID       a file in the place of a directory; or, unless `allow_any_fs`, a file system
@@ -60,7 +61,8 @@ void data_dir_discard(struct data_dir *dir);
  *
  * TL_ERR_NOT_FOUND     no such directory.
  * TL_ERR_FOREIGN       not a directory, or one without an identity file: foreign, or never used.
- * TL_ERR_IN_USE, TL_ERR_NEWER_FORMAT, TL_ERR_CORRUPT, TL_ERR_IO  as data_dir_open().
+ * TL_ERR_IN_USE, TL_ERR_NEWER_FORMAT, TL_ERR_OLDER_FORMAT, TL_ERR_CORRUPT, TL_ERR_IO
+ *                   as data_dir_open().
  */
 TL_MUST_CHECK enum tl_err data_dir_open_to_inspect(const char *path, struct data_dir **out_dir,
                                                    struct tl_fault *out_fault);

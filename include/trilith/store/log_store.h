@@ -81,8 +81,7 @@ struct log_op {
     struct buf *const *entries;
     uint32_t entries_count;
     /* True if short entries may go to the tail that all groups share, which makes a commit for many
-     * groups write fewer pages. No other function behaves differently, but from then on only
-     * versions with FORMATS_TAIL can open the store. */
+     * groups write fewer pages. No other function behaves differently. */
     bool may_use_tail;
     const struct raft_hard_state *hard_state; /* the new hard state, or NULL if unchanged */
     /* The highest index covered by a durable table flush, or 0. Entries up to it may be deleted,

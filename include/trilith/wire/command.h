@@ -41,13 +41,13 @@ enum command_type {
      * the command changes nothing. */
     COMMAND_LOAD = 9,
     COMMAND_SEAL = 10,
-    /* The following commands need FORMATS_WATCH. Only COMMAND_TOUCH can have a condition. */
+    /* Among the following commands, only COMMAND_TOUCH can have a condition. */
     COMMAND_TOUCH = 11, /* new ttl_s or lease for an existing key, without a new revision */
     /* Creation of a lease with ttl_s. If is_extended, `lease` may give its id. Otherwise `by` may
-     * be the tablet of the lease's tag, which needs FORMATS_LEASE_TAGS. */
+     * be the tablet of the lease's tag. */
     COMMAND_GRANT = 12,
     /* Restart of the time to live of `lease`. If that is 0, `value` has the ascending ids of up to
-     * RENEW_LEASES_MAX leases as u64, which needs FORMATS_RENEW_LIST. */
+     * RENEW_LEASES_MAX leases as u64. */
     COMMAND_RENEW = 13,
     COMMAND_REVOKE = 14, /* deletion of `lease` and its keys */
     COMMAND_TICK = 15,   /* deletion of the keys and leases whose deadlines have passed */
@@ -57,10 +57,10 @@ enum command_type {
     /* Compaction, which raises the group's compacted_revision to `by`. is_extended is always
      * set. */
     COMMAND_COMPACT = 17,
-    /* The following commands need FORMATS_ATTEMPTS, and have no key or condition. The first five
-     * are the steps of a transaction across tablets, with their arguments in `value` (attempt.h).
-     * Only COMMAND_DECIDE can have an idempotency key. COMMAND_PREPARE, COMMAND_DECIDE and
-     * COMMAND_HOLD must not be repeated, unless the earlier copy was certainly not executed. */
+    /* The following commands have no key or condition. The first five are the steps of a
+     * transaction across tablets, with their arguments in `value` (attempt.h). Only COMMAND_DECIDE
+     * can have an idempotency key. COMMAND_PREPARE, COMMAND_DECIDE and COMMAND_HOLD must not be
+     * repeated, unless the earlier copy was certainly not executed. */
     COMMAND_PREPARE = 18,
     COMMAND_DECIDE = 19,
     COMMAND_FINISH = 20,
@@ -111,11 +111,11 @@ struct command {
     uint64_t lease;
     struct bytes caller; /* name of the request's access token; <= LEASE_OWNER_BYTES_MAX */
     bool is_admin;       /* true if the caller may use every lease */
-    /* True if the command needs FORMATS_ETCD. It may then use the features for etcd's API, which
-     * this header and txn.h call "extended". */
+    /* True if the command may use the features for etcd's API, which this header and txn.h call
+     * "extended". */
     bool is_extended;
-    /* True if the command is an extended transaction that needs FORMATS_COMPOUND. It may then
-     * compare ranges, nest transactions beside other operations, and have long lists (txn.h). */
+    /* True if the command is a compound transaction: an extended transaction that may compare
+     * ranges, nest transactions beside other operations, and have long lists (txn.h). */
     bool is_compound;
     bool has_records; /* true if the command is a load, and an item is an idempotency record */
 };
@@ -150,10 +150,6 @@ static inline uint64_t renew_lease(const struct command *command, uint32_t i)
 
 /* Decodes a command from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
-
-/* Returns the format version that the cluster must have reached before a client may send the
- * command, or 0 if any version will do. */
-uint32_t command_required_formats(const struct command *command);
 
 /* Implements entry_formats() for the payload of a command. */
 uint32_t command_formats(struct bytes payload);
@@ -223,9 +219,8 @@ struct kv_result {
     /* A number whose meaning depends on the command or status:
      * - INCR: the new value
      * - APPEND, LIST_APPEND: the new length in bytes
-     * - KV_TOO_MANY_RECORDS: microseconds of log time until a record may be evicted (0 from a node
-     *   of an older version)
-     * - a retried PUT or DELETE: the entry time of the original (0 from an older version)
+     * - KV_TOO_MANY_RECORDS: microseconds of log time until a record may be evicted
+     * - a retried PUT or DELETE: the entry time of the original
      * - GRANT: the lease id
      * - RENEW: the TTL
      * - KV_FENCED: the fence

@@ -21,7 +21,7 @@ enum fetch_kind {
     /* The events for the keys in [start, end) after the revision `position`, which is below the
      * group's revision. This kind is not linearizable. */
     FETCH_EVENTS = 5,
-    FETCH_LEASE = 6, /* a page of `lease` with the keys after `after`; needs FORMATS_LEASE_TAGS */
+    FETCH_LEASE = 6, /* a page of `lease` with the keys after `after` */
 };
 
 /* A read request for another node. The keys and bounds are user keys of at most KEY_BYTES_MAX
@@ -40,17 +40,16 @@ struct fetch {
     bool has_no_values; /* true to omit the values of the rows (FETCH_PAGE) */
     uint32_t rows_max;  /* row limit of FETCH_PAGE; at least 1 */
     /* FETCH_PAGE: true if values above FETCH_SMALL_VALUE_BYTES may be omitted. They still count
-     * toward FETCH_PAGE_BYTES. The flag is sent only to peers with HELLO_FEATURE_SESSIONS. */
+     * toward FETCH_PAGE_BYTES. */
     bool omits_large_values;
-    /* True to read a row, a page or a count as of the revision `position`, which requires
-     * FORMATS_READ_AT. The result has that revision. */
+    /* True to read a row, a page or a count as of the revision `position`. The result has that
+     * revision. */
     bool is_at;
     /* Arguments of FETCH_EVENTS, which also uses start, end and has_no_values. */
     uint64_t position;
     bool has_previous;
     /* FETCH_EVENTS: true to check only that the history contains the next revision. FETCH_COUNT:
-     * true if only the revision is needed, so that the read ignores intents; needs
-     * FORMATS_ATTEMPTS. */
+     * true if only the revision is needed, so that the read ignores intents. */
     bool is_probe;
     uint64_t lease; /* the id for FETCH_LEASE; not 0 */
 };

@@ -11,30 +11,21 @@
 
 #include "trilith/wire/entry.h"
 
-/* These numbers are stored, and must not change. Version 5 is closed; a new format gets 6. */
-#define FORMATS_BACKUP 1u      /* checksums of keys; the commands load and seal */
-#define FORMATS_WATCH 2u       /* the history in the table; deadlines, leases, deletion of ranges */
-#define FORMATS_ETCD 3u        /* the extended commands (command.h), which etcd's API needs */
-#define FORMATS_TAIL 4u        /* the log's tail, which all groups share (log_store.h) */
-#define FORMATS_SESSIONS 5u    /* sessions, and idempotency records in a load (command.h) */
-#define FORMATS_TOKEN_TIMES 5u /* tokens with a creation time, an expiry or earlier texts */
-#define FORMATS_READ_AT 5u     /* fetches of rows at a past revision (fetch.h) */
-#define FORMATS_DELETIONS 5u   /* the history of deletions in the table */
-#define FORMATS_SEAL_TIME 5u   /* a seal with the time of its backup (restore.h) */
-#define FORMATS_LEASE_TAGS 5u  /* leases with a tag (lease.h), and their fetches (fetch.h) */
-#define FORMATS_RENEW_LIST 5u  /* a renewal of several leases (command.h) */
-#define FORMATS_COMPOUND 5u    /* compound transactions (command.h) */
-#define FORMATS_ATTEMPTS 5u    /* transactions across tablets, and checkpoints (attempt.h) */
-#define FORMATS_ZONES 5u       /* zones, non-voting members, more than 16 stores (placement.h) */
-#define FORMATS_BACKUP_RIGHT 5u /* tokens with the right `backup` (token.h) */
-#define FORMATS_DEFRAG 5u       /* automatic rewrites of tables, which reports announce (frame.h) */
-#define FORMATS_NEWEST FORMATS_SESSIONS
-/* The version that every supported peer knows. A cluster may still use a lower version. */
-#define FORMATS_REQUIRED FORMATS_TAIL
-#define FORMATS_MAX 255u /* the largest version that the encodings can represent */
+/* These numbers are stored, and must not change. Version 5 is closed; version 6 is open. */
+#define FORMATS_NONE 0u   /* a directory or table that has neither entry 1 nor a snapshot yet */
+#define FORMATS_OLDEST 5u /* the oldest version that this program reads; every peer knows it */
+#define FORMATS_NEWEST 6u /* the version of a new cluster */
+#define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
 
-/* Returns the format version that the entry requires, which may be above FORMATS_NEWEST; 0 for most
- * entries. The entry must have passed entry_decode(), but its payload may be malformed. */
+/* Returns whether data with this format version is too old for this program. */
+static inline bool formats_is_too_old(uint64_t formats)
+{
+    return formats != FORMATS_NONE && formats < FORMATS_OLDEST;
+}
+
+/* Returns the format version that entry 1 or a mark sets, which may be above FORMATS_NEWEST, and
+ * FORMATS_NONE for other entries. The entry must have passed entry_decode(), but its payload may be
+ * malformed. */
 uint32_t entry_formats(const struct buf *entry);
 
 #endif

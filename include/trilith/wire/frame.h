@@ -70,12 +70,12 @@ bool frame_payload_is_valid(const struct frame_header *header, struct bytes payl
  * the features that both nodes have announced. */
 enum hello_feature {
     /* The features of every supported version. A peer that lacks any of them is refused. */
-    HELLO_FEATURES_REQUIRED = (1 << 13) - 1,
-    /* The node knows FORMATS_SESSIONS. */
-    HELLO_FEATURE_SESSIONS = 1 << 13,
+    HELLO_FEATURES_REQUIRED = (1 << 14) - 1,
+    /* The node knows format version 6 (formats.h). */
+    HELLO_FEATURE_FORMAT_6 = 1 << 14,
 };
 /* The features of this version. */
-#define HELLO_FEATURES ((uint32_t)HELLO_FEATURES_REQUIRED | (uint32_t)HELLO_FEATURE_SESSIONS)
+#define HELLO_FEATURES ((uint32_t)HELLO_FEATURES_REQUIRED | (uint32_t)HELLO_FEATURE_FORMAT_6)
 
 struct hello {
     enum peer_class class;
@@ -190,7 +190,6 @@ struct request_rate {
 
 /* The status that every member sends to all others. */
 struct report {
-    /* The next four fields are zero below FORMATS_ZONES. */
     bool is_slow;   /* true if the next report may take two seconds */
     bool is_asking; /* true if the sender asks for reports at the full rate */
     uint32_t down_count;
@@ -210,8 +209,7 @@ struct report {
     /* The rates of client requests at the sender; rates[0] is for tablet 1. The field is encoded
      * only if a rate is not 0. */
     struct request_rate rates[TABLETS_COUNT];
-    /* The next two fields are not encoded if both are 0, which they must be for a peer without
-     * HELLO_FEATURE_SESSIONS. */
+    /* The next two fields are not encoded if both are 0. */
     uint32_t unchecked;   /* the groups whose table the sender has yet to verify */
     raft_group rewriting; /* the group whose table the sender rewrites or is about to, or 0 */
     /* The tablets that the sender leads; none in a cluster without shards. */
@@ -226,7 +224,7 @@ TL_MUST_CHECK enum tl_err report_decode(struct bytes payload, struct report *out
  * the receiver confirms each one while it works on the snapshot. */
 struct repair_request {
     bool is_confirmation;
-    bool is_delegated; /* only between peers with HELLO_FEATURE_SESSIONS */
+    bool is_delegated; /* true if the leader asks a follower to send the snapshot */
     raft_group group;
     raft_id replica; /* the replica that needs the snapshot */
     /* The lowest index from which the log continues. In the confirmation of a delegated request,

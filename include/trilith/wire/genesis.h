@@ -65,14 +65,13 @@ struct member {
     char address[ADDRESS_BYTES_MAX];      /* "host:port" for clients */
     char peer_address[ADDRESS_BYTES_MAX]; /* "host:port" for other nodes */
     struct store_id store_id;
-    /* The following fields are zero below FORMATS_ZONES. */
     char zone[ZONE_BYTES_MAX]; /* the failure domain; "" if the member is a zone of its own */
     /* True for a permanent learner of group 0. In a cluster without shards the member is a learner
      * of all groups. */
     bool is_non_voting;
 };
 
-/* Returns whether the member has a zone or does not vote, which needs FORMATS_ZONES. */
+/* Returns whether the member has a zone or does not vote. */
 static inline bool member_has_traits(const struct member *member)
 {
     return member->zone[0] != '\0' || member->is_non_voting;
@@ -84,7 +83,7 @@ void member_traits_write(struct buf *buf, const struct member *member);
 bool member_traits_read(struct reader *reader, struct member *out_member);
 
 /* Limit of the members of a sharded cluster, without stores that are leaving or are replacing
- * others. Below FORMATS_ZONES it is RAFT_MEMBERS_MAX - 1. */
+ * others. */
 #define SHARDED_MEMBERS_MAX 128u
 /* Limit of an encoded genesis, which is stored in a group's state as its configuration. */
 #define GENESIS_BYTES_MAX 32768u
@@ -118,10 +117,9 @@ static inline bool genesis_ids_clash(const struct genesis *genesis, raft_id a, r
     return genesis_is_sharded(genesis) ? raft_id_is_same_store(a, b) : a == b;
 }
 
-/* Returns whether the genesis is valid: no address twice, no ids that clash, 1 to
- * RAFT_MEMBERS_MAX voters, and all fields in range for the genesis's format version. A sharded
- * cluster has TABLETS_COUNT data groups and, if it has several shards, at least two members for
- * each shard. */
+/* Returns whether the genesis is valid: no address twice, no ids that clash, 1 to RAFT_MEMBERS_MAX
+ * voters, and all fields in range. A sharded cluster has TABLETS_COUNT data groups and, if it has
+ * several shards, at least two members for each shard. */
 bool genesis_is_valid(const struct genesis *genesis);
 
 /* Returns a hash of the addresses in their order and, for a sharded cluster, of shards_count and
@@ -155,7 +153,7 @@ enum join_status {
     /* the asking node does not support the cluster's format version */
     JOIN_STATUS_OLD_VERSION = 11,
     JOIN_STATUS_SPARE = 12, /* every group has a leader and a quorum without the store */
-    /* the store has --non-voting, but the cluster has shards or a format below FORMATS_ZONES */
+    /* the store has --non-voting, but the cluster has shards */
     JOIN_STATUS_MUST_VOTE = 13,
 };
 #define JOIN_STATUS_LAST JOIN_STATUS_MUST_VOTE
@@ -176,7 +174,7 @@ struct bootstrap_message {
     struct hash128 seeds_hash;  /* genesis_seeds_hash() */
     char address[ADDRESS_BYTES_MAX];
     char peer_address[ADDRESS_BYTES_MAX];
-    /* The sender's --zone and --non-voting; set only in the reply to a probe with FORMATS_ZONES. */
+    /* The sender's --zone and --non-voting; set only in the reply to a probe. */
     char zone[ZONE_BYTES_MAX];
     bool is_non_voting;
     struct bytes placement; /* encoded; only in replies to members, otherwise empty */

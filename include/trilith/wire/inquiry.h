@@ -20,7 +20,7 @@ enum inquiry_kind {
     INQUIRY_HISTORY = 2,
     INQUIRY_EVENTS = 3,
     INQUIRY_FAULT = 4,
-    INQUIRY_STOPPING = 5, /* the sender's planned stop; only for a member with FORMATS_ZONES */
+    INQUIRY_STOPPING = 5, /* the sender's planned stop */
 };
 
 struct inquiry {

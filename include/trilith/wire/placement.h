@@ -34,7 +34,7 @@ static inline bool placement_member_votes(const struct placement_member *member)
     return member->role == MEMBER_ACTIVE && !member->member.is_non_voting;
 }
 
-/* Limit of the members that vote in group 0 of a sharded cluster, from FORMATS_ZONES on. */
+/* Limit of the members that vote in group 0 of a sharded cluster. */
 #define GROUP_0_VOTERS_MAX 7u
 
 /* Limit of the wanted replicas of a tablet, guests (placement_plan.h) included. */
@@ -69,7 +69,6 @@ struct placement {
     /* These fields are zero unless the cluster is sharded (genesis_is_sharded). */
     uint32_t shards; /* bit set of the existing shards: bit n is shard n, 1 ... TABLETS_COUNT */
     struct tablet tablets[TABLETS_COUNT]; /* tablets[n - 1] describes group n */
-    /* These fields are also zero below FORMATS_ZONES. */
     /* For each shard, by its number, the dead members for which no spare has joined it yet. */
     uint8_t vacancies[TABLETS_COUNT + 1];
     /* The wall-clock time until which no dead member is replaced, in microseconds; 0 if none. */
@@ -88,8 +87,8 @@ void placement_from_genesis(struct placement *placement, const struct genesis *g
  * to existing shards, replicas to members, and each tablet has a wanted replica. */
 bool placement_is_valid(const struct placement *placement);
 
-/* Returns the format version that a cluster needs for this placement: FORMATS_ZONES or 0. */
-uint32_t placement_formats(const struct placement *placement);
+/* Returns whether the placement's encoding has the extension (src/wire/FORMAT.md 9). */
+bool placement_is_extended(const struct placement *placement);
 
 /* Returns the sealed entry 1 of a group, made from the initial placement. The entry is
  * byte-identical on every node. Entry 1 of a tablet is its configuration; that of any other group

@@ -33,7 +33,7 @@ struct seal {
     uint64_t rows_count;
     struct hash128 rows_digest;
     uint64_t revision; /* the highest revision of the backup; below SEAL_REVISION_LIMIT */
-    /* the log time of the backup's oldest group state, or 0 if unknown; needs FORMATS_SEAL_TIME */
+    /* the log time of the backup's oldest group state, or 0 if unknown */
     uint64_t time_us;
 };
 /* Encodes the value of a seal command into `space`, and returns it. */

@@ -41,7 +41,7 @@ struct row_header {
     struct expiry expiry;
     uint32_t value_bytes;
     uint16_t content_type_bytes;
-    uint64_t key_checksum;   /* env_key_checksum(); 0 in a row from before FORMATS_BACKUP */
+    uint64_t key_checksum;   /* env_key_checksum(), or 0 if the row has none */
     uint64_t value_checksum; /* hash_checksum of the value */
     /* checksum of the fields above and the content type; set by row_encode_head() */
     uint64_t header_checksum;
@@ -114,7 +114,7 @@ bool env_key_is_valid(struct bytes env_key, struct bytes value);
 struct record {
     /* hash of the request; a different request with this idempotency key is refused */
     struct hash128 fingerprint;
-    uint64_t key_checksum; /* env_key_checksum(); 0 in a record from before FORMATS_BACKUP */
+    uint64_t key_checksum; /* env_key_checksum(), or 0 if the record has none */
     uint64_t position;     /* the record's position in the eviction queue */
     uint64_t sequence;     /* sequence number of the session's latest request; 0 for a plain key */
     uint64_t time_us;      /* entry time */
@@ -167,20 +167,17 @@ struct group_state {
     uint64_t rows_count;
     struct hash128 rows_digest;
     struct hash128 records_digest;
-    uint64_t records_first; /* first position in the eviction queue of idempotency records */
-    uint64_t records_next;  /* next position; equal to records_first if no records exist */
-    uint64_t formats;       /* the format version that the group may use (formats.h) */
-    /* These fields are 0 before FORMATS_WATCH. */
+    uint64_t records_first;   /* first position in the eviction queue of idempotency records */
+    uint64_t records_next;    /* next position; equal to records_first if no records exist */
+    uint64_t formats;         /* the format version that the group may use (formats.h) */
     uint64_t lease_time_us;   /* the highest stamp of the lease clock */
     uint64_t deadlines_count; /* number of deadlines of keys and leases */
     uint64_t leases_count;
-    /* etcd's API refuses to read below this revision. It is 0 before FORMATS_ETCD. */
+    /* etcd's API refuses to read below this revision. */
     uint64_t compacted_revision;
-    /* These fields are 0 before FORMATS_SESSIONS. */
     uint64_t record_holes_count;  /* positions in the queue whose item has moved to the end */
     uint64_t sessions_count;      /* records that belong to sessions */
     uint64_t records_restored_us; /* log time of a restore's seal; 0 if there was none */
-    /* These fields are 0 before FORMATS_ATTEMPTS. */
     uint64_t intents_count;
     uint64_t commits_count; /* number of commit records */
     uint64_t fence_us;      /* the start time below which no attempt can commit in this tablet */
@@ -192,6 +189,9 @@ static inline uint64_t group_state_records_count(const struct group_state *state
 }
 /* Returns whether the counters of the idempotency records are consistent with each other. */
 bool group_state_records_are_valid(const struct group_state *state);
+/* Returns whether the state was written in a format below FORMATS_OLDEST. Such a state decodes if
+ * it has FORMATS_NONE, but unlike that of a new table it has applied entries. */
+bool group_state_is_too_old(const struct group_state *state);
 /* Encodes state and configuration (opaque bytes, may be empty) with a checksum over both. */
 size_t group_state_encode(const struct group_state *state, struct bytes conf,
                           uint8_t out_bytes[GROUP_STATE_BYTES_MAX]);

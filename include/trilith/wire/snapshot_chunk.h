@@ -45,7 +45,8 @@ struct hash128 snapshot_id(raft_group group, uint32_t chunk_limit, const struct 
 /* Encodes chunk 0 in a new buf, after head_bytes free bytes for a frame's header. */
 struct buf *snapshot_info_encode(const struct snapshot_info *info, size_t head_bytes);
 
-/* Decodes chunk 0. Returns TL_OK, TL_ERR_NEWER_FORMAT, or TL_ERR_INVALID for any other bytes. */
+/* Decodes chunk 0. Returns TL_OK, TL_ERR_NEWER_FORMAT, TL_ERR_OLDER_FORMAT, or TL_ERR_INVALID for
+ * any other bytes. */
 TL_MUST_CHECK enum tl_err snapshot_info_decode(struct bytes chunk, struct snapshot_info *out_info);
 
 struct snapshot_chunk {

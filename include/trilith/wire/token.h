@@ -39,7 +39,7 @@ struct earlier_text {
 /* All times are Unix times of at most TOKEN_TIME_MS_MAX. */
 struct token {
     bool is_admin;       /* true if the token has every right */
-    bool has_backup;     /* true if the token has the right `backup`; needs FORMATS_BACKUP_RIGHT */
+    bool has_backup;     /* true if the token has the right `backup` */
     bool is_certificate; /* true if a client certificate, not a secret text, identifies the token */
     uint8_t digest[TOKEN_DIGEST_BYTES]; /* SHA-256 of the token's text; zeros if is_certificate */
     uint64_t created_ms; /* the time of the creation or the last rotation; 0 if unknown */
@@ -53,8 +53,7 @@ struct token {
 /* Returns whether the name has 1 to TOKEN_NAME_BYTES_MAX of the characters A-Za-z0-9._:@- */
 bool token_name_is_valid(struct bytes name);
 
-/* Returns the value of the token's row in a new buf. The row needs FORMATS_TOKEN_TIMES if the token
- * has a time or an earlier text. */
+/* Returns the value of the token's row in a new buf. */
 struct buf *token_encode(const struct token *token);
 /* Decodes the value of a token's row from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err token_decode(struct bytes value, struct token *out_token);

@@ -23,7 +23,6 @@ struct restore_step {
     raft_group group;
     struct seal seal;
     struct load_traits traits;
-    bool has_tagged_lease;  /* true if the items use a lease in a cluster with shards */
     uint32_t written_count; /* the number of data groups that have been written to */
 };
 
@@ -163,11 +162,7 @@ static void run_begin(struct exchange *exchange)
 {
     const struct restore *present = node_get_restore(exchange->server->node);
     const struct restore *wanted = &exchange->restore_step->restore;
-    struct node_status status;
-    node_get_status(exchange->server->node, &status);
-    if (status.formats < FORMATS_BACKUP) {
-        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
-    } else if (present->stage == RESTORE_NONE) {
+    if (present->stage == RESTORE_NONE) {
         count_written_groups(exchange, begin_if_empty);
     } else if (present->stage == RESTORE_DONE) {
         respond_refusal(exchange, REFUSAL_NOT_EMPTY);
@@ -227,12 +222,6 @@ static void run_rows(struct exchange *exchange)
         .condition_revision = node_unwritten_revision(exchange->server->node),
         .value = exchange->request.body,
     };
-    uint32_t formats = node_formats(exchange->server->node);
-    if (formats < command_required_formats(&command) ||
-        (exchange->restore_step->has_tagged_lease && formats < FORMATS_LEASE_TAGS)) {
-        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
-        return;
-    }
     exchange_write_group(exchange, exchange->restore_step->group, &command, on_loaded);
 }
 
@@ -257,7 +246,6 @@ static const char *check_rows(struct exchange *exchange, struct restore_step *st
         if (env_key.data[0] == ENV_KEY_RECORD) continue; /* Its key does not determine a group. */
         bool is_checked = step->traits.is_timed && http_is_sharded(exchange->server);
         uint64_t lease = is_checked ? lease_of(env_key, row) : 0;
-        step->has_tagged_lease |= lease != 0;
         if (lease != 0 && lease_id_tablet(lease) != step->group) {
             reason = "a lease has no tag, or belongs to another group";
         } else if (env_key.data[0] == ENV_KEY_ROW &&
@@ -301,8 +289,6 @@ static void on_sealed(struct exchange *exchange, enum tl_err err, const struct k
 static void run_seal(struct exchange *exchange)
 {
     if (!require_running(exchange)) return;
-    if (node_formats(exchange->server->node) < FORMATS_SEAL_TIME)
-        exchange->restore_step->seal.time_us = 0;
     uint8_t value[SEAL_BYTES_MAX];
     struct command command = {
         .type = COMMAND_SEAL,

@@ -5,7 +5,6 @@
 #include <jansson.h>
 
 #include "trilith/wire/attempt.h"
-#include "trilith/wire/formats.h"
 
 #define ID_DIGITS 16u
 
@@ -46,8 +45,6 @@ static bool take_checkpoints(struct exchange *exchange)
         respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
     } else if (!http_is_sharded(server)) {
         respond_failure(exchange, &no_shards);
-    } else if (node_formats(server->node) < FORMATS_ATTEMPTS) {
-        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
     } else {
         return true;
     }

@@ -11,8 +11,6 @@
 
 #include <jansson.h>
 
-#include "trilith/wire/formats.h"
-
 #define MEMBERS_WAIT_NS 2000000000ull
 #define ROTATE_SUFFIX "/rotate"
 
@@ -64,29 +62,13 @@ static void write_row(struct exchange *exchange, enum command_type type,
     exchange_write_group_once(exchange, 0, &command, on_written);
 }
 
-/* Encodes change->token as the row to write. Older versions ignore a row with times, so until the
- * upgrade is finished a token loses its creation time. Responds with an error and returns false if
- * the token has other times then, or the right `backup`. */
-static bool encode_row(struct exchange *exchange)
+/* Encodes change->token as the row to write. */
+static void encode_row(struct exchange *exchange)
 {
     struct token_change *change = exchange->token_change;
-    uint32_t formats = node_formats(exchange->server->node);
-    if (change->token.has_backup && formats < FORMATS_BACKUP_RIGHT) {
-        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
-        return false;
-    }
-    if (formats < FORMATS_TOKEN_TIMES) {
-        if (change->token.expires_ms != 0 || change->token.earlier_count > 0 ||
-            change->replaced_revision != 0) {
-            respond_refusal(exchange, REFUSAL_NOT_ENABLED);
-            return false;
-        }
-        change->token.created_ms = 0;
-    }
     struct buf *value = token_encode(&change->token);
     change->value = respond_copy(exchange, buf_bytes(value));
     buf_release(value);
-    return true;
 }
 
 /* Gives change->token its times, and a new text unless it belongs to a certificate. */
@@ -233,7 +215,8 @@ static void on_read_for_create(struct exchange *exchange, enum tl_err err,
         return;
     }
     issue_token(exchange->token_change, http_clock_ms());
-    if (encode_row(exchange)) write_row(exchange, COMMAND_PUT, on_changed);
+    encode_row(exchange);
+    write_row(exchange, COMMAND_PUT, on_changed);
 }
 
 static void serve_create(struct exchange *exchange)
@@ -339,7 +322,8 @@ static void on_read_for_rotate(struct exchange *exchange, enum tl_err err,
         return;
     }
     issue_token(change, now_ms);
-    if (encode_row(exchange)) write_row(exchange, COMMAND_PUT, on_changed);
+    encode_row(exchange);
+    write_row(exchange, COMMAND_PUT, on_changed);
 }
 
 static void serve_rotate(struct exchange *exchange)
@@ -404,7 +388,8 @@ static void on_read_for_restore(struct exchange *exchange, enum tl_err err,
                                 struct view_reader *reader)
 {
     (void)reader;
-    if (!has_tokens(exchange, err) || !encode_row(exchange)) return;
+    if (!has_tokens(exchange, err)) return;
+    encode_row(exchange);
     const struct token_change *change = exchange->token_change;
     const struct stored_token *present =
         token_cache_find_name(&exchange->server->tokens, bytes_of(change->name));

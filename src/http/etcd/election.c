@@ -270,10 +270,6 @@ static void contend(struct etcd_call *call, ProtobufCBinaryData name, int64_t le
     if (!queue_init(&contender->queue, call, name, RIGHT_WRITE,
                     sizeof *contender + sizeof(struct ticket)))
         return;
-    if (node_formats(call->exchange->server->node) < FORMATS_ETCD) {
-        respond_refusal(call->exchange, REFUSAL_NOT_ENABLED);
-        return;
-    }
     if (lease != 0) {
         put_key(call, lease);
         return;

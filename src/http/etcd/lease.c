@@ -264,7 +264,6 @@ static void add_batch(struct etcd_call *call, const uint64_t *ids, uint32_t coun
 {
     struct batches *batches = call->state;
     enum refusal refusal = exchange_check_again(call->exchange, NULL);
-    if (node_formats(call->exchange->server->node) < FORMATS_WATCH) refusal = REFUSAL_NOT_ENABLED;
     if (refusal != REFUSAL_NONE) {
         call_stream_fail(call, failure_of_refusal(refusal));
         return;
@@ -286,11 +285,10 @@ static void add_batch(struct etcd_call *call, const uint64_t *ids, uint32_t coun
  * has ended. */
 static uint32_t take_ids(struct etcd_call *call, uint64_t out_ids[RENEW_LEASES_MAX])
 {
-    bool has_lists = node_formats(call->exchange->server->node) >= FORMATS_RENEW_LIST;
     h2o_mem_pool_t pool;
     h2o_mem_init_pool(&pool);
     uint32_t count = 0;
-    while (count < (has_lists ? RENEW_LEASES_MAX : 1)) {
+    while (count < RENEW_LEASES_MAX) {
         const Etcd__LeaseId *request = call_stream_take(call, &pool);
         if (request != NULL) out_ids[count++] = (uint64_t)request->id;
         h2o_mem_clear_pool(&pool);

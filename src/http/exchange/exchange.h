@@ -777,9 +777,7 @@ void exchange_set_tablet(struct exchange *exchange, raft_group group, bool is_wr
  * limits. */
 void exchange_write(struct exchange *exchange, struct command *command,
                     exchange_on_written on_written);
-/* Starts an authorized write in `group`, for a command that does not use exchange->key. Like
- * exchange_write(), it responds with 503 instead of calling on_written if the command needs a newer
- * format version than the cluster has enabled. */
+/* Starts an authorized write in `group`, for a command that does not use exchange->key. */
 void exchange_write_in(struct exchange *exchange, raft_group group, struct command *command,
                        exchange_on_written on_written);
 

@@ -202,25 +202,6 @@ static const struct failure *take_field(struct exchange *exchange, const struct 
     return NULL;
 }
 
-/* Refuses a causal token that is sent only under its old name. Such a client also looks for that
- * name in responses, and would keep an outdated token without noticing. Both names with the same
- * value are accepted, because a client needs both while the cluster has older nodes. */
-static const struct failure *check_old_token(const struct exchange *exchange)
-{
-    const struct request_options *options = &exchange->options;
-    if (exchange->may_be_tentative) return NULL; /* These APIs have their tokens in the body. */
-    for (size_t i = 0; i < exchange->request.fields_count; i++) {
-        const struct http_field *field = &exchange->request.fields[i];
-        if (!text_is(field->name, "trilith-token")) continue;
-        uint64_t token_us;
-        if (!options->has_token || !parse_u64(text_trim(field->value), &token_us) ||
-            token_us != options->causal_token_us) {
-            return failure_of_refusal(REFUSAL_OLD_TOKEN);
-        }
-    }
-    return NULL;
-}
-
 const struct failure *exchange_take_options(struct exchange *exchange,
                                             const struct query_param *consistency)
 {
@@ -234,7 +215,7 @@ const struct failure *exchange_take_options(struct exchange *exchange,
     }
     if (failure != NULL) return failure;
     bool lacks_key = exchange->options.sequence != 0 && !exchange->options.has_idempotency_key;
-    return lacks_key ? failure_of_refusal(REFUSAL_SEQUENCE) : check_old_token(exchange);
+    return lacks_key ? failure_of_refusal(REFUSAL_SEQUENCE) : NULL;
 }
 
 /* Each tablet has its own log time, so a causal token of one tablet has no meaning for another. In

@@ -76,11 +76,6 @@ void exchange_write_in(struct exchange *exchange, raft_group group, struct comma
     struct http_server *server = exchange->server;
     exchange->group = group;
     command->sequence = options->sequence;
-    if (http_has_cluster(server) &&
-        node_formats(server->node) < command_required_formats(command)) {
-        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
-        return;
-    }
     if (command->is_timed) {
         command->caller = exchange_caller_name(exchange);
         command->is_admin = exchange_is_admin(exchange);

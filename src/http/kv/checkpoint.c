@@ -53,9 +53,6 @@ static const struct failure *check_request(struct exchange *exchange)
     if (failure == NULL) failure = kv_take_tie(exchange, &is_tied);
     if (failure != NULL) return failure;
     if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);
-    if (node_formats(exchange->server->node) < FORMATS_READ_AT) {
-        return failure_of_refusal(REFUSAL_NOT_ENABLED);
-    }
     return NULL;
 }
 

@@ -46,7 +46,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
     } else if (is_sharded && deletion->group < TABLETS_COUNT) {
         deletion->group++;
         /* The first step in each tablet uses the session's own record, which orders the deletion
-         * with the session's other writes. Plain keys keep the numbers of older versions. */
+         * with the session's other writes. With a plain key, the numbering continues. */
         if (exchange->options.sequence != 0) deletion->steps_count = 0;
         deletion->start = deletion->bounds.start;
     } else {

@@ -30,8 +30,7 @@ const struct failure *kv_check_lease(const struct exchange *exchange, uint64_t i
     if (!http_is_sharded(exchange->server)) return NULL;
     if (lease_id_tablet(id) == 0) return failure_of_refusal(REFUSAL_LEASE_TAG);
     if (lease_id_tablet(id) != group) return failure_of_refusal(REFUSAL_LEASE_TABLET);
-    bool is_enabled = node_formats(exchange->server->node) >= FORMATS_LEASE_TAGS;
-    return is_enabled ? NULL : failure_of_refusal(REFUSAL_NOT_ENABLED);
+    return NULL;
 }
 
 const struct failure *kv_take_expiry(struct exchange *exchange, const struct query_param *ttl,
@@ -107,9 +106,6 @@ const struct failure *kv_take_at(struct exchange *exchange, const struct query_p
     if (!at->is_present) return NULL;
     if (exchange->options.has_consistency) return failure_of_refusal(REFUSAL_AT_CONSISTENCY);
     if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);
-    if (node_formats(exchange->server->node) < FORMATS_READ_AT) {
-        return failure_of_refusal(REFUSAL_NOT_ENABLED);
-    }
     uint64_t *revisions = exchange_alloc(exchange, TABLETS_COUNT * sizeof *revisions);
     raft_group first = group != GROUP_NONE ? group : NODE_DATA_GROUP;
     bool is_tied;

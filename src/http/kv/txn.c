@@ -265,10 +265,6 @@ static void start_write(struct exchange *exchange)
         respond_failure(exchange, failure);
         return;
     }
-    if (group == GROUP_NONE && node_formats(exchange->server->node) < FORMATS_ATTEMPTS) {
-        respond_refusal(exchange, REFUSAL_NOT_ENABLED);
-        return;
-    }
     struct buf *body = txn_encode(exchange->txn);
     TL_ASSERT(body != NULL); /* never longer than the JSON it was parsed from */
     struct command command = {.type = COMMAND_TXN,

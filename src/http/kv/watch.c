@@ -164,11 +164,7 @@ static void open_stream(struct exchange *exchange)
         respond_failure(exchange, kv_failure_of_read(exchange, err));
         return;
     }
-    /* An older node would refuse a tied position, so there is none before the upgrade is
-     * finished. */
-    if (node_formats(exchange->server->node) >= FORMATS_SESSIONS) {
-        raft_id_format(exchange->server->cluster_number, watch->lines.cluster);
-    }
+    raft_id_format(exchange->server->cluster_number, watch->lines.cluster);
     watch->stream = (struct stream){.on_sent = proceed, .on_tick = on_tick, .on_stop = on_stop};
     stream_begin(exchange, &watch->stream,
                  watch->lines.is_event_stream ? "text/event-stream" : "application/x-ndjson");
@@ -231,10 +227,8 @@ static void read_revisions(struct exchange *exchange)
     const struct node_watch *node_watch = &exchange->watch->node_watch;
     struct fetch fetches[TABLETS_COUNT];
     for (uint32_t i = 0; i < node_watch->groups_count; i++) {
-        fetches[i] =
-            (struct fetch){.kind = FETCH_COUNT,
-                           .group = node_watch->first_group + i,
-                           .is_probe = node_formats(exchange->server->node) >= FORMATS_ATTEMPTS};
+        fetches[i] = (struct fetch){
+            .kind = FETCH_COUNT, .group = node_watch->first_group + i, .is_probe = true};
     }
     exchange_fetch(exchange, fetches, node_watch->groups_count, on_revision);
 }
@@ -296,7 +290,6 @@ static const struct failure *take_since(struct exchange *exchange, struct query_
     bool is_tied = false;
     failure = kv_take_position(exchange, since.value, watch->node_watch.first_group,
                                lines->positions_count, lines->positions, &is_tied);
-    if (is_tied) raft_id_format(exchange->server->cluster_number, lines->cluster);
     lines->is_tied |= is_tied;
     return failure;
 }

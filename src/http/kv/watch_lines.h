@@ -18,7 +18,7 @@ struct watch_lines {
     /* The owner sets these fields. */
     bool is_event_stream; /* true if the lines are sent as server-sent events */
     bool has_no_values;
-    /* The id that follows the revisions of a tied position; "" if no position is tied. */
+    /* The id that follows the revisions of a tied position. */
     char cluster[RAFT_ID_TEXT_BYTES];
     bool is_tied; /* true if the lines have tied positions, and not only the ids of their events */
     uint32_t positions_count;

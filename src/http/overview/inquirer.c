@@ -16,8 +16,6 @@
 #include <stdlib.h>
 
 #include "../syntax/json_reader.h"
-#include "trilith/base/old_names.h"
-#include "trilith/wire/formats.h"
 
 #define NS_PER_MS UINT64_C(1000000)
 /* Indexes in inquirer.rounds. The first two rounds hold reports and cluster events; each of the
@@ -190,12 +188,6 @@ static void passed_end(struct passed *passed, enum inquiry_end end, struct bytes
     if (reply.count > 0 && reply.count <= PASSED_REPLY_BYTES_MAX) passed->reply = buf_copy(reply);
 }
 
-/* Returns a copy of a member's reply. The report of an older node gets the current names. */
-static struct buf *copy_reply(const struct round *round, struct bytes reply)
-{
-    return round->kind == INQUIRY_REPORT ? old_names_translate(reply) : buf_copy(reply);
-}
-
 void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct bytes reply)
 {
     struct http_server *server = TL_CAST(http_server, context, HTTP_SERVER_MAGIC);
@@ -208,8 +200,7 @@ void inquirer_on_end(void *context, uint64_t id, enum inquiry_end end, struct by
         for (uint32_t k = 0; k < round->respondents_count; k++) {
             struct respondent *respondent = &round->respondents[k];
             if (respondent->inquiry_id != id) continue;
-            respondent_end(round, respondent, end,
-                           end == INQUIRY_REPLIED ? copy_reply(round, reply) : NULL);
+            respondent_end(round, respondent, end, end == INQUIRY_REPLIED ? buf_copy(reply) : NULL);
         }
     }
 }
@@ -388,7 +379,7 @@ void inquirer_announce_stop(struct http_server *server)
     node_get_status(server->node, &node);
     for (uint32_t i = 0; i < node.members_count; i++) {
         raft_id id = store_id_raft(&node.members[i].store_id);
-        if (id == node_self(server->node) || node.member_formats[i] < FORMATS_ZONES) continue;
+        if (id == node_self(server->node) || !node.member_is_connected[i]) continue;
         inquiries_send(server->pump, id, &inquiry, ++server->inquirer->last_id);
     }
 }

@@ -144,8 +144,6 @@ struct failure {
       "accompanied by an Idempotency-Key")                                                         \
     X(REFUSAL_TOKEN, 400, "bad_request",                                                           \
       "Trilith-Causal-Token must be the number from an earlier response, and be given only once")  \
-    X(REFUSAL_OLD_TOKEN, 400, "bad_request",                                                       \
-      "the header Trilith-Token was renamed; send its value as Trilith-Causal-Token")              \
     X(REFUSAL_JSON, 400, "invalid_json",                                                           \
       "the Content-Type is application/json, but the body is not valid JSON")                      \
     X(REFUSAL_JSON_ELEMENT, 400, "invalid_json",                                                   \

@@ -89,8 +89,8 @@ bool media_type_is(struct bytes content_type, const char *media_type);
 /* Returns whether the text is type/subtype, with or without parameters. Only visible ASCII and
  * blanks are allowed, because the text is sent in a header again. */
 bool media_type_is_valid(struct bytes content_type);
-/* Returns the content type of a stored row for a header; empty if it is invalid, because older
- * versions stored any bytes. */
+/* Returns the content type of a stored row for a header; empty if it is invalid, because a restored
+ * row may have any bytes there. */
 struct bytes content_type_to_send(struct bytes stored);
 
 /* Returns the number of bytes at the beginning that need no escape in a JSON string: no quote,

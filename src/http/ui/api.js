@@ -53,22 +53,6 @@ export async function request(path, {token = storedToken(), ...options} = {}) {
 
 export const requestJson = async (path, options) => (await request(path, options)).json();
 
-const OLD_NAMES = new Map([
-    ["answered_by", "served_by"],
-    ["life", "incarnation"],
-    ["room", "space"],
-]);
-
-/* Parses an overview, and renames those fields of an older node that the dashboard reads. Behind a
- * load balancer, or after a rollback, such a node may respond to this page. */
-export function parseOverview(text) {
-    return JSON.parse(text, function (name, value) {
-        if (!OLD_NAMES.has(name)) return value;
-        this[OLD_NAMES.get(name)] = value;
-        return undefined;
-    });
-}
-
 export const post = (path, body) => request(path, {method: "POST", body: JSON.stringify(body)});
 
 /* Yields the events of each line of a watch, until it fails or the signal aborts it. EventSource is

@@ -4,7 +4,7 @@
  * gets the state below, and is called after each poll and each navigation.
  */
 
-import {explainRead, parseOverview, request, requestJson, sleep} from "./api.js";
+import {explainRead, requestJson, sleep} from "./api.js";
 import * as charts from "./charts.js";
 import {$, update} from "./dom.js";
 import * as entries from "./entries.js";
@@ -97,7 +97,7 @@ async function poll() {
     let overview;
     try {
         state.isAdmin ??= await readIsAdmin(options);
-        overview = parseOverview(await (await request("overview", options)).text());
+        overview = await requestJson("overview", options);
     } catch (error) {
         state.failure = explainRead(error);
         return;

@@ -234,22 +234,15 @@ static const char *complete_genesis(const struct node *node, struct genesis *gen
     for (uint32_t i = 1; i < genesis->members_count; i++) {
         genesis->formats = TL_MIN(genesis->formats, node->bootstrap.seeds[i].formats);
     }
+    if (genesis->formats < FORMATS_OLDEST) return "the version of a node of the view is too old";
     memcpy(genesis->members[0].zone, node->options.zone, sizeof node->options.zone);
     genesis->members[0].is_non_voting = node->options.is_non_voting;
     uint32_t voters_count = 0;
     for (uint32_t i = 0; i < genesis->members_count; i++) {
         voters_count += !genesis->members[i].is_non_voting;
-        /* The members record their zones when the upgrade is finished. */
-        if (genesis->formats < FORMATS_ZONES) memset(genesis->members[i].zone, 0, ZONE_BYTES_MAX);
     }
     if (voters_count == 0) return "all nodes of the view have --non-voting; at least one must vote";
-    bool is_large = genesis_is_sharded(genesis) && genesis->members_count >= RAFT_MEMBERS_MAX;
-    if (genesis->formats < FORMATS_ZONES && (is_large || voters_count < genesis->members_count)) {
-        return "--non-voting and more than 15 nodes need the new version on all nodes of the view";
-    }
-    if (genesis->formats >= FORMATS_ZONES && genesis_is_sharded(genesis)) {
-        placement_plan_genesis(genesis);
-    }
+    if (genesis_is_sharded(genesis)) placement_plan_genesis(genesis);
     genesis->cluster_id = node->store.id; /* any id that is not zero */
     return genesis_is_valid(genesis) ? NULL : "two addresses of the view are one store";
 }

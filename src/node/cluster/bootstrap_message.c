@@ -27,17 +27,17 @@ static struct buf *message_frame(const struct bootstrap_message *message)
     return frame;
 }
 
-/* Builds a message. `probe` is the probe to which the message replies, or NULL. */
+/* Builds a message. The reply to a probe also has this node's format version and traits. */
 static struct buf *make_message(const struct node *node, enum join_status status,
-                                bool has_placement, const struct bootstrap_message *probe)
+                                bool has_placement, bool is_probe_reply)
 {
     /* Only a member of a cluster sends a join status. */
     TL_ASSERT(status == JOIN_STATUS_NONE || node->groups_count > 0);
     struct bootstrap_message message;
     begin_message(node, &message);
     message.status = status;
-    if (probe != NULL) message.formats = FORMATS_NEWEST;
-    if (probe != NULL && probe->formats >= FORMATS_ZONES) {
+    if (is_probe_reply) {
+        message.formats = FORMATS_NEWEST;
         memcpy(message.zone, node->options.zone, sizeof message.zone);
         message.is_non_voting = node->options.is_non_voting;
     }
@@ -59,16 +59,13 @@ struct buf *node_bootstrap_make_reply(const struct node *node,
                                       enum join_status status)
 {
     bool is_probe = store_id_equal(&request->cluster_id, &probe_id);
-    /* An older version would admit this node as a voter. */
-    bool must_not_vote = node->options.is_non_voting && node->groups_count == 0;
-    if (is_probe && must_not_vote && request->formats < FORMATS_ZONES) return NULL;
-    return make_message(node, status, status == JOIN_STATUS_MEMBER, is_probe ? request : NULL);
+    return make_message(node, status, status == JOIN_STATUS_MEMBER, is_probe);
 }
 
 struct buf *node_bootstrap_make_message(const struct node *node, enum join_status status,
                                         bool has_placement)
 {
-    return make_message(node, status, has_placement, NULL);
+    return make_message(node, status, has_placement, false);
 }
 
 struct buf *node_bootstrap_make_probe(const struct node *node)
@@ -108,7 +105,7 @@ const char *node_join_status_text(enum join_status status)
     case JOIN_STATUS_OLD_VERSION:
         return "its cluster uses the formats of a newer version; upgrade trilithd";
     case JOIN_STATUS_MUST_VOTE:
-        return "--non-voting is only for a cluster without shards, and not during an upgrade";
+        return "--non-voting is only for a cluster without shards";
     case JOIN_STATUS_OTHER_PORT:
         return "its cluster knows this address with another peer address, or this peer address "
                "with another address";

@@ -466,8 +466,6 @@ static enum placement_verdict plan_pause(struct node_change *change, struct plac
     const struct node *node = change->node;
     if (next->genesis.shards_count == 0) {
         refuse(change, "no_replacement", "only a cluster formed with --shards replaces members");
-    } else if (node_formats(node) < FORMATS_ZONES) {
-        refuse(change, "no_replacement", "no member is replaced until the upgrade is finished");
     }
     uint64_t until_us =
         change->pause_s > 0 ? node_clock_us(node) + change->pause_s * 1000000ull : 0;
@@ -728,7 +726,7 @@ static void on_reply(struct node_change *change, const struct bootstrap_message 
         check_cluster_id(change, message);
     } else if (message->formats < node_formats(node)) {
         refuse(change, "old_version", "the node's version is too old for this cluster's formats");
-    } else if (message->is_non_voting && !node_accepts_non_voting(node)) {
+    } else if (message->is_non_voting && node_is_sharded(node)) {
         refuse(change, "must_vote", node_join_status_text(JOIN_STATUS_MUST_VOTE));
     }
     if (change->report.refusal != NULL) {

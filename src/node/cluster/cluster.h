@@ -65,10 +65,7 @@ const struct placement *node_member_newest(const struct node *node);
  * node_write(). */
 TL_MUST_CHECK enum tl_err node_member_write(struct node *node, struct node_write *write,
                                             const struct placement *placement);
-/* Returns whether a node with --non-voting may become a member. */
-bool node_accepts_non_voting(const struct node *node);
-/* Adds a joiner to `next` like placement_add(), within the limits of the cluster's format
- * version. After PLACEMENT_FULL the caller must not write `next`. */
+/* Adds a joiner to `next` like placement_add(), and decides whether the joiner votes. */
 enum placement_verdict node_member_add(const struct node *node, struct placement *next,
                                        const struct member *joiner);
 /* The members' health and free space, as input for the functions that plan where replicas go. */
@@ -122,7 +119,7 @@ bool node_can_spare(struct node *node, const struct store_id *store_id);
 /* Returns a frame with a bootstrap message that describes this node and its cluster. */
 struct buf *node_bootstrap_make_message(const struct node *node, enum join_status status,
                                         bool has_placement);
-/* Returns the reply to a bootstrap message, or NULL if the sender is to get none. */
+/* Returns the reply to a bootstrap message. */
 struct buf *node_bootstrap_make_reply(const struct node *node,
                                       const struct bootstrap_message *request,
                                       enum join_status status);

@@ -54,10 +54,10 @@ static struct node_joiner *take_slot(struct node *node, const struct member *mem
 }
 
 /* Returns whether the joining node's software is too old: the newest data format version that it
- * supports is below the cluster's version, or below FORMATS_REQUIRED. */
+ * supports is below the cluster's version. */
 static bool is_too_old(const struct node *node, const struct node_joiner *joiner)
 {
-    return joiner->formats < TL_MAX(node_formats(node), FORMATS_REQUIRED);
+    return joiner->formats < TL_MAX(node_formats(node), FORMATS_OLDEST);
 }
 
 /* Checks that a joining node is reachable at its peer address. Returns JOIN_STATUS_NONE if it is,
@@ -84,7 +84,7 @@ static enum join_status call_back(struct node *node, struct member *member)
     if (is_too_old(node, joiner)) return JOIN_STATUS_OLD_VERSION;
     memcpy(member->zone, joiner->zone, sizeof member->zone);
     member->is_non_voting = joiner->is_non_voting;
-    bool must_vote = member->is_non_voting && !node_accepts_non_voting(node);
+    bool must_vote = member->is_non_voting && node_is_sharded(node);
     return must_vote ? JOIN_STATUS_MUST_VOTE : JOIN_STATUS_NONE;
 }
 

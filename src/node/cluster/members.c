@@ -250,26 +250,17 @@ enum tl_err node_member_write(struct node *node, struct node_write *write,
     return err;
 }
 
-bool node_accepts_non_voting(const struct node *node)
-{
-    return !node_is_sharded(node) && node_formats(node) >= FORMATS_ZONES;
-}
-
 enum placement_verdict node_member_add(const struct node *node, struct placement *next,
                                        const struct member *joiner)
 {
     struct member member = *joiner;
     const struct placement_member *holder = placement_holder(next, member.address);
-    if (node_formats(node) < FORMATS_ZONES) {
-        memset(member.zone, 0, sizeof member.zone); /* recorded when the upgrade is finished */
-    } else if (holder != NULL) {
+    if (holder != NULL) {
         member.is_non_voting = holder->member.is_non_voting;
     } else if (node_is_sharded(node)) {
         member.is_non_voting = placement_voters_count(next) >= GROUP_0_VOTERS_MAX;
     }
-    enum placement_verdict verdict = placement_add(next, &member);
-    bool is_too_new = verdict == PLACEMENT_CHANGED && placement_formats(next) > node_formats(node);
-    return is_too_new ? PLACEMENT_FULL : verdict;
+    return placement_add(next, &member);
 }
 
 /* ---- the members' health and free space, as input for planning where replicas go ---- */
@@ -323,7 +314,6 @@ void node_member_get_outlook(const struct node *node, raft_id joiner,
                  .is_filled = is_filled,
                  .free_bytes = free_bytes_of,
                  .is_lost = is_lost,
-                 .limits_voters = node_formats(node) >= FORMATS_ZONES,
                  .context = out_outlook,
                  .free_bytes_min = node->options.free_bytes_min},
         .node = node,

@@ -315,7 +315,7 @@ void node_replacement_step(struct node *node)
     bool is_check_due = node->now_ns >= replacement->check_ns;
     if (is_check_due) replacement->check_ns = node->now_ns + CHECK_INTERVAL_NS;
     node_member_wake_in(node, replacement->check_ns - node->now_ns);
-    if (!is_check_due || node_formats(node) < FORMATS_ZONES) return;
+    if (!is_check_due) return;
     observe(node);
     if (is_outage(node)) replacement->outage_ns = node->now_ns;
     if (node->membership.is_writing || node->membership.hint != NULL || node->is_draining) return;
@@ -340,7 +340,7 @@ void node_record_zone(struct node *node)
     }
     node_member_wake_in(node, *due_ns - node->now_ns);
     if (is_first || !is_due_now || node->membership.is_writing || node->is_draining) return;
-    if (node_formats(node) < FORMATS_ZONES || node->groups[0]->leader.id == RAFT_ID_NONE) return;
+    if (node->groups[0]->leader.id == RAFT_ID_NONE) return;
     struct placement *next = node_placement_copy(node);
     memcpy(next->members[self - node->placement->members].member.zone, node->options.zone,
            ZONE_BYTES_MAX);

@@ -416,8 +416,6 @@ static void ask(struct node *node, struct node_fetch *fetch)
     fetch->asked = store;
     fetch->fetch.request_id = take_slot(node, fetch);
     fetch->fetch.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
-    uint32_t features = node_find_peer(node, store)->features[PEER_CLASS_FORWARD];
-    if ((features & HELLO_FEATURE_SESSIONS) == 0) fetch->fetch.omits_large_values = false;
     enter_state(node, fetch, FETCH_ASKED);
     schedule_check(node, silent_from_ns(node, store));
     if (!node->io.send(node->io.context, store, PEER_CLASS_FORWARD, fetch_encode(&fetch->fetch))) {

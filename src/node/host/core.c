@@ -30,8 +30,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         .truncate_from = op->truncate_from,
         .entries = op->entries,
         .entries_count = op->entries_count,
-        .may_use_tail = group->id != 0 && node_is_sharded(group->node) &&
-                        group->state.group.formats >= FORMATS_TAIL,
+        .may_use_tail = group->id != 0 && node_is_sharded(group->node),
         .hard_state = op->has_hard_state ? &op->hard_state : NULL,
     };
     if (op->install != NULL) {

@@ -249,9 +249,11 @@ bool node_require_formats(struct node *node, uint32_t formats)
         return !node->is_failed;
     }
     struct tl_fault fault;
-    if (formats > FORMATS_NEWEST) {
-        tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0,
-                     "the cluster uses the formats of a newer version; upgrade trilithd");
+    if (formats < FORMATS_OLDEST || formats > FORMATS_NEWEST) {
+        tl_fault_set(&fault, data_dir_path(node->store.data_dir), UINT32_MAX, 0, "%s",
+                     formats < FORMATS_OLDEST
+                         ? "the cluster was formed in a format that is too old for this version"
+                         : "the cluster uses the formats of a newer version; upgrade trilithd");
         node->is_failed = true;
         node->io.fail(node->io.context, 3, &fault);
     } else if (data_dir_raise_formats(node->store.data_dir, formats, &fault) != TL_OK) {

@@ -11,16 +11,16 @@
 
 uint32_t node_formats(const struct node *node)
 {
-    if (node->groups_count == 0) return 0;
+    if (node->groups_count == 0) return FORMATS_NONE;
     return (uint32_t)TL_MAX(node->groups[0]->state.group.formats, node->placement->genesis.formats);
 }
 
 uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer)
 {
     if (peer->id == node->self) return FORMATS_NEWEST;
-    if (!peer->is_up[PEER_CLASS_RAFT]) return 0;
-    bool has_sessions = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SESSIONS) != 0;
-    return has_sessions ? FORMATS_SESSIONS : FORMATS_REQUIRED;
+    if (!peer->is_up[PEER_CLASS_RAFT]) return FORMATS_NONE;
+    bool has_newest = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_FORMAT_6) != 0;
+    return has_newest ? FORMATS_NEWEST : FORMATS_OLDEST;
 }
 
 void node_group_copy_mark(struct node_group *group)

@@ -19,15 +19,14 @@
 
 bool node_pace_is_on(const struct node *node)
 {
-    return node->peers_count > NODE_SMALL_CLUSTER_MAX && node_is_sharded(node) &&
-           node_formats(node) >= FORMATS_ZONES;
+    return node->peers_count > NODE_SMALL_CLUSTER_MAX && node_is_sharded(node);
 }
 
 bool node_pace_is_slow(const struct node *node, const struct node_peer *peer)
 {
     const struct peer_pace *pace = &peer->pace;
     return !pace->shares_tablet && !pace->is_asking && node->now_ns >= pace->needed_until_ns &&
-           (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SESSIONS) != 0 && node_pace_is_on(node);
+           node_pace_is_on(node);
 }
 
 void node_pace_find_sharers(struct node *node, const struct placement *placement)

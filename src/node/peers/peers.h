@@ -136,8 +136,7 @@ TL_MUST_CHECK enum tl_err node_on_report(struct node *node, struct node_peer *pe
 void node_peer_hear(struct node *node, struct node_peer *peer);
 bool node_peer_is_up(const struct node *node, const struct node_peer *peer);
 /* Returns true if a majority of the voters of group 0, which may include this node, have recently
- * reported the member as down. Only voters and the leader get these reports, and only from
- * FORMATS_ZONES on. */
+ * reported the member as down. Only voters and the leader get these reports. */
 bool node_is_reported_down(const struct node *node, raft_id id);
 /* Returns true if this node, and every member that is up and not being removed, has applied version
  * `epoch` or later of the placement (the list of members and replicas). */

@@ -446,9 +446,10 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         node->reports.slow_ns = node->now_ns + NODE_REPORT_SLOW_NS - REPORT_LATE_NS;
     }
     const struct node_peer *self = node_find_peer(node, node->self);
-    bool lists_down = self != NULL && node_peer_votes(self) && node_formats(node) >= FORMATS_ZONES;
+    bool lists_down = self != NULL && node_peer_votes(self);
     uint32_t down_count = lists_down ? report->down_count : 0;
-    uint64_t unchecked = node_find_unchecked(node);
+    report->unchecked = (uint32_t)node_find_unchecked(node);
+    report->rewriting = node->snapshots.rewriting;
     uint64_t deadline_ns = is_round ? NODE_NEVER : node->reports.deadline_ns;
     for (uint32_t i = 0; i < node->peers_count; i++) {
         struct node_peer *peer = &node->peers[i];
@@ -458,13 +459,10 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         deadline_ns =
             TL_MIN(deadline_ns, stays_slow ? node->reports.slow_ns : node->now_ns + REPORT_LATE_NS);
         if (!is_for_all && !peer->pace.is_due && (stays_slow || !is_round)) continue;
-        bool is_new = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SESSIONS) != 0;
-        report->is_asking = is_new && node->now_ns < peer->pace.needed_until_ns;
-        report->unchecked = is_new ? (uint32_t)unchecked : 0;
-        report->rewriting = is_new ? node->snapshots.rewriting : 0;
+        report->is_asking = node->now_ns < peer->pace.needed_until_ns;
         /* The leader of group 0 may be a voter that is yet to be demoted. */
         bool may_decide = node_peer_votes(peer) || peer->id == node->groups[0]->leader.id;
-        report->down_count = is_new && may_decide ? down_count : 0;
+        report->down_count = may_decide ? down_count : 0;
         node->metrics.frames_sent_count++;
         peer->pace.is_due = false;
         /* A lost report is not sent again, because the next one replaces it. */

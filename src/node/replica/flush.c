@@ -216,17 +216,13 @@ static void attach_histories(struct node_group *group)
     const struct kv_state *state = &group->state;
     if (state->history == NULL || state->group.revision == group->flush.memtable_revision) return;
     bool is_tablet = node_is_sharded(node);
-    if (state->group.formats >= FORMATS_WATCH) {
-        size_t kept_bytes =
-            (size_t)node_limit(node, is_tablet ? TABLET_HISTORY_KEPT_BYTES : HISTORY_KEPT_BYTES);
-        size_t bytes = kept_bytes / (node_group_is_memtable_full(group) ? BUSY_HISTORY_SHARE : 1);
-        attach_history(group, state->history, ENV_KEY_HISTORY, bytes, kept_bytes);
-    }
-    if (state->group.formats >= FORMATS_DELETIONS) {
-        size_t bytes = (size_t)node_limit(node, is_tablet ? TABLET_DELETIONS_KEPT_BYTES
-                                                          : NODE_DELETIONS_BYTES);
-        attach_history(group, state->deletions, ENV_KEY_DELETIONS, bytes, bytes);
-    }
+    size_t kept_bytes =
+        (size_t)node_limit(node, is_tablet ? TABLET_HISTORY_KEPT_BYTES : HISTORY_KEPT_BYTES);
+    size_t bytes = kept_bytes / (node_group_is_memtable_full(group) ? BUSY_HISTORY_SHARE : 1);
+    attach_history(group, state->history, ENV_KEY_HISTORY, bytes, kept_bytes);
+    size_t deletions_bytes =
+        (size_t)node_limit(node, is_tablet ? TABLET_DELETIONS_KEPT_BYTES : NODE_DELETIONS_BYTES);
+    attach_history(group, state->deletions, ENV_KEY_DELETIONS, deletions_bytes, deletions_bytes);
 }
 
 static void freeze(struct node_group *group)

@@ -232,6 +232,12 @@ static enum tl_err open_table_file(struct node_group *group, const struct table_
     enum tl_err err = table_open(options, &group->storage.table, out_fault);
     if (err != TL_OK) return err;
     raft_index index = table_state(group->storage.table)->index;
+    if (group_state_is_too_old(table_state(group->storage.table))) {
+        table_close(TL_TAKE(&group->storage.table));
+        tl_fault_set(out_fault, options->dir, group->id, index, "%s",
+                     tl_err_text(TL_ERR_OLDER_FORMAT));
+        return TL_ERR_OLDER_FORMAT;
+    }
     if (index >= group->log.base_index) return TL_OK;
     table_close(TL_TAKE(&group->storage.table));
     tl_fault_set(out_fault, options->dir, group->id, index, "the table ends before the log begins");

@@ -475,18 +475,6 @@ struct proposing {
     enum tl_err space[2];
 };
 
-/* Returns true if the leader must apply another entry before it can propose the write. A command in
- * a newer data format waits for the entry that enables that format (peers/formats.c). A command
- * that needs the clock for key expiry waits for the first entry of the leader's term, because only
- * then is that clock up to date. */
-static bool awaits_entry(const struct node_group *group, const struct node_write *write,
-                         const struct command *command)
-{
-    if (command_required_formats(command) == 0) return false;
-    if (entry_formats(write->entry) > group->state.group.formats) return true;
-    return command->is_timed && !node_group_may_stamp(group);
-}
-
 /* Returns whether the command ends locks, a commit record or a hold. If it were refused during a
  * short stall, these would stay until their recovery. */
 static bool is_cleanup(const struct command *command)
@@ -507,7 +495,8 @@ static void propose_one(struct node_group *group, struct node_write *write,
         return;
     }
     enum tl_err err = TL_OK;
-    if (awaits_entry(group, write, command)) {
+    /* The clock for key expiry is up to date only after the first entry of the leader's term. */
+    if (command->is_timed && !node_group_may_stamp(group)) {
         group->writes.awaits_entry = true;
         return;
     }

@@ -924,7 +924,7 @@ struct plan_result placement_plan_replace(struct placement *placement, raft_id d
     uint32_t spare = own_tablets != 0 ? find_spare_for(&plan, member, own_tablets) : MEMBER_NONE;
     if (spare != MEMBER_NONE) {
         member_set_add(&plan.own[shard], spare);
-    } else if (own_tablets != 0 && outlook->limits_voters) {
+    } else if (own_tablets != 0) {
         plan.vacancies[shard] = (uint8_t)TL_MIN(plan.vacancies[shard] + 1u, TABLET_REPLICAS_MAX);
     }
     /* The shard's tablets come first, so that no other tablet uses up the spare's free space. */

@@ -92,7 +92,6 @@ void placement_plan_genesis(struct genesis *genesis)
 bool placement_choose_voters(struct placement *placement, const struct zones *zones,
                              const struct plan_outlook *outlook)
 {
-    if (!outlook->limits_voters) return false;
     struct electorate electorate = {.zones = zones};
     for (uint32_t i = 0; i < placement->members_count; i++) {
         const struct placement_member *member = &placement->members[i];

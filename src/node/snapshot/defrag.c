@@ -157,9 +157,9 @@ static bool is_ready(const struct node_group *group)
 {
     const struct node *node = group->node;
     return group->storage.defrag_ns != 0 && node->now_ns >= group->storage.defrag_ns &&
-           node_formats(node) >= FORMATS_DEFRAG && node_group_serves(group) &&
-           !group->repair.is_unchecked && !node_backup_is_using(group) &&
-           !node_send_is_using(group) && !node_scrub_is_using(group) && has_all_voters(group) &&
+           node_group_serves(group) && !group->repair.is_unchecked &&
+           !node_backup_is_using(group) && !node_send_is_using(group) &&
+           !node_scrub_is_using(group) && has_all_voters(group) &&
            node_snapshot_has_spool_space(group);
 }
 

@@ -55,8 +55,7 @@ static raft_id source_of(const struct node_group *group, const struct raft_peer_
     const struct node_peer *peer =
         node_find_peer(group->node, node_store_of(group->node, follower->id));
     bool may_ask = follower->id != group->replica.id && follower->is_caught_up && peer != NULL &&
-                   node_group_is_healthy_at(group, peer) &&
-                   (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_SESSIONS) != 0;
+                   node_group_is_healthy_at(group, peer);
     return may_ask ? peer->id : RAFT_ID_NONE;
 }
 

@@ -201,7 +201,8 @@ bool history_load(struct history *history, struct table *table, enum env_key_kin
     struct table_reader *reader = NULL;
     bool is_valid = true;
     history_skip(history, 0);
-    if (table_state(table)->formats >= FORMATS_WATCH) {
+    if (table_state(table)->formats !=
+        FORMATS_NONE) { /* A new table or a stand-in has no events. */
         load.events = buf_create(SEGMENT_BYTES_MAX);
         is_valid = table_reader_create(table, &reader) == TL_OK &&
                    load_items(&load, reader, (uint8_t)kind);

@@ -278,7 +278,6 @@ static void adopt_sums(const struct copy *copy, struct group_state *state)
         state->records_first = sums->records_first;
         state->records_next = sums->records_next;
         state->record_holes_count = sums->records_next - sums->records_first - copy->records_count;
-        state->formats = FORMATS_NEWEST; /* Older formats have no holes. */
     }
     state->rows_count = sums->rows_count;
     state->rows_digest = sums->rows_digest;

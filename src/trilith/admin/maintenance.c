@@ -12,7 +12,6 @@
 
 #include "../cluster/cluster.h"
 #include "../common/retry.h"
-#include "trilith/wire/formats.h"
 
 #define POLL_NS 50000000L
 #define ERROR_BYTES 640u
@@ -106,14 +105,6 @@ static json_t *job_request(const struct job *job, const char *path, const char *
     return root;
 }
 
-/* Returns whether another node might execute a request for the member. Nodes from before format 5
- * ignore Trilith-Intended-Node. */
-static bool may_misdirect(const struct cli_member *member)
-{
-    const json_t *group = json_array_get(json_object_get(member->status, "groups"), 0);
-    return member->is_balanced && cli_json_number(group, "format_version") < FORMATS_SESSIONS;
-}
-
 /* Starts a scrub or a rewrite on the member. The caller must call job_end(), even after a
  * failure. */
 static void job_begin(const struct cli *cli, const struct cli_member *member, const char *path,
@@ -125,11 +116,6 @@ static void job_begin(const struct cli *cli, const struct cli_member *member, co
     if (out_job->client == NULL) {
         const char *denial = json_string_value(member->denial);
         fail(out_job, denial != NULL ? denial : "the node does not respond");
-        return;
-    }
-    if (may_misdirect(member)) {
-        fail(out_job, "the node can be reached only through a load balancer, which requires "
-                      "`trilith upgrade finish`");
         return;
     }
     trilith_client_set_single_attempt(out_job->client);

@@ -54,8 +54,7 @@ static bool report_lagging(const json_t *root, const char *verb, const char *eff
     return true;
 }
 
-/* Sends a POST that must not be repeated. A node of an older version refuses expiry and rotation as
- * malformed requests, so its error is replaced by one that names the cause. */
+/* Sends a POST that must not be repeated. */
 static json_t *post_once(const struct cli *cli, const char *verb, const char *path,
                          const char *body, int *out_code)
 {
@@ -63,13 +62,6 @@ static json_t *post_once(const struct cli *cli, const char *verb, const char *pa
     struct trilith_response response;
     enum trilith_status status =
         trilith_request_once(cli->client, "POST", path, body, strlen(body), headers, &response);
-    bool is_older = response.http_status == 400 && (cli->expires_s != 0 || cli->has_backup) &&
-                    strstr(response.message, "expires_in") == NULL;
-    if (is_older || response.http_status == 405) {
-        (void)snprintf(response.message, sizeof response.message,
-                       "the node's version lacks expiry, rotation and the right backup; upgrade "
-                       "all members, and run `trilith upgrade finish`");
-    }
     return take_document(&response, status, verb, out_code);
 }
 

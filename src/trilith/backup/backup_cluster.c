@@ -23,7 +23,6 @@
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/wire/attempt.h"
-#include "trilith/wire/formats.h"
 
 #define REQUEST_TIMEOUT_MS_MIN 7000u /* above the 5 s that a node waits for a snapshot */
 /* A request gets --timeout divided by this, so that a hung node leaves time for others. */
@@ -165,8 +164,6 @@ static bool connect_source(struct fetch *fetch, struct source *source)
             return false;
         }
         trilith_client_set_single_attempt(source->client);
-        /* Find the member with a GET, because an older node would execute a POST for another. */
-        if (source->member->is_balanced) source->is_checked = false;
     }
     if (source->is_checked) return true;
     json_t *status = request_json(fetch, source, "GET", "/v1/status", NULL);
@@ -356,8 +353,9 @@ static enum outcome take_first_chunk(struct fetch *fetch, const struct held *hel
     enum tl_err err = snapshot_info_decode(chunk, &info);
     if (err != TL_OK) {
         set_error(fetch, held->source,
-                  err == TL_ERR_NEWER_FORMAT ? "the snapshot needs a newer version of trilith"
-                                             : "the first chunk of the snapshot is damaged");
+                  err == TL_ERR_NEWER_FORMAT   ? "the snapshot needs a newer version of trilith"
+                  : err == TL_ERR_OLDER_FORMAT ? tl_err_text(err)
+                                               : "the first chunk of the snapshot is damaged");
         return OUTCOME_RETRY;
     }
     *out_chunks_count = info.chunks_count;
@@ -610,16 +608,6 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
     }
 }
 
-/* Returns whether a member knows that the cluster has finished the upgrade that brings
- * checkpoints. */
-static bool has_checkpoints(const struct cli_survey *survey)
-{
-    unsigned long long formats = cli_json_number(survey->cluster, "format_version");
-    for (size_t i = 0; i < survey->members_count; i++)
-        formats = TL_MAX(formats, cli_json_number(survey->members[i].cluster, "format_version"));
-    return formats >= FORMATS_ATTEMPTS;
-}
-
 static bool parse_cluster_id(const char *text, struct store_id *out_id)
 {
     if (strspn(text, "0123456789abcdef") != 2 * sizeof out_id->bytes) return false;
@@ -641,11 +629,7 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey,
         (void)fprintf(stderr, "trilith: backup: the nodes have not formed a cluster yet\n");
         return TRILITH_UNAVAILABLE;
     }
-    bool is_checkpoint = head.data_groups_count > 1 && has_checkpoints(survey);
-    if (head.data_groups_count > 1 && !is_checkpoint) {
-        (void)fprintf(stderr, "trilith: backup: the cluster has not finished its upgrade, so the "
-                              "tablets are saved one after the other, and not at one moment\n");
-    }
+    bool is_checkpoint = head.data_groups_count > 1;
     backup_output_begin(output, head);
     struct fetch fetch = {.cli = cli,
                           .output = output,

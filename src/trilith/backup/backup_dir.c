@@ -305,7 +305,8 @@ int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *o
         (void)fail_fault(&fault);
         if (err == TL_ERR_CORRUPT) suggest_salvage(&rescue);
         bool is_foreign = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
-                          err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT;
+                           err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT ||
+                           err == TL_ERR_OLDER_FORMAT;
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
     if (data_dir_has_tablets(cli->dir)) rescue.head.data_groups_count = TABLETS_COUNT;

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "trilith/store/table_sums.h"
+#include "trilith/wire/formats.h"
 
 #define MAGIC "TRILITHB"
 #define MAGIC_BYTES 8u
@@ -184,6 +185,11 @@ __attribute__((format(printf, 3, 4))) static enum tl_err fail(struct stream *str
 
 static enum tl_err fail_chunk(struct stream *stream, enum tl_err err, const char *reason)
 {
+    if (err == TL_ERR_OLDER_FORMAT) {
+        return fail(stream, err,
+                    "the backup has a format that is too old; this version reads formats %u to %u",
+                    FORMATS_OLDEST, FORMATS_NEWEST);
+    }
     bool is_newer = err == TL_ERR_NEWER_FORMAT;
     return fail(stream, is_newer ? err : TL_ERR_INVALID,
                 "chunk %" PRIu32 " of group %" PRIu32 " is damaged%s: %s", stream->position.next,
@@ -245,6 +251,7 @@ static enum tl_err take_chunk(struct stream *stream, struct bytes source,
     const char *reason = "it does not describe a snapshot";
     err = position.next == 0 ? snapshot_info_decode(source, &position.info)
                              : check_items(&position, out_chunk, &reason);
+    if (err == TL_OK && group_state_is_too_old(&position.info.state)) err = TL_ERR_OLDER_FORMAT;
     if (err != TL_OK) return fail_chunk(stream, err, reason);
     raft_index required = stream->required_indexes[position.group];
     if (required != 0 && position.info.state.index != required) {

@@ -108,7 +108,7 @@ const struct backup_summary *backup_reader_summary(const struct backup_reader *r
  *
  * TL_ERR_FOREIGN       The input is not a backup.
  * TL_ERR_INVALID       The backup is damaged, truncated or extended.
- * TL_ERR_NEWER_FORMAT, TL_ERR_IO */
+ * TL_ERR_NEWER_FORMAT, TL_ERR_OLDER_FORMAT, TL_ERR_IO */
 TL_MUST_CHECK enum tl_err backup_reader_begin(struct backup_reader *reader);
 
 /* An item of a group's table. Its bytes are borrowed until the next call to the reader. */

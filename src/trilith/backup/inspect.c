@@ -273,8 +273,7 @@ static void print_identity(const struct inspect *inspect)
     (void)printf("directory   %s\n", data_dir_path(inspect->dir));
     if (inspect->has_identity) {
         (void)printf("format      %u\naddress     %s\nstore id    %s\n",
-                     DATA_DIR_FORMAT_FIRST + data_dir_formats(inspect->dir),
-                     data_dir_address(inspect->dir), id);
+                     data_dir_formats(inspect->dir), data_dir_address(inspect->dir), id);
     }
     if (inspect->has_cluster_id) {
         store_id_format(&inspect->cluster_id, id);
@@ -451,7 +450,7 @@ static void print_json(const struct inspect *inspect)
     json_t *root = json_object();
     cli_json_put(root, "directory", json_string(data_dir_path(inspect->dir)));
     if (inspect->has_identity) {
-        put_number(root, "format", DATA_DIR_FORMAT_FIRST + data_dir_formats(inspect->dir));
+        put_number(root, "format", data_dir_formats(inspect->dir));
         cli_json_put(root, "address", json_string(data_dir_address(inspect->dir)));
         put_store_id(root, "store_id", data_dir_store_id(inspect->dir));
     }
@@ -608,7 +607,8 @@ int cli_inspect(struct cli *cli)
     if (err != TL_OK) {
         (void)fprintf(stderr, "trilith: inspect: %s: %s\n", fault.file, fault.reason);
         bool is_foreign = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
-                          err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT;
+                           err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT ||
+                           err == TL_ERR_OLDER_FORMAT;
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
     inspect->format = cli->format;

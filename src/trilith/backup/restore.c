@@ -17,7 +17,6 @@
 #include "../cluster/cluster.h"
 #include "trilith/client/client_pool.h"
 #include "trilith/kv/kv_state.h"
-#include "trilith/wire/formats.h"
 
 #define BATCH_BYTES_MAX (256u * 1024u) /* Only a single item may be larger. */
 #define REQUESTS_MAX 8u
@@ -53,7 +52,6 @@ struct restore {
     struct text needed_leases, sent_leases;
     uint64_t revision; /* the highest revision in any data group of any input */
     uint32_t targets_count;
-    uint64_t formats;                     /* the format version of the new cluster */
     bool keeps_records;                   /* true if the idempotency records are restored */
     struct target targets[TABLETS_COUNT]; /* indexed by the group number minus 1 */
     /* Group 0 comes first in a backup, but its tokens are sent last, when all input is verified. */
@@ -220,9 +218,8 @@ static json_t *post(struct restore *restore, struct trilith_client *client, cons
     for (;;) {
         status =
             trilith_request(client, "POST", path, body.data, body.count, headers, false, &response);
-        if (status != TRILITH_UNAVAILABLE || strcmp(response.code, "not_enabled") == 0 ||
-            cli_is_denied(&response) || atomic_load(&restore->is_failed) ||
-            backup_clock_ms() >= deadline_ms) {
+        if (status != TRILITH_UNAVAILABLE || cli_is_denied(&response) ||
+            atomic_load(&restore->is_failed) || backup_clock_ms() >= deadline_ms) {
             break;
         }
         trilith_response_clear(&response);
@@ -256,10 +253,8 @@ static bool begin(struct restore *restore, struct trilith_client *client)
     json_t *root = post_json(restore, client, "/v1/restore/begin", body);
     if (root == NULL) return false;
     unsigned long long count = cli_json_number(root, "groups");
-    restore->formats = cli_json_number(root, "format_version");
     /* A record does not name its key, so its tablet in another kind of cluster is unknown. */
-    restore->keeps_records =
-        count == restore->heads[0].data_groups_count && restore->formats >= FORMATS_SESSIONS;
+    restore->keeps_records = count == restore->heads[0].data_groups_count;
     json_decref(root);
     if (count != 1 && count != TABLETS_COUNT) {
         (void)fprintf(stderr,
@@ -304,18 +299,16 @@ static uint64_t oldest_state_time_us(const struct restore *restore)
 
 static bool seal_and_end(struct restore *restore, struct trilith_client *client)
 {
-    char time[40] = "";
-    if (restore->formats >= FORMATS_SEAL_TIME) {
-        (void)snprintf(time, sizeof time, ",\"time_us\":%" PRIu64, oldest_state_time_us(restore));
-    }
     for (raft_group group = 1; group <= restore->targets_count; group++) {
         const struct target *target = &restore->targets[group - 1];
         char path[PATH_BYTES], digest[HASH_TEXT_BYTES], body[200];
         hash_format(target->digest, digest);
         (void)snprintf(path, sizeof path, "/v1/restore/seal?group=%" PRIu32, group);
         (void)snprintf(body, sizeof body,
-                       "{\"rows\":%" PRIu64 ",\"digest\":\"%s\",\"revision\":%" PRIu64 "%s}",
-                       target->rows_count, digest, restore->revision, time);
+                       "{\"rows\":%" PRIu64 ",\"digest\":\"%s\",\"revision\":%" PRIu64
+                       ",\"time_us\":%" PRIu64 "}",
+                       target->rows_count, digest, restore->revision,
+                       oldest_state_time_us(restore));
         json_t *sealed = post_json(restore, client, path, body);
         if (sealed == NULL) return false;
         json_decref(sealed);

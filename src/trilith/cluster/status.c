@@ -401,8 +401,7 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
     }
 }
 
-/* Prints the last recorded backup. A node of an older version, or without a cluster, has no such
- * information. */
+/* Prints the last recorded backup. A node without a cluster has no such information. */
 static void print_last_backup(const struct cli_survey *survey)
 {
     const json_t *last = json_object_get(survey->cluster, "last_backup");

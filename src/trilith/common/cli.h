@@ -211,8 +211,7 @@ void cli_table_print(const struct cli_table *table);
 /* ---- JSON responses ---- */
 
 struct json_t;
-/* Parses a response that describes a node or the cluster, and gives the fields of an older node
- * their current names. Returns NULL if it is not JSON. Stored values must not be parsed with it. */
+/* Parses the body of a response. Returns NULL if the body is not JSON. */
 struct json_t *cli_parse_json(const struct trilith_response *response);
 /* Sends a GET request, and returns the parsed body. Returns NULL after an error, which is described
  * by *out_status and response->message. The caller clears the response in both cases. */

@@ -8,7 +8,6 @@
 #include <string.h>
 
 #include "cli.h"
-#include "trilith/base/old_names.h"
 
 #include "trilith/base/assert.h"
 
@@ -92,11 +91,7 @@ void cli_table_print(const struct cli_table *table)
 
 json_t *cli_parse_json(const struct trilith_response *response)
 {
-    struct buf *text = old_names_translate(bytes_make(response->body, response->body_bytes));
-    if (text == NULL) return NULL;
-    json_t *root = json_loadb((const char *)text->data, text->count, JSON_ALLOW_NUL, NULL);
-    buf_release(text);
-    return root;
+    return json_loadb((const char *)response->body, response->body_bytes, JSON_ALLOW_NUL, NULL);
 }
 
 json_t *cli_get_json(struct trilith_client *client, const char *path,

@@ -3,8 +3,7 @@
  * One thread, epoll. Every latency is kept, so that quantiles are exact. A request whose connection
  * breaks is sent again to the next node.
  *
- * Writes have plain idempotency keys until a response has shown that the cluster has sessions. A
- * request that is sent again keeps its idempotency key and its sequence number.
+ * A request that is sent again keeps its idempotency key and its sequence number.
  *
  * With routing, the key is chosen first, so that the keys stay uniform however fast each leader is.
  * If another node leads the key, the connection becomes idle, and an idle connection to that node,
@@ -51,7 +50,6 @@
 /* The size limit of a transaction's body, which must fit into REQUEST_HEAD_BYTES_MAX with the
  * headers. */
 #define TRANSFER_BYTES_MAX 256u
-#define FORMAT_VERSION_SESSIONS 5u
 
 const struct load_family load_families[] = {
     {"kv", "/v1/kv/bench/", "", "", NULL, "bench/"},
@@ -112,7 +110,6 @@ static struct {
     uint32_t targets_count;
     uint64_t id; /* a random number; the first half of each idempotency key */
     uint64_t idempotency_keys_count;
-    bool has_sessions; /* true if the last response to a write showed a cluster with sessions */
     bool is_routing;
     struct leaders map; /* the tablets' leaders at the beginning of the load */
     struct leader leaders[LEADERS_MAX];
@@ -318,7 +315,7 @@ static bool has_idempotency_key(const struct connection *c)
 static void choose_idempotency_key(struct connection *c)
 {
     if (!has_idempotency_key(c)) return;
-    bool is_in_session = bench.has_sessions && bench.settings->idempotency == LOAD_SESSIONS;
+    bool is_in_session = bench.settings->idempotency == LOAD_SESSIONS;
     if (!is_in_session || c->sequence == 0) c->idempotency_key = ++bench.idempotency_keys_count;
     c->sequence = is_in_session ? c->sequence + 1 : 0;
 }
@@ -588,15 +585,6 @@ static void note_leader(const struct connection *c)
     bench.routes[c->tablet - 1] = find_leader(address);
 }
 
-/* Records whether the cluster supports sessions. A node without them would mistake a session's next
- * write for a retry. */
-static void note_sessions(struct connection *c)
-{
-    if (!has_idempotency_key(c)) return;
-    bench.has_sessions = c->response.has_sessions;
-    if (!bench.has_sessions) c->sequence = 0;
-}
-
 static void count_response(struct connection *c)
 {
     uint64_t now = clock_ns();
@@ -628,7 +616,6 @@ static void parse_head(struct response *response, const char *head_end)
     response->status = 0;
     response->body_left = 0;
     response->leader_at = 0;
-    response->has_sessions = false;
     /* A malformed status line leaves the status 0, which counts as a failure. */
     (void)sscanf(response->head, "HTTP/1.1 %d", &response->status);
     for (const char *line = response->head; line < head_end; line = strstr(line, "\r\n") + 2) {
@@ -636,8 +623,6 @@ static void parse_head(struct response *response, const char *head_end)
             response->body_left = strtoull(line + 15, NULL, 10);
         } else if (strncasecmp(line, "trilith-leader:", 15) == 0) {
             response->leader_at = (size_t)(line + 15 - response->head);
-        } else if (strncasecmp(line, "trilith-format-version:", 23) == 0) {
-            response->has_sessions = strtoul(line + 23, NULL, 10) >= FORMAT_VERSION_SESSIONS;
         }
     }
     response->is_head_done = true;
@@ -718,7 +703,6 @@ static void on_readable(struct connection *c)
     if (is_complete) {
         count_response(c);
         note_leader(c);
-        note_sessions(c);
         next_request(c);
     }
 }

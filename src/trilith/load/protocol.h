@@ -25,7 +25,6 @@ struct response {
     size_t head_bytes; /* the bytes used in `head` */
     size_t body_left;  /* the bytes of the body that have not arrived; valid after the headers */
     size_t leader_at;  /* the offset of Trilith-Leader's value in `head`, or 0 */
-    bool has_sessions; /* true if Trilith-Format-Version shows a cluster with sessions */
     bool is_head_done;
     char head[RESPONSE_HEAD_BYTES_MAX];
     uint32_t stream; /* the HTTP/2 stream of the last request, or 0 */

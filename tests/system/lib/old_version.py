@@ -8,7 +8,7 @@ import time
 from lib import cluster
 from lib.cluster import run_trilith, wait_for
 
-REVISION = "6b2ca41f"           # The previous version; see "A release" in CONTRIBUTING.md.
+REVISION = "aa1c517f"           # The previous version; see "A release" in CONTRIBUTING.md.
 
 
 def run(*command, **more):
@@ -30,10 +30,10 @@ def build_old(revision):
     run("tar", "-xf", archive, "-C", target)
     if not os.path.exists(os.path.join(target, "configure")):
         run("autoreconf", "-i", cwd=target)
-    h2o = cluster.h2o_directory()       # The old version has no --with-h2o.
-    flags = [f"CPPFLAGS=-isystem {h2o}/include", f"LDFLAGS=-L{h2o}/lib", "LIBS=-lm"] if h2o else []
+    h2o = cluster.h2o_directory()
+    flags = [f"--with-h2o={h2o}"] if h2o else []
     run("../configure", "--disable-dependency-tracking", "CFLAGS=-O0 -pipe", *flags, cwd=build)
-    run("make", "-s", "-j2", "trilithd", "trilith", cwd=build)
+    run("make", "-s", "-j2", cwd=build)
     return build
 
 

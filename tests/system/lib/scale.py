@@ -81,9 +81,9 @@ def count_elections(nodes, before):
 
 
 @contextmanager
-def light_load(cluster, name, has_transactions=True):
+def light_load(cluster, name):
     """Runs clients during the block, and checks their writes afterwards. Yields a function that waits for progress of every client."""
-    tellers = [Teller(cluster, number, 1) for number in range(2 if has_transactions else 0)]
+    tellers = [Teller(cluster, number, 1) for number in range(2)]
     with Load(cluster, clients=3, pause=0.02) as load, Workers(tellers) as workers:
         def wait_progress():
             since = time.monotonic()

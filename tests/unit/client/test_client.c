@@ -294,11 +294,12 @@ Test(client, lost_response_is_asked_for_again_under_the_same_key, .timeout = 600
     trilith_client_destroy(client);
 }
 
-Test(client, an_older_node_gets_and_returns_the_causal_token, .timeout = 600)
+Test(client, causal_token_is_sent_and_returned, .timeout = 600)
 {
     static struct server server = {
-        .responses = {"HTTP/1.1 400 Bad Request\r\nTrilith-Token: 9\r\nConnection: close\r\n\r\n"
-                      "{\"error\":{\"code\":\"token_ahead\"}}"},
+        .responses =
+            {"HTTP/1.1 400 Bad Request\r\nTrilith-Causal-Token: 9\r\nConnection: close\r\n\r\n"
+             "{\"error\":{\"code\":\"causal_token_ahead\"}}"},
         .responses_count = 1};
     static const struct trilith_header headers[] = {{"Trilith-Causal-Token", "55"}, {NULL, NULL}};
     pthread_t thread;
@@ -309,7 +310,6 @@ Test(client, an_older_node_gets_and_returns_the_causal_token, .timeout = 600)
                   TRILITH_OK);
     server_stop(&server, thread);
     cr_assert_not_null(strstr(server.requests[0], "\nTrilith-Causal-Token: 55\r"));
-    cr_assert_not_null(strstr(server.requests[0], "\nTrilith-Token: 55\r"));
     cr_assert_str_eq(response.causal_token, "9");
     cr_assert_str_eq(response.code, "causal_token_ahead");
     trilith_response_clear(&response);
@@ -867,9 +867,7 @@ Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600
 
 /* ---- writes in client sessions ---- */
 
-#define FORMAT(status, version, body) \
-    HEAD(status) "Trilith-Format-Version: " version "\r\n\r\n" body
-#define NO_RECORD FORMAT("429", "5", ERROR("too_many_idempotency_keys"))
+#define NO_RECORD RESPONSE("429", ERROR("too_many_idempotency_keys"))
 
 /* Checks the idempotency keys that the server has received. `expected` has a letter for each
  * distinct key, followed by any sequence number, or a dash for a request without a key. */
@@ -912,39 +910,28 @@ static void check_increments(struct scene *scene, uint32_t count, const char *ke
     expect_keys(&scene->servers[0], keys);
 }
 
-Test(client, plain_key_without_a_free_record_is_replaced_by_a_session, .timeout = 600)
-{
-    static struct scene scene = {
-        .servers = {{.responses = {RESPONSE("429", ERROR("too_many_idempotency_keys")), NO_RECORD,
-                                   FORMAT("200", "5", ""), FORMAT("200", "5", "")},
-                     .responses_count = 4}}};
-    check_increments(&scene, 2, "a a b1 b2");
-}
-
 /* The first connection stays open, and is closed when the next request arrives. libcurl then
  * repeats that request by itself. */
 Test(client, write_that_libcurl_has_repeated_keeps_its_key, .timeout = 600)
 {
-    static const char no_record[] =
-        "HTTP/1.1 429 X\r\nConnection: close\r\nTrilith-Format-Version: 5\r\nContent-Length: "
-        "46\r\n\r\n"
-        "{\"error\":{\"code\":\"too_many_idempotency_keys\"}}";
+    static const char no_record[] = "HTTP/1.1 429 X\r\nConnection: close\r\nContent-Length: "
+                                    "46\r\n\r\n"
+                                    "{\"error\":{\"code\":\"too_many_idempotency_keys\"}}";
     static struct scene scene = {.servers = {{.responses = {ok_response, no_record, ok_response},
                                               .responses_count = 3,
                                               .lingers = true}}};
-    check_increments(&scene, 2, "a b b");
+    check_increments(&scene, 2, "a1 a2 a2");
 }
 
-/* The lost write may have reached a node without sessions. */
-Test(client, session_does_not_continue_after_a_lost_or_stale_write, .timeout = 600)
+Test(client, session_continues_after_a_lost_write_but_not_after_a_stale_write, .timeout = 600)
 {
     static struct scene scene = {
         .servers = {
-            {.responses = {FORMAT("200", "5", ""), NULL,
-                           FORMAT(
-                               "409", "5",
+            {.responses = {RESPONSE("200", ""), NULL,
+                           RESPONSE(
+                               "409",
                                "{\"error\":{\"code\":\"stale_sequence\",\"outcome\":\"unknown\"}}"),
-                           FORMAT("200", "5", "")},
+                           RESPONSE("200", "")},
              .responses_count = 4}}};
     scene_begin(&scene, 1, 60000);
     trilith_client_set_single_attempt(scene.client);
@@ -953,28 +940,28 @@ Test(client, session_does_not_continue_after_a_lost_or_stale_write, .timeout = 6
     cr_assert_eq(increment(&scene, NULL), TRILITH_UNKNOWN);
     cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
     scene_end(&scene);
-    expect_keys(&scene.servers[0], "a b1 c1 d1");
+    expect_keys(&scene.servers[0], "a1 a2 a3 b1");
 }
 
 Test(client, key_of_the_caller_stays_plain, .timeout = 600)
 {
     static struct scene scene = {
-        .servers = {{.responses = {FORMAT("200", "5", ""), NO_RECORD, FORMAT("200", "5", ""),
-                                   FORMAT("200", "5", "")},
+        .servers = {{.responses = {RESPONSE("200", ""), NO_RECORD, RESPONSE("200", ""),
+                                   RESPONSE("200", "")},
                      .responses_count = 4}}};
     scene_begin(&scene, 1, 60000);
     cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
     cr_assert_eq(increment(&scene, "mine"), TRILITH_OK);
     cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
     scene_end(&scene);
-    expect_keys(&scene.servers[0], "a b b c1");
+    expect_keys(&scene.servers[0], "a1 b b a2");
 }
 
 Test(client, child_of_a_fork_has_its_own_session, .timeout = 600)
 {
     static struct scene scene = {
-        .servers = {{.responses = {FORMAT("200", "5", ""), FORMAT("200", "5", ""),
-                                   FORMAT("200", "5", ""), FORMAT("200", "5", "")},
+        .servers = {{.responses = {RESPONSE("200", ""), RESPONSE("200", ""), RESPONSE("200", ""),
+                                   RESPONSE("200", "")},
                      .responses_count = 4}}};
     scene_begin(&scene, 1, 60000);
     for (int i = 0; i < 2; i++) cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
@@ -985,7 +972,7 @@ Test(client, child_of_a_fork_has_its_own_session, .timeout = 600)
     cr_assert_eq(status, 0);
     cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
     scene_end(&scene);
-    expect_keys(&scene.servers[0], "a b1 c1 b2");
+    expect_keys(&scene.servers[0], "a1 a2 b1 a3");
 }
 
 Test(client, renewals_have_no_key_and_are_retried, .timeout = 600)

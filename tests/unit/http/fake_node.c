@@ -56,7 +56,6 @@ void fake_reset(void)
 {
     memset(&fake, 0, sizeof fake);
     fake.readiness = (struct node_readiness){.is_ready = true, .group = UINT32_MAX};
-    fake.formats = FORMATS_NEWEST;
     fake.age_ms = FAKE_AGE_MS;
     fake.applied_revision = 9;
     fake.applied_time_us = 1000;
@@ -522,7 +521,7 @@ void node_watch_close(struct node *node, struct node_watch *watch)
 uint32_t node_formats(const struct node *node)
 {
     (void)node;
-    return fake.formats;
+    return FORMATS_NEWEST;
 }
 
 uint64_t node_lease_time_us(const struct node *node, raft_group id)

@@ -54,7 +54,6 @@ struct fake_node {
     enum tl_err leader_transfer_refusal;
     enum tl_err leader_transfer_err; /* the result passed to a leadership transfer's callback */
     struct node_leader_transfer_report leader_transfer_report;
-    uint32_t formats;
     bool is_held;      /* whether fake_turn() leaves all requests pending */
     bool has_no_group; /* whether the node is still bootstrapping and has no Raft group */
     /* Whether the replica was replaced, which invalidates reads that were ready. */

@@ -8,7 +8,6 @@
 #include "http_client.h"
 #include "src/http/router/router.h"
 #include "tests/lib/key_files.h"
-#include "trilith/wire/formats.h"
 
 #define DIGITS "00000000000000000000000000000000000000000000000000000000000000"
 
@@ -309,20 +308,6 @@ Test(http_access, a_rotation_replaces_only_the_row_that_it_has_read)
     cr_assert(fake.command.condition == CONDITION_REVISION && fake.command.condition_revision == 7);
     fake.result.status = KV_CONDITION_FAILED;
     expect_failure(request_as(SECRET_A_ROOT, "POST", path, "", body), 409, "cannot_rotate");
-}
-
-Test(http_access, a_cluster_with_older_formats_gets_only_rows_that_older_versions_know)
-{
-    for (uint32_t i = 0; i < 3; i++) fake.status.member_group_0_revisions[i] = 12;
-    fake.formats = FORMATS_TOKEN_TIMES - 1;
-    cr_assert_eq(request_as(SECRET_A_ROOT, "POST", "/v1/tokens", "", "{\"name\":\"n\"}")->status,
-                 201);
-    cr_assert_eq(fake.command.value.data[0], 1);
-    expect_failure(
-        request_as(SECRET_A_ROOT, "POST", "/v1/tokens", "", "{\"name\":\"n\",\"expires_in\":9}"),
-        503, "not_enabled");
-    expect_failure(request_as(SECRET_A_ROOT, "POST", "/v1/tokens/b/rotate", "", "{\"overlap\":0}"),
-                   503, "not_enabled");
 }
 
 Test(http_access_start, only_root_is_accepted_until_group_0_was_read)

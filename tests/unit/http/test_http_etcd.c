@@ -4,7 +4,6 @@
 #include <criterion/criterion.h>
 
 #include "http_client.h"
-#include "trilith/wire/formats.h"
 
 #define PUT "{\"key\":\"YQ==\"}"
 #define PUT_WITH_PREVIOUS "{\"key\":\"YQ==\",\"prev_kv\":true}"
@@ -45,30 +44,16 @@ Test(http_etcd, a_damaged_row_is_reported_and_not_returned)
     cr_assert(fake.is_damaged);
 }
 
-Test(http_etcd, extended_commands_wait_for_the_end_of_an_upgrade)
-{
-    fake.formats = FORMATS_WATCH;
-    expect_error("/v3/kv/compaction", "{\"revision\":1}", 412, "upgrade finish");
-    expect_error("/v3/lease/grant", "{\"TTL\":5}", 412, "upgrade finish");
-    expect_error("/v3/kv/txn", "{\"success\":[{\"request_put\":" PUT "}]}", 412, "upgrade finish");
-    expect_untouched();
-}
-
 #define PUT_OP "{\"request_put\":" PUT "}"
 
-Test(http_etcd, only_compound_transactions_wait_for_the_end_of_the_next_upgrade)
+Test(http_etcd, only_compound_transactions_have_the_flag)
 {
-    fake.formats = FORMATS_COMPOUND - 1;
-    expect_error("/v3/kv/txn",
-                 "{\"compare\":[{\"key\":\"YQ==\",\"range_end\":\"Yg==\"}],\"success\":[" PUT_OP
-                 "]}",
-                 412, "upgrade finish");
-    expect_error("/v3/kv/txn", "{\"success\":[{\"request_txn\":{}}," PUT_OP "]}", 412,
-                 "upgrade finish");
-    expect_untouched();
     fake.write_err = TL_ERR_UNKNOWN;
+    expect_error("/v3/kv/txn", "{\"success\":[{\"request_txn\":{}}," PUT_OP "]}", 503, "timed out");
+    cr_assert(fake.command.is_compound);
     expect_error("/v3/kv/txn", "{\"success\":[{\"request_txn\":{\"success\":[" PUT_OP "]}}]}", 503,
                  "timed out");
+    cr_assert_not(fake.command.is_compound);
 }
 
 Test(http_etcd, a_cluster_with_shards_refuses_every_call)

@@ -294,11 +294,11 @@ Test(http_key_value_store, a_cut_body_is_no_request)
 
 Test(http_key_value_store, headers_and_query_that_say_nothing)
 {
-    struct response *response = request("PUT", KEY "?consistency=strong&x=%zz",
-                                        "Content-Type: nonsense\r\nContent-Encoding: gzip\r\n"
-                                        "Trilith-Consistency: local\r\nTrilith-Causal-Token: 99\r\n"
-                                        "Trilith-Token: 98\r\n",
-                                        "{\"value\":1}");
+    struct response *response =
+        request("PUT", KEY "?consistency=strong&x=%zz",
+                "Content-Type: nonsense\r\nContent-Encoding: gzip\r\n"
+                "Trilith-Consistency: local\r\nTrilith-Causal-Token: 99\r\n",
+                "{\"value\":1}");
     cr_assert_eq(response->status, 201, "%s", body_of(response));
     cr_assert_eq(fake.command.causal_token_us, 0);
 }

@@ -308,20 +308,6 @@ Test(http_kv, absent_key_is_404)
     cr_assert_eq(request("HEAD", "/v1/kv/nothing", "", NULL)->status, 404);
 }
 
-Test(http_kv, the_old_name_of_the_causal_token_is_accepted_only_beside_the_new_one)
-{
-    static const char target[] = "/v1/kv/k?consistency=causal";
-    static const char *const refused[] = {"Trilith-Token: 55\r\n",
-                                          "Trilith-Token: 56\r\nTrilith-Causal-Token: 55\r\n"};
-    for (size_t i = 0; i < TL_COUNT_OF(refused); i++) {
-        struct response *response = request("GET", target, refused[i], NULL);
-        assert_failure(response, 400, "bad_request", "not_executed");
-        cr_assert_not_null(strstr(body_of(response), "Trilith-Causal-Token"));
-    }
-    (void)request("GET", target, "Trilith-Token: 55\r\nTrilith-Causal-Token: 55\r\n", NULL);
-    cr_assert_eq(fake.seen_read.causal_token_us, 55);
-}
-
 Test(http_kv, consistency_comes_from_query_or_header)
 {
     (void)request("GET", "/v1/kv/k?consistency=causal", "Trilith-Causal-Token: 55\r\n", NULL);

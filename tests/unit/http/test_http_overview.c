@@ -6,7 +6,6 @@
 
 #include "http_client.h"
 #include "src/http/overview/overview.h"
-#include "trilith/wire/formats.h"
 
 TestSuite(http_overview, .init = server_begin_with_faults, .fini = server_end);
 
@@ -75,13 +74,6 @@ Test(http_overview, an_invalid_reply_is_not_embedded)
     cr_assert(shows("/v1/events", "\"unreachable\":[\"two.test:8082\",\"three.test:8083\"]"));
 }
 
-Test(http_overview, the_report_of_an_older_node_gets_the_current_names)
-{
-    fake.inquiry_reply =
-        bytes_of("{\"life\":\"7\",\"disk\":{\"room\":\"disk_full\"},\"samples\":[],\"raft\":[]}");
-    cr_assert(shows("/v1/overview", "{\"incarnation\":\"7\",\"disk\":{\"space\":\"disk_full\"},"));
-}
-
 Test(http_overview, a_silent_member_is_asked_only_once)
 {
     fake.are_peers_silent = true;
@@ -135,10 +127,10 @@ Test(http_overview, a_large_cluster_is_asked_in_batches)
     cr_assert_eq(fake.inquiries_count, SHARDED_MEMBERS_MAX - 1);
 }
 
-Test(http_overview, a_planned_stop_is_announced_only_to_members_that_understand_it)
+Test(http_overview, a_planned_stop_is_announced_only_to_connected_members)
 {
-    fake.status.member_formats[1] = FORMATS_ZONES - 1;
-    fake.status.member_formats[2] = FORMATS_ZONES;
+    fake.status.member_is_connected[1] = false;
+    fake.status.member_is_connected[2] = true;
     http_server_announce_stop(server);
     cr_assert_eq(fake.inquiries_count, 1u);
 }

@@ -213,7 +213,7 @@ Test(http_shards, a_transaction_with_one_tag_goes_to_its_tablet)
     cr_assert_eq(fake.write_group, tablet_of_key(bytes_of(TAGGED)));
 }
 
-Test(http_shards, a_transaction_across_tablets_is_coordinated_once_the_upgrade_is_finished)
+Test(http_shards, a_transaction_across_tablets_is_coordinated)
 {
     static const char *const bodies[] = {
         "{\"then\":[{\"op\":\"put\",\"key\":\"{t}a\",\"value\":\"1\"},"
@@ -225,13 +225,8 @@ Test(http_shards, a_transaction_across_tablets_is_coordinated_once_the_upgrade_i
     };
     cr_assert_neq(tablet_of_key(bytes_of("{t}a")), tablet_of_key(bytes_of("{u}a")));
     for (size_t i = 0; i < TL_COUNT_OF(bodies); i++) {
-        fake.formats = FORMATS_ATTEMPTS - 1;
-        struct response *response = request("POST", "/v1/txn", "", bodies[i]);
-        cr_assert_not_null(strstr(body_of(response), "\"code\":\"not_enabled\""));
-        cr_assert_eq(fake.writes_count, i);
-        fake.formats = FORMATS_ATTEMPTS;
         fake.write_err = TL_ERR_LOCKED;
-        response = request("POST", "/v1/txn", "", bodies[i]);
+        struct response *response = request("POST", "/v1/txn", "", bodies[i]);
         cr_assert_eq(response->status, 503);
         cr_assert_not_null(strstr(body_of(response), "\"code\":\"locked\""));
         cr_assert_not_null(strstr(body_of(response), "\"outcome\":\"not_executed\""));
@@ -243,7 +238,6 @@ Test(http_shards, a_checkpoint_has_the_revisions_of_all_tablets_and_no_unknown_o
 {
     struct checkpoint checkpoint = {.revisions = {7, 8, [TABLETS_COUNT - 1] = 9}};
     uint8_t bytes[CHECKPOINT_BYTES];
-    fake.formats = FORMATS_ATTEMPTS;
     fake.result =
         (struct kv_result){.status = KV_CREATED, .results = checkpoint_encode(&checkpoint, bytes)};
     struct response *response = request("POST", "/v1/checkpoints", "", "");

@@ -67,19 +67,6 @@ Test(http_watch, invalid_requests_do_not_reach_the_node)
     expect_untouched();
 }
 
-Test(http_watch, the_new_commands_need_the_mark)
-{
-    fake.formats = FORMATS_BACKUP;
-    expect_failure(request("PUT", "/v1/kv/a?ttl=1", "", ""), 503, "not_enabled");
-    expect_failure(request("POST", "/v1/leases?ttl=1", "", NULL), 503, "not_enabled");
-    expect_failure(request("DELETE", "/v1/kv?prefix=a", "", NULL), 503, "not_enabled");
-    fake.formats = FORMATS_READ_AT - 1;
-    expect_failure(request("POST", "/v1/checkpoints", "", NULL), 503, "not_enabled");
-    expect_failure(request("GET", "/v1/kv/a?at=1", "", NULL), 503, "not_enabled");
-    expect_failure(request("GET", "/v1/kv?at=1", "", NULL), 503, "not_enabled");
-    expect_untouched();
-}
-
 /* Sends a request whose path or body ends with the id of a lease with the tag "a". */
 static const struct response *use_lease(const char *method, const char *path, const char *body)
 {
@@ -112,16 +99,6 @@ Test(http_watch, a_lease_with_shards_needs_a_tag_and_keys_of_its_tablet)
     expect_sharded(use_lease("POST", "/v1/txn",
                              "{\"if\":[{\"key\":\"{b}\",\"exists\":true}]," LEASED_OP("{a}")),
                    "one tablet");
-    expect_untouched();
-}
-
-Test(http_watch, leases_with_a_tag_need_the_mark)
-{
-    fake.formats = FORMATS_LEASE_TAGS - 1;
-    fake_shard();
-    expect_failure(request("POST", "/v1/leases?ttl=1&tag=a", "", NULL), 503, "not_enabled");
-    expect_failure(use_lease("GET", "/v1/leases/", NULL), 503, "not_enabled");
-    expect_failure(use_lease("PUT", "/v1/kv/%7Ba%7D?lease=", NULL), 503, "not_enabled");
     expect_untouched();
 }
 

@@ -197,7 +197,7 @@ void kv_fake_fail_get(struct kv_table *table, uint32_t n)
 
 void kv_fixture_init(struct kv_fixture *fixture)
 {
-    const struct group_state nothing = {.index = 0};
+    const struct group_state nothing = {.formats = FORMATS_OLDEST}; /* The genesis is empty. */
     *fixture = (struct kv_fixture){.table = calloc(1, sizeof(struct kv_table))};
     fixture->time_us = 1700000000000000u;
     kv_state_init(&fixture->state, &nothing);
@@ -288,7 +288,7 @@ void assert_digests_are_right(const struct kv_fixture *fixture)
     cr_assert_eq(group_state_records_count(group), records_count);
     cr_assert_eq(kv_fake_count(fixture->table, ENV_KEY_QUEUE), records_count);
     cr_assert(hash_equal(group->records_digest, records));
-    if (group->formats >= FORMATS_WATCH) assert_sums_are_right(fixture);
+    assert_sums_are_right(fixture);
 }
 
 struct kv_result kv_fixture_do(struct kv_fixture *fixture, const struct command *command)

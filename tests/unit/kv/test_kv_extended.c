@@ -4,7 +4,6 @@
 #include <stdio.h>
 
 #include "kv_fixture.h"
-#include "trilith/wire/formats.h"
 #include "trilith/wire/txn.h"
 
 static struct kv_fixture fixture;
@@ -314,7 +313,7 @@ Test(kv_extended, nesting_has_a_limit)
     }
 }
 
-Test(kv_extended, an_extended_transaction_needs_the_flag_and_the_formats)
+Test(kv_extended, an_extended_transaction_needs_the_flag)
 {
     add(TXN_THEN, COMMAND_DELETE_RANGE, "a", "b");
     struct buf *body = take_encoded();
@@ -324,7 +323,6 @@ Test(kv_extended, an_extended_transaction_needs_the_flag_and_the_formats)
         struct buf *entry = command_encode(&command);
         struct bytes payload = bytes_skip(buf_bytes(entry), ENTRY_HEADER_BYTES);
         cr_assert_eq(command_decode(payload, &command) == TL_OK, is_extended);
-        cr_assert_eq(command_formats(payload), is_extended ? FORMATS_ETCD : 0);
         buf_release(entry);
     }
     buf_release(body);

@@ -5,7 +5,6 @@
 #include <stdlib.h>
 
 #include "kv_fixture.h"
-#include "trilith/wire/formats.h"
 #include "trilith/wire/tablet.h"
 #include "trilith/wire/txn.h"
 
@@ -94,7 +93,6 @@ Test(kv_lease, the_id_of_a_lease_with_a_tag_names_its_tablet)
             .type = COMMAND_GRANT, .is_timed = true, .ttl_s = 1, .by = tablet};
         struct buf *entry = command_encode(&command);
         struct command decoded;
-        cr_assert_eq(entry_formats(entry), tablet == 0 ? FORMATS_WATCH : FORMATS_LEASE_TAGS);
         enum tl_err err = command_decode(entry_payload(entry), &decoded);
         buf_release(entry);
         cr_assert_eq(err == TL_OK, tablet <= TABLETS_COUNT);
@@ -196,7 +194,7 @@ Test(kv_lease, a_list_renews_each_lease_that_the_caller_may_use)
     cr_assert_eq(fixture.state.group.leases_count, 1);
 }
 
-Test(kv_lease, a_list_of_leases_must_ascend_and_needs_its_format)
+Test(kv_lease, a_list_of_leases_must_ascend)
 {
     static const uint64_t lists[][2] = {{1, 2}, {2, 1}, {1, 1}, {0, 1}};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) {
@@ -206,8 +204,6 @@ Test(kv_lease, a_list_of_leases_must_ascend_and_needs_its_format)
         struct command command = {
             .type = COMMAND_RENEW, .value = bytes_make(list, sizeof list), .is_timed = true};
         struct buf *entry = command_encode(&command);
-        cr_assert_eq(command_required_formats(&command), FORMATS_RENEW_LIST);
-        cr_assert_eq(entry_formats(entry), FORMATS_RENEW_LIST);
         cr_assert_eq(command_decode(entry_payload(entry), &command),
                      i == 0 ? TL_OK : TL_ERR_INVALID);
         buf_release(entry);
@@ -287,17 +283,6 @@ Test(kv_lease, a_deletion_of_a_range_stops_at_its_limits_and_names_the_next_key)
     range.value = bytes_make(NULL, 0);
     cr_assert(bytes_equal(run(range).results, bytes_of("n")));
     cr_assert_eq(fixture.state.group.rows_count, 2);
-}
-
-Test(kv_lease, the_mark_gives_a_written_group_a_revision_without_events)
-{
-    const struct command mark = {.type = COMMAND_MARK, .by = FORMATS_WATCH};
-    put("a", 0, 0);
-    cr_assert_eq(run(mark).group_revision, 3);
-    cr_assert_eq(run(mark).group_revision, 3);
-    end();
-    begin();
-    cr_assert_eq(run(mark).group_revision, 1);
 }
 
 Test(kv_lease, a_damaged_deadline_or_lease_is_not_used)

@@ -4,7 +4,6 @@
 #include <criterion/criterion.h>
 
 #include "kv_fixture.h"
-#include "trilith/wire/formats.h"
 
 /* One second of a TTL in microseconds, including the allowance for fast clocks. */
 #define SECOND_US UINT64_C(1015625)
@@ -25,7 +24,6 @@ static struct kv_result run(struct command command)
 static void begin(void)
 {
     kv_fixture_init(&fixture);
-    (void)run((struct command){.type = COMMAND_MARK, .by = FORMATS_ATTEMPTS});
 }
 
 static void end(void)

@@ -4,7 +4,6 @@
 #include <criterion/criterion.h>
 
 #include "kv_fixture.h"
-#include "trilith/wire/formats.h"
 #include "trilith/wire/restore.h"
 
 #define SECOND_US 1000000u
@@ -292,11 +291,6 @@ Test(kv_records, the_queue_is_in_the_order_of_the_requests)
 
 #define RECORDS_MAX 8u
 
-static void enable_sessions(void)
-{
-    kv_fixture_do(&fixture, &(struct command){.type = COMMAND_MARK, .by = FORMATS_SESSIONS});
-}
-
 /* Applies an increment as request number `sequence` of client session `n`. */
 static struct kv_result do_in_session(uint64_t n, uint64_t sequence, int64_t by)
 {
@@ -309,7 +303,6 @@ static struct kv_result do_in_session(uint64_t n, uint64_t sequence, int64_t by)
 
 Test(kv_records, a_session_executes_higher_sequences_and_repeats_only_the_latest)
 {
-    enable_sessions();
     cr_assert_eq(do_in_session(1, 1, 1).number, 1);
     cr_assert_eq(do_in_session(1, 5, 1).number, 2, "an equal request, and a gap");
     struct kv_result again = do_in_session(1, 5, 1);
@@ -323,7 +316,6 @@ Test(kv_records, a_session_executes_higher_sequences_and_repeats_only_the_latest
 
 Test(kv_records, a_key_is_either_plain_or_a_session)
 {
-    enable_sessions();
     do_in_session(1, 0, 1);
     cr_assert_eq(do_in_session(1, 1, 1).status, KV_KEY_REUSED);
     do_in_session(2, 1, 1);
@@ -332,7 +324,6 @@ Test(kv_records, a_key_is_either_plain_or_a_session)
 
 Test(kv_records, plain_keys_leave_an_eighth_and_existing_sessions_need_no_free_record)
 {
-    enable_sessions();
     for (uint64_t n = 0; n < 7; n++) cr_assert_eq(do_keyed(n, RECORDS_MAX).status, KV_CREATED);
     cr_assert_eq(do_keyed(7, RECORDS_MAX).status, KV_TOO_MANY_RECORDS);
     cr_assert_eq(do_in_session(100, 1, 1).status, KV_CREATED);
@@ -350,7 +341,6 @@ Test(kv_records, before_the_mark_plain_keys_fill_all_records)
 
 Test(kv_records, the_age_of_a_session_counts_from_its_last_write)
 {
-    enable_sessions();
     for (uint64_t n = 0; n < RECORDS_MAX; n++) do_in_session(n, 1, 1);
     fixture.time_us += 50 * SECOND_US;
     for (uint64_t n = 0; n < RECORDS_MAX - 1; n++) do_in_session(n, 2, 1);
@@ -366,7 +356,6 @@ Test(kv_records, the_age_of_a_session_counts_from_its_last_write)
 
 Test(kv_records, a_session_is_never_evicted_within_a_minute_of_a_write_that_moves_no_item)
 {
-    enable_sessions();
     fixture.time_us = (fixture.time_us | (RECORD_QUEUE_STEP_US - 1)) + 1;
     for (uint64_t n = 0; n < RECORDS_MAX; n++) do_in_session(n, 1, 1);
     fixture.time_us += SECOND_US;
@@ -380,7 +369,6 @@ Test(kv_records, a_session_is_never_evicted_within_a_minute_of_a_write_that_move
  * takes an advance to mean that an idempotency record may have been evicted. */
 Test(kv_records, holes_alone_do_not_advance_the_queue)
 {
-    enable_sessions();
     for (uint64_t sequence = 1; sequence < 10; sequence++) {
         fixture.time_us += 2 * SECOND_US;
         do_in_session(1, sequence, 1);
@@ -391,7 +379,6 @@ Test(kv_records, holes_alone_do_not_advance_the_queue)
 
 Test(kv_records, writes_in_a_session_evict_old_records_but_not_their_own)
 {
-    enable_sessions();
     do_in_session(100, 1, 1);
     for (uint64_t n = 0; n < 3; n++) do_keyed(n, 0);
     fixture.time_us += 2 * RECORD_KEEP_US;
@@ -402,7 +389,6 @@ Test(kv_records, writes_in_a_session_evict_old_records_but_not_their_own)
 
 Test(kv_records, a_loaded_record_is_repeated_and_its_age_counts_from_the_seal)
 {
-    enable_sessions();
     do_in_session(1, 9, 4);
     uint8_t key[ENV_KEY_BYTES_MAX], item[256], sealed[SEAL_BYTES_MAX];
     struct bytes value = buf_bytes(stored_record(1));
@@ -415,7 +401,6 @@ Test(kv_records, a_loaded_record_is_repeated_and_its_age_counts_from_the_seal)
     };
     teardown();
     setup();
-    enable_sessions();
     for (int i = 0; i < 2; i++) cr_assert_eq(kv_fixture_do(&fixture, &load).status, KV_CREATED);
     cr_assert_eq(records_count(), 1);
     fixture.time_us += 2 * RECORD_KEEP_US;

@@ -5,6 +5,8 @@
 #include <stdlib.h>
 
 #include "kv_fixture.h"
+#include "trilith/wire/conf_entry.h"
+#include "trilith/wire/formats.h"
 
 static struct kv_fixture fixture;
 
@@ -569,6 +571,18 @@ Test(kv_state, a_row_of_a_newer_version_is_not_reported_as_damage)
 Test(kv_state, a_command_that_does_not_decode_is_corrupt)
 {
     assert_fails(entry_create(ENTRY_COMMAND, 0), TL_ERR_CORRUPT);
+}
+
+Test(kv_state, a_log_that_begins_below_the_oldest_format_is_refused)
+{
+    const struct raft_conf conf = {.voters_count = 1, .voters = {1}};
+    for (uint8_t formats = FORMATS_NONE; formats <= FORMATS_NEWEST; formats++) {
+        kv_state_deinit(&fixture.state);
+        kv_state_init(&fixture.state, &(struct group_state){.index = 0});
+        struct kv_result result;
+        cr_assert_eq(kv_fixture_apply(&fixture, conf_entry_create_first(&conf, formats), &result),
+                     formats < FORMATS_OLDEST ? TL_ERR_CORRUPT : TL_OK);
+    }
 }
 
 Test(kv_state, a_second_genesis_is_corrupt)

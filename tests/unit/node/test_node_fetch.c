@@ -267,25 +267,19 @@ Test(node_fetch, page_of_large_rows_ends_early)
     cluster_destroy(cluster);
 }
 
-Test(node_fetch, page_omits_large_values_if_the_peer_can)
+Test(node_fetch, page_omits_large_values)
 {
     static char large[FETCH_SMALL_VALUE_BYTES + 2];
     memset(large, 'x', sizeof large - 1);
-    for (int is_old = 0; is_old <= 1; is_old++) {
-        struct cluster *cluster = cluster_create(CLUSTER_NODES);
-        for (uint32_t i = 0; i < CLUSTER_NODES && is_old; i++) {
-            cluster->sites[i].features &= ~(uint32_t)HELLO_FEATURE_SESSIONS;
-        }
-        uint32_t leader = cluster_form(cluster);
-        cr_assert_eq(site_put(&cluster->sites[leader], "a", large, NULL), TL_OK);
-        cr_assert_eq(site_put(&cluster->sites[leader], "b", large + 1, NULL), TL_OK);
-        static struct query query;
-        run(&query, make_stranger(cluster),
-            (struct fetch){.kind = FETCH_PAGE, .rows_max = 10, .omits_large_values = true});
-        cr_assert_str_eq(query.rows, is_old ? "a=xxxxxxxxxxxxxxxx b=xxxxxxxxxxxxxxxx "
-                                            : "a= b=xxxxxxxxxxxxxxxx ");
-        cluster_destroy(cluster);
-    }
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    uint32_t leader = cluster_form(cluster);
+    cr_assert_eq(site_put(&cluster->sites[leader], "a", large, NULL), TL_OK);
+    cr_assert_eq(site_put(&cluster->sites[leader], "b", large + 1, NULL), TL_OK);
+    static struct query query;
+    run(&query, make_stranger(cluster),
+        (struct fetch){.kind = FETCH_PAGE, .rows_max = 10, .omits_large_values = true});
+    cr_assert_str_eq(query.rows, "a= b=xxxxxxxxxxxxxxxx ");
+    cluster_destroy(cluster);
 }
 
 /* ---- reads that take several time slices ---- */

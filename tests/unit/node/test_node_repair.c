@@ -79,11 +79,11 @@ Test(node_formats, a_new_cluster_is_marked_at_bootstrap)
 Test(node_formats, data_groups_copy_the_mark_of_group_0)
 {
     struct cluster *cluster = cluster_create(3);
-    cluster->sites[0].options.bootstrap_formats = 0;
+    cluster->sites[0].options.bootstrap_formats = FORMATS_OLDEST;
     struct site *leader = &cluster->sites[cluster_form(cluster)];
     put(leader, "old", "1");
-    cr_assert_eq(status_of(leader).state.formats, 0);
-    const struct command mark = {.type = COMMAND_MARK, .by = FORMATS_BACKUP};
+    cr_assert_eq(status_of(leader).state.formats, FORMATS_OLDEST);
+    const struct command mark = {.type = COMMAND_MARK, .by = FORMATS_NEWEST};
     struct effort effort;
     cr_assert_eq(effort_start(&effort, leader, command_encode(&mark), CLUSTER_S), TL_OK);
     node_write_cancel(leader->node, &effort.write);
@@ -92,7 +92,7 @@ Test(node_formats, data_groups_copy_the_mark_of_group_0)
     cr_assert_eq(node_write(leader->node, &effort.write), TL_OK);
     cluster_pass(cluster, CLUSTER_S);
     for (uint32_t i = 0; i < 3; i++) {
-        cr_assert_eq(status_of(&cluster->sites[i]).state.formats, FORMATS_BACKUP);
+        cr_assert_eq(status_of(&cluster->sites[i]).state.formats, FORMATS_NEWEST);
         cr_assert_str_eq(site_get(&cluster->sites[i], "old"), "1");
     }
     cluster_destroy(cluster);
@@ -384,8 +384,7 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     static char large[100000];
     memset(large, 'x', sizeof large - 1);
     struct cluster *cluster = cluster_create(1);
-    /* Use a format without a history, which would keep the old value in the table. */
-    cluster->sites[0].options.bootstrap_formats = FORMATS_BACKUP;
+    cluster->sites[0].options.history_bytes = 1; /* a history would keep the value */
     struct site *site = &cluster->sites[cluster_form(cluster)];
     put(site, "k", large);
     cluster_pass(cluster, 6 * CLUSTER_S);

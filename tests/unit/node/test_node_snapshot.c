@@ -717,12 +717,11 @@ static uint64_t count_delegated(const struct scene *scene)
 }
 
 /* Lets two learners join while the leader's snapshot thread is stalled, so that the leader cannot
- * start a second transfer. The followers announce `features`. */
-static struct scene join_two_at_a_busy_leader(uint32_t features, bool holds_followers)
+ * start a second transfer. */
+static struct scene join_two_at_a_busy_leader(bool holds_followers)
 {
     struct scene scene = {.cluster = small_cluster(CLUSTER_NODES)};
     struct site *sites = scene.cluster->sites;
-    for (uint32_t i = 0; i < CLUSTER_SITES; i++) sites[i].features = features;
     scene.leader = cluster_form(scene.cluster);
     go_on_without(&scene, 1);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
@@ -746,23 +745,15 @@ static void release_leader_and_assert_level(struct scene *scene)
 
 Test(node_snapshot, a_follower_sends_while_the_leader_is_busy)
 {
-    struct scene scene = join_two_at_a_busy_leader(HELLO_FEATURES, false);
+    struct scene scene = join_two_at_a_busy_leader(false);
     cr_assert_eq(count_delegated(&scene), 1);
     cr_assert_eq(metrics_of(&scene, scene.leader)->snapshot_bytes_sent_count, 0);
     release_leader_and_assert_level(&scene);
 }
 
-Test(node_snapshot, a_follower_of_the_previous_version_is_not_asked)
-{
-    struct scene scene =
-        join_two_at_a_busy_leader(HELLO_FEATURES & ~(uint32_t)HELLO_FEATURE_SESSIONS, false);
-    cr_assert_eq(count_delegated(&scene), 0);
-    release_leader_and_assert_level(&scene);
-}
-
 Test(node_snapshot, the_leader_sends_if_the_follower_stops_confirming)
 {
-    struct scene scene = join_two_at_a_busy_leader(HELLO_FEATURES, true);
+    struct scene scene = join_two_at_a_busy_leader(true);
     struct site *sites = scene.cluster->sites;
     const struct node_group *group = node_find_group(sites[scene.leader].node, NODE_DATA_GROUP);
     cr_assert_neq(group->snapshot.delegation.peer, RAFT_ID_NONE);

@@ -89,14 +89,13 @@ static void expect_waiting(struct site *site, const char *reason)
 }
 
 /* Creates a cluster with initial members in the zones a, b and c, without starting them. */
-static struct cluster *create_in_zones(uint16_t shards_count, uint8_t formats)
+static struct cluster *create_in_zones(uint16_t shards_count)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         struct site *site = &cluster->sites[i];
         site->options.zone[0] = (char)('a' + i);
         site->options.shards_count = shards_count;
-        site->options.bootstrap_formats = formats;
     }
     return cluster;
 }
@@ -106,7 +105,7 @@ static struct cluster *create_in_zones(uint16_t shards_count, uint8_t formats)
 Test(node_traits, zones_of_the_view_are_recorded_and_survive_a_restart)
 {
     for (uint16_t shards_count = 0; shards_count <= 1; shards_count++) {
-        struct cluster *cluster = create_in_zones(shards_count, FORMATS_NEWEST);
+        struct cluster *cluster = create_in_zones(shards_count);
         set_zone(&cluster->sites[1], "");
         site_start_all(cluster);
         await_members(cluster, "a,,c", 3, 0);
@@ -119,7 +118,7 @@ Test(node_traits, zones_of_the_view_are_recorded_and_survive_a_restart)
 
 Test(node_traits, non_voting_first_address_forms_the_cluster_but_is_no_quorum)
 {
-    struct cluster *cluster = create_in_zones(0, FORMATS_NEWEST);
+    struct cluster *cluster = create_in_zones(0);
     struct site *learner = &cluster->sites[0];
     learner->options.is_non_voting = true;
     site_start_all(cluster);
@@ -137,7 +136,7 @@ Test(node_traits, non_voting_first_address_forms_the_cluster_but_is_no_quorum)
 
 Test(node_traits, non_voting_member_refuses_reads_early_if_its_leader_is_silent)
 {
-    struct cluster *cluster = create_in_zones(0, FORMATS_NEWEST);
+    struct cluster *cluster = create_in_zones(0);
     cluster->sites[0].options.is_non_voting = true;
     site_start_all(cluster);
     await_members(cluster, "a*,b,c", 2, 1);
@@ -152,7 +151,7 @@ Test(node_traits, non_voting_member_refuses_reads_early_if_its_leader_is_silent)
 
 Test(node_traits, one_voter_serves_without_the_non_voting_members)
 {
-    struct cluster *cluster = create_in_zones(0, FORMATS_NEWEST);
+    struct cluster *cluster = create_in_zones(0);
     cluster->sites[1].options.is_non_voting = cluster->sites[2].options.is_non_voting = true;
     site_start_all(cluster);
     await_members(cluster, "a,b*,c*", 1, 2);
@@ -166,7 +165,7 @@ Test(node_traits, one_voter_serves_without_the_non_voting_members)
 
 Test(node_traits, view_without_a_voter_forms_when_a_node_is_restarted_as_a_voter)
 {
-    struct cluster *cluster = create_in_zones(0, FORMATS_NEWEST);
+    struct cluster *cluster = create_in_zones(0);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].options.is_non_voting = true;
     site_start_all(cluster);
     expect_waiting(&cluster->sites[0], "at least one must vote");
@@ -177,31 +176,23 @@ Test(node_traits, view_without_a_voter_forms_when_a_node_is_restarted_as_a_voter
     cluster_destroy(cluster);
 }
 
-Test(node_traits, older_formats_store_no_zones_and_need_all_to_vote)
+Test(node_traits, no_cluster_is_formed_below_the_oldest_format)
 {
-    struct cluster *cluster = create_in_zones(0, FORMATS_ZONES - 1);
-    cluster->sites[2].options.is_non_voting = true;
+    struct cluster *cluster = create_in_zones(0);
+    cluster->sites[0].options.bootstrap_formats = FORMATS_OLDEST - 1;
     site_start_all(cluster);
-    expect_waiting(&cluster->sites[0], "need the new version");
-    site_kill(&cluster->sites[2]);
-    cluster->sites[2].options.is_non_voting = false;
-    site_start(&cluster->sites[2]);
-    await_members(cluster, ",,", 3, 0);
-    set_zone(&cluster->sites[JOINER], "d");
-    site_join(&cluster->sites[JOINER], &cluster->sites[0]);
-    site_start(&cluster->sites[JOINER]);
-    await_members(cluster, ",,,", 4, 0);
+    expect_waiting(&cluster->sites[0], "too old");
     cluster_destroy(cluster);
 }
 
 /* ---- joining a cluster with zones ---- */
 
 /* Forms a cluster, and returns an unstarted node that will join as a non-voter in zone d. */
-static struct site *form_with_joiner(uint16_t shards_count, uint8_t formats)
+static struct site *form_with_joiner(uint16_t shards_count)
 {
-    struct cluster *cluster = create_in_zones(shards_count, formats);
+    struct cluster *cluster = create_in_zones(shards_count);
     site_start_all(cluster);
-    await_members(cluster, formats >= FORMATS_ZONES ? "a,b,c" : ",,", 3, 0);
+    await_members(cluster, "a,b,c", 3, 0);
     struct site *joiner = &cluster->sites[JOINER];
     set_zone(joiner, "d");
     joiner->options.is_non_voting = true;
@@ -223,7 +214,7 @@ static const char *change_member(struct site *site, enum node_change_kind kind)
 
 Test(node_traits, non_voting_joiner_gets_the_data_and_stays_a_learner_on_a_new_disk)
 {
-    struct site *joiner = form_with_joiner(0, FORMATS_NEWEST);
+    struct site *joiner = form_with_joiner(0);
     struct cluster *cluster = joiner->cluster;
     cr_assert_eq(site_put(&cluster->sites[0], "key", "1", NULL), TL_OK);
     site_join(joiner, &cluster->sites[0]);
@@ -242,7 +233,7 @@ Test(node_traits, non_voting_joiner_gets_the_data_and_stays_a_learner_on_a_new_d
 
 Test(node_traits, non_voting_member_is_added_and_removed_by_requests)
 {
-    struct site *joiner = form_with_joiner(0, FORMATS_NEWEST);
+    struct site *joiner = form_with_joiner(0);
     site_wait_to_be_added(joiner);
     site_start(joiner);
     cr_assert_null(change_member(joiner, NODE_CHANGE_ADD));
@@ -253,9 +244,9 @@ Test(node_traits, non_voting_member_is_added_and_removed_by_requests)
     cluster_destroy(joiner->cluster);
 }
 
-static void expect_non_voting_refused(uint16_t shards_count, uint8_t formats, const char *traits)
+Test(node_traits, sharded_cluster_admits_a_joiner_only_without_non_voting)
 {
-    struct site *joiner = form_with_joiner(shards_count, formats);
+    struct site *joiner = form_with_joiner(1);
     struct cluster *cluster = joiner->cluster;
     site_join(joiner, &cluster->sites[0]);
     site_start(joiner);
@@ -267,24 +258,14 @@ static void expect_non_voting_refused(uint16_t shards_count, uint8_t formats, co
     site_kill(joiner);
     joiner->options.is_non_voting = false;
     site_start(joiner);
-    await_members(cluster, traits, 4, 0);
+    await_members(cluster, "a,b,c,d", 4, 0);
     cluster_destroy(cluster);
 }
 
-Test(node_traits, sharded_cluster_admits_a_joiner_only_without_non_voting)
-{
-    expect_non_voting_refused(1, FORMATS_NEWEST, "a,b,c,d");
-}
-
-Test(node_traits, cluster_with_older_formats_admits_a_joiner_only_without_non_voting)
-{
-    expect_non_voting_refused(0, FORMATS_ZONES - 1, ",,,");
-}
-
 /* Checks a sharded cluster's limits on members and voters by filling a copy of its member list. */
-static void expect_limits(uint8_t formats, uint32_t members_count, uint32_t voters_count)
+Test(node_traits, sharded_cluster_limits_its_members_and_voters)
 {
-    struct cluster *cluster = form_with_joiner(1, formats)->cluster;
+    struct cluster *cluster = form_with_joiner(1)->cluster;
     const struct node *node = cluster->sites[0].node;
     struct placement *next = node_placement_copy(node);
     enum placement_verdict verdict = PLACEMENT_CHANGED;
@@ -294,15 +275,11 @@ static void expect_limits(uint8_t formats, uint32_t members_count, uint32_t vote
         snprintf(member.peer_address, sizeof member.peer_address, "%u:2", i);
         put_u32(member.store_id.bytes + 3, i);
         verdict = node_member_add(node, next, &member);
-        cr_assert_eq(verdict, i < members_count ? PLACEMENT_CHANGED : PLACEMENT_FULL, "%u", i);
-        if (i + 1 == members_count) cr_assert_eq(placement_voters_count(next), voters_count);
+        cr_assert_eq(verdict, i < SHARDED_MEMBERS_MAX ? PLACEMENT_CHANGED : PLACEMENT_FULL, "%u",
+                     i);
+        if (i + 1 == SHARDED_MEMBERS_MAX)
+            cr_assert_eq(placement_voters_count(next), GROUP_0_VOTERS_MAX);
     }
     free(next);
     cluster_destroy(cluster);
-}
-
-Test(node_traits, sharded_cluster_grows_beyond_15_members_only_with_the_new_formats)
-{
-    expect_limits(FORMATS_NEWEST, SHARDED_MEMBERS_MAX, GROUP_0_VOTERS_MAX);
-    expect_limits(FORMATS_ZONES - 1, RAFT_MEMBERS_MAX - 1, RAFT_MEMBERS_MAX - 1);
 }

@@ -80,8 +80,7 @@ static const struct plan_outlook outlook = {.is_up = is_up,
                                             .is_lost = is_lost,
                                             .has_quorum = has_quorum,
                                             .is_filled = always,
-                                            .free_bytes = free_bytes,
-                                            .limits_voters = true};
+                                            .free_bytes = free_bytes};
 
 /* Forms a cluster that has a member for each letter of `zones`. */
 static void form(const char *zones, uint32_t shards_count, uint32_t replicas_count)
@@ -93,7 +92,7 @@ static void form(const char *zones, uint32_t shards_count, uint32_t replicas_cou
         .members_count = (uint32_t)strlen(zones),
         .shards_count = (uint16_t)shards_count,
         .replicas_count = (uint16_t)replicas_count,
-        .formats = FORMATS_ZONES,
+        .formats = FORMATS_OLDEST,
     };
     for (uint32_t i = 0; zones[i] != '\0'; i++) genesis.members[i] = make_member(i + 1, zones[i]);
     memset(is_dead, 0, sizeof is_dead);
@@ -516,13 +515,10 @@ Test(placement_zones, a_lost_voter_is_exchanged_unless_a_zone_would_become_criti
     cr_assert_str_eq(zones_of(&placement, 0), "aaabbbc");
 }
 
-Test(placement_zones, voters_change_only_with_the_format_and_with_a_quorum)
+Test(placement_zones, voters_change_only_with_a_quorum)
 {
     form("------", 2, 0);
     for (uint32_t i = 0; i < 6; i++) placement.members[i].member.zone[0] = "aaaabc"[i];
-    struct plan_outlook old = outlook;
-    old.limits_voters = false;
-    cr_assert_eq(placement_plan_voters(&placement, &old).verdict, PLAN_SAME);
     is_dead[5] = is_dead[6] = true;
     cr_assert_eq(plan_voters(), PLAN_SAME);
     is_dead[6] = false;

@@ -169,7 +169,7 @@ static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t las
     delta->kind = ENV_KEY_HISTORY;
     memtable_add_history(memtable, delta);
     state = (struct group_state){
-        .index = state.index + 1, .revision = revision, .formats = FORMATS_WATCH};
+        .index = state.index + 1, .revision = revision, .formats = FORMATS_OLDEST};
     memtable_publish(memtable, state.index);
     memtable_freeze(memtable, &state, bytes_make(NULL, 0));
     cr_assert_eq(table_flush(table, memtable, NULL), TL_OK);

@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "backup/backup_file.h"
+#include "trilith/wire/formats.h"
 #include "rows.h"
 
 #define ROWS_COUNT 3u
@@ -31,11 +32,12 @@ struct chunks {
 static struct chunks make_chunks(raft_group group, raft_index index, uint64_t extra_count)
 {
     struct chunks chunks;
-    struct snapshot_info info = {.group = group,
-                                 .chunk_limit = SNAPSHOT_CHUNK_LIMIT_MIN,
-                                 .chunks_count = CHUNKS_COUNT,
-                                 .items_count = ROWS_COUNT,
-                                 .state = {.index = index, .term = 2, .revision = index}};
+    struct snapshot_info info = {
+        .group = group,
+        .chunk_limit = SNAPSHOT_CHUNK_LIMIT_MIN,
+        .chunks_count = CHUNKS_COUNT,
+        .items_count = ROWS_COUNT,
+        .state = {.index = index, .term = 2, .revision = index, .formats = FORMATS_OLDEST}};
     info.state.rows_count = ROWS_COUNT + extra_count;
     for (uint32_t i = 1; i < CHUNKS_COUNT; i++) {
         const uint8_t key_bytes[] = {ENV_KEY_ROW, (uint8_t)i};

@@ -2,7 +2,6 @@
 
 #include <criterion/criterion.h>
 
-#include "trilith/wire/formats.h"
 #include "wire_samples.h"
 
 static bool accepts_command(struct bytes payload)
@@ -30,7 +29,6 @@ Test(attempt, a_decide_has_the_documented_bytes)
     struct buf *payload = sample_decide();
     struct command command;
     cr_assert_eq(command_decode(buf_bytes(payload), &command), TL_OK);
-    cr_assert_eq(command_formats(buf_bytes(payload)), FORMATS_ATTEMPTS);
     assert_is_format_example("decide", command.value);
     assert_refuses_prefixes(command.value, accepts_decide);
     assert_refuses_one_byte_more(command.value, accepts_decide);

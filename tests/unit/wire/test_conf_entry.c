@@ -142,7 +142,7 @@ Test(conf_entry, too_many_members_or_voters_are_refused)
 Test(conf_entry, non_voting_members_of_a_genesis_are_learners)
 {
     struct genesis genesis = sample_genesis_value;
-    genesis.formats = FORMATS_ZONES;
+    genesis.formats = FORMATS_OLDEST;
     genesis.members[0].is_non_voting = true;
     struct buf *entry = genesis_encode(&genesis);
     struct raft_conf conf;

@@ -200,7 +200,7 @@ Test(genesis_sharded, what_cannot_be_is_not_right)
 static struct genesis large_genesis(uint32_t members_count, uint32_t voters_count)
 {
     struct genesis genesis = sample_genesis_sharded_value;
-    genesis.formats = FORMATS_ZONES;
+    genesis.formats = FORMATS_OLDEST;
     genesis.members_count = members_count;
     for (uint32_t i = 0; i < members_count; i++) {
         struct member *member = &genesis.members[i];
@@ -274,7 +274,7 @@ Test(zone, is_a_short_name)
 static struct genesis genesis_with_traits(void)
 {
     struct genesis genesis = sample_genesis_value;
-    genesis.formats = FORMATS_ZONES;
+    genesis.formats = FORMATS_OLDEST;
     memcpy(genesis.members[0].zone, "east", 4);
     genesis.members[1].is_non_voting = true;
     return genesis;
@@ -299,7 +299,7 @@ Test(genesis_traits, encoding_is_the_documented_one)
 Test(genesis_traits, without_them_only_the_format_version_differs)
 {
     struct genesis genesis = sample_genesis_value;
-    genesis.formats = FORMATS_ZONES;
+    genesis.formats = FORMATS_OLDEST;
     struct buf *entry = genesis_encode(&genesis);
     entry->data[ENTRY_HEADER_BYTES + 2] = sample_genesis_value.formats;
     assert_is_format_example("genesis", entry_payload(entry));
@@ -312,8 +312,7 @@ Test(genesis_traits, invalid_ones_are_refused)
         size_t at;
         uint8_t value;
         const char *what;
-    } bad[] = {{2, FORMATS_ZONES - 1, "an older format"},
-               {3, 0, "no flag"},
+    } bad[] = {{3, 0, "no flag"},
                {3, 3, "an unknown flag"},
                {76, 1, "no voter"},
                {76, 2, "an unknown trait"},

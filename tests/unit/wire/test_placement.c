@@ -214,7 +214,7 @@ static struct placement_member longest_member(uint32_t i)
 Test(placement_sharded, the_largest_is_within_its_limit)
 {
     struct genesis genesis = sample_genesis_sharded_value;
-    genesis.formats = FORMATS_ZONES;
+    genesis.formats = FORMATS_OLDEST;
     genesis.members_count = SHARDED_MEMBERS_MAX;
     for (uint32_t i = 0; i < SHARDED_MEMBERS_MAX; i++) {
         genesis.members[i] = longest_member(i).member;
@@ -311,7 +311,7 @@ Test(placement_extended, encoding_is_the_documented_one)
     buf_release(plain);
 }
 
-Test(placement_extended, all_fields_are_read_back_and_cleared_by_an_older_encoding)
+Test(placement_extended, all_fields_are_read_back_and_cleared_by_a_plain_encoding)
 {
     struct buf *plain = sample_placement_sharded();
     struct buf *buf = extended_sample();
@@ -323,7 +323,7 @@ Test(placement_extended, all_fields_are_read_back_and_cleared_by_an_older_encodi
     cr_assert_eq(placement.vacancies[2], 1);
     cr_assert_eq(placement.paused_until_us, sample_genesis_sharded_value.time_us);
     cr_assert_eq(placement_decode(buf_bytes(plain), &placement), TL_OK);
-    cr_assert_eq(placement_formats(&placement), 0);
+    cr_assert_not(placement_is_extended(&placement));
     buf_release(buf);
     buf_release(plain);
 }
@@ -357,28 +357,28 @@ Test(placement_extended, invalid_extensions_are_refused)
     buf_release(plain);
 }
 
-/* A node of an older version accepts 16 stores, of which 15 are active. */
-Test(placement_extended, is_needed_exactly_for_what_older_versions_refuse)
+/* The plain encoding has at most 16 stores, of which 15 are active. */
+Test(placement_extended, is_needed_exactly_for_what_the_plain_encoding_lacks)
 {
     (void)start_sharded();
     placement.members[1].member.zone[0] = 'z';
-    cr_assert_eq(placement_formats(&placement), FORMATS_ZONES);
+    cr_assert(placement_is_extended(&placement));
     (void)start_sharded();
     placement.members[1].member.is_non_voting = true;
-    cr_assert_eq(placement_formats(&placement), FORMATS_ZONES);
+    cr_assert(placement_is_extended(&placement));
     (void)start_sharded();
     placement.vacancies[TABLETS_COUNT] = 1;
-    cr_assert_eq(placement_formats(&placement), FORMATS_ZONES);
+    cr_assert(placement_is_extended(&placement));
     (void)start_sharded();
     for (uint32_t i = 2; i <= RAFT_MEMBERS_MAX; i++) {
         placement.members[i] = (struct placement_member){
             .role = i < RAFT_MEMBERS_MAX - 1 ? MEMBER_ACTIVE : MEMBER_SUCCESSOR};
     }
     placement.members_count = RAFT_MEMBERS_MAX;
-    cr_assert_eq(placement_formats(&placement), 0);
+    cr_assert_not(placement_is_extended(&placement));
     placement.members_count++;
-    cr_assert_eq(placement_formats(&placement), FORMATS_ZONES, "17 stores");
+    cr_assert(placement_is_extended(&placement), "17 stores");
     placement.members_count--;
     placement.members[RAFT_MEMBERS_MAX - 1].role = MEMBER_ACTIVE;
-    cr_assert_eq(placement_formats(&placement), FORMATS_ZONES, "16 active members");
+    cr_assert(placement_is_extended(&placement), "16 active members");
 }

@@ -5,7 +5,6 @@
 #include <stdlib.h>
 
 #include "trilith/base/prng.h"
-#include "trilith/wire/formats.h"
 #include "wire_samples.h"
 
 static bool accepts_txn(struct bytes source)
@@ -283,10 +282,7 @@ static void assert_is_compound(struct buf *body, bool expected)
                                   .value = buf_bytes(body),
                                   .is_extended = true,
                                   .is_compound = is_compound};
-        uint32_t formats = is_compound ? FORMATS_COMPOUND : FORMATS_ETCD;
         struct buf *entry = command_encode(&command);
-        cr_assert_eq(command_required_formats(&command), formats);
-        cr_assert_eq(command_formats(entry_payload(entry)), formats);
         cr_assert_eq(command_decode(entry_payload(entry), &command) == TL_OK,
                      is_compound || !expected);
         buf_release(entry);
@@ -294,7 +290,7 @@ static void assert_is_compound(struct buf *body, bool expected)
     buf_release(body);
 }
 
-Test(txn, what_older_versions_cannot_decode_needs_the_flag_compound)
+Test(txn, what_exceeds_an_extended_transaction_needs_the_flag_compound)
 {
     struct txn_condition range = {.type = TXN_IF_VERSION, .key = bytes_of("a"), .is_range = true};
     assert_is_compound(txn_encode(&(struct txn){.conditions_count = 1, .conditions = &range}),
