@@ -93,7 +93,7 @@ static const char *find_unsettled(struct sim *sim, raft_group group, uint32_t *o
         if (node->node == NULL) return "is down";
         if (node->is_draining) return "is stopping";
         if (node->paused_until_ns > sim->now_ns) return "is paused";
-        if (!host_has_cluster(node)) return "is not born";
+        if (!host_has_cluster(node)) return "has no cluster";
         if (has_tentative_writes(sim, node)) return "keeps tentative writes";
         if (!tablets_are_to_have(sim, node, group)) continue;
         if (!host_has(node, group)) return "has no replica";

@@ -112,7 +112,7 @@ def ask(status, path, body=None, at=None, **headers):
 def operations(cluster, secured, isolated):
     """Returns the list of requests to send for each API operation. A function in a list is called in its turn, and may
     return a request."""
-    one, joining, newborn, small, full, slow, empty, sharded, _ = cluster.nodes
+    one, joining, unformed, small, full, slow, empty, sharded, _ = cluster.nodes
     js = "application/json"
     long_key, large = "k" * 481, "x" * (VALUE_BYTES_MAX + 1)
 
@@ -120,7 +120,7 @@ def operations(cluster, secured, isolated):
         """Returns requests that make a write fail with 409, 429, 503, 504 and 507."""
         return [ask(409, path, body, Idempotency_Key="of another request", **headers),
                 ask(429, path, body, small, Idempotency_Key="one too many", **headers),
-                ask(503, path, body, newborn, **headers),
+                ask(503, path, body, unformed, **headers),
                 ask(504, path, body, slow, **headers),
                 ask(507, path, body, full, **headers)]
 
@@ -129,7 +129,7 @@ def operations(cluster, secured, isolated):
         return [ask(200, path), ask(200, path + "?consistency=local"),
                 ask(200, path, Trilith_Consistency="causal", Trilith_Causal_Token="1"),
                 ask(400, path + "?consistency=strong"), ask(404, path + "/nothing"),
-                ask(414, path + long_key), ask(503, path, at=newborn)]
+                ask(414, path + long_key), ask(503, path, at=unformed)]
 
     lease = one.request("POST", "/v1/leases?ttl=1000").json()["lease"]
 
@@ -146,7 +146,7 @@ def operations(cluster, secured, isolated):
     return {
         "get /": [ask(200, "/"), ask(302, "/", Accept="text/html")],
         "get /ui": [ask(302, "/ui")],
-        "get /ui/": [ask(200, "/ui/"), ask(200, "/ui/", at=newborn)],
+        "get /ui/": [ask(200, "/ui/"), ask(200, "/ui/", at=unformed)],
         "get /ui/{file}": [*(ask(200, "/ui/" + name) for name in ("style.css", "app.js", "icon.svg")),
                            ask(404, "/ui/nothing")],
         "put /v1/kv/{key}": [
@@ -184,7 +184,7 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/kv?content_types=true&group=1"), ask(200, "/v1/kv?consistency=local"),
             ask(200, "/v1/kv?at=1"), ask(410, "/v1/kv?at=1@0123456789abcdef"),
             ask(400, "/v1/kv?limit=0"), ask(404, "/v1/kv?group=2"), ask(414, "/v1/kv?prefix=" + long_key),
-            ask(415, "/v1/kv", Content_Encoding="gzip"), ask(503, "/v1/kv", at=newborn)],
+            ask(415, "/v1/kv", Content_Encoding="gzip"), ask(503, "/v1/kv", at=unformed)],
         "delete /v1/kv": [
             ask(200, "/v1/kv?prefix=none&start=%FE&end=%FF", Idempotency_Key="a range"), ask(200, "/v1/kv?prefix=%FF2"),
             ask(200, "/v1/kv?all=true", at=sharded), ask(400, "/v1/kv"), ask(414, "/v1/kv?prefix=" + long_key),
@@ -194,17 +194,17 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/watch?since=1&previous=true"), ask(200, "/v1/watch?key=stone&keys_only=true", Last_Event_ID="1"),
             ask(200, "/v1/watch?prefix=a&start=a&end=b", at=sharded), ask(400, "/v1/watch?since=999999"),
             ask(200, "/v1/watch", Trilith_Tie_Positions="true"), ask(410, "/v1/watch?since=1@0123456789abcdef"),
-            ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=newborn)],
+            ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=unformed)],
         "post /v1/checkpoints": [
             ask(201, "/v1/checkpoints"), ask(201, "/v1/checkpoints", Trilith_Tie_Positions="true"),
-            ask(400, "/v1/checkpoints?at=1"), ask(201, "/v1/checkpoints", at=sharded), ask(503, "/v1/checkpoints", at=newborn)],
+            ask(400, "/v1/checkpoints?at=1"), ask(201, "/v1/checkpoints", at=sharded), ask(503, "/v1/checkpoints", at=unformed)],
         "post /v1/leases": [
             ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"), ask(400, "/v1/leases"),
             ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"), ask(201, "/v1/leases?ttl=1&tag=a", at=sharded),
             *unable("/v1/leases?ttl=1")],
         "get /v1/leases/{lease}": [
             ask(200, f"/v1/leases/{lease}?after=a"), ask(404, "/v1/leases/1"), ask(414, "/v1/leases/1?after=" + long_key),
-            ask(503, "/v1/leases/1", at=newborn), *use_lease("/v1/leases/1")],
+            ask(503, "/v1/leases/1", at=unformed), *use_lease("/v1/leases/1")],
         "post /v1/leases/{lease}": [
             ask(200, f"/v1/leases/{lease}", Idempotency_Key="a renewal"), ask(404, "/v1/leases/1"),
             *use_lease("/v1/leases/1"), *unable("/v1/leases/1")],
@@ -244,17 +244,17 @@ def operations(cluster, secured, isolated):
             ask(414, "/keys/" + long_key, {"type": "PUT", "value": []}, Content_Type=js),
             *unable("/keys/animals", {"type": "PUT", "value": []}, Content_Type=js)],
         "get /keys/{key}": [*read("/keys/animals"), ask(400, "/keys/stone")],
-        **key_value_store(unable, one, newborn, small),
-        "get /livez": [ask(200, "/livez"), ask(200, "/livez?verbose="), ask(200, "/livez", at=newborn)],
-        "get /readyz": [ask(200, "/readyz"), ask(200, "/readyz?verbose="), ask(503, "/readyz", at=newborn),
-                        ask(503, "/readyz?verbose=", at=newborn), lambda: wait_unconfirmed(isolated),
+        **key_value_store(unable, one, unformed, small),
+        "get /livez": [ask(200, "/livez"), ask(200, "/livez?verbose="), ask(200, "/livez", at=unformed)],
+        "get /readyz": [ask(200, "/readyz"), ask(200, "/readyz?verbose="), ask(503, "/readyz", at=unformed),
+                        ask(503, "/readyz?verbose=", at=unformed), lambda: wait_unconfirmed(isolated),
                         ask(503, "/readyz?verbose=", at=isolated)],
-        "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=newborn)],
-        **kvs(unable, joining, newborn, small),  # These requests add the joining node to the cluster.
-        **maintenance(newborn, full),
-        **snapshots(one, sharded, newborn),
-        **schedule(sharded, newborn, full),
-        **restore(empty, newborn),
+        "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=unformed)],
+        **kvs(unable, joining, unformed, small),  # These requests add the joining node to the cluster.
+        **maintenance(unformed, full),
+        **snapshots(one, sharded, unformed),
+        **schedule(sharded, unformed, full),
+        **restore(empty, unformed),
         **tokens(secured, isolated),
         "get /v1/overview": [ask(200, "/v1/overview", at=node) for node in cluster.nodes],
         "get /v1/overview/history": [*(ask(200, "/v1/overview/history?group=1", at=node) for node in cluster.nodes),
@@ -268,41 +268,41 @@ def operations(cluster, secured, isolated):
         "get /v1/log": [
             ask(200, "/v1/log"), ask(200, "/v1/log?group=0&from=1&limit=1000"), ask(400, "/v1/log?limit=0"),
             ask(404, "/v1/log?group=9"), lambda: compact(small), ask(410, "/v1/log?from=1", at=small),
-            ask(200, "/v1/log", at=empty), lambda: write_as_etcd(one), ask(200, "/v1/log"), ask(503, "/v1/log", at=newborn)],
+            ask(200, "/v1/log", at=empty), lambda: write_as_etcd(one), ask(200, "/v1/log"), ask(503, "/v1/log", at=unformed)],
         "get /v1/log/verify": [
             ask(200, "/v1/log/verify?group=1"), ask(400, "/v1/log/verify?group=x"), ask(404, "/v1/log/verify?group=9"),
-            ask(503, "/v1/log/verify", at=newborn)],
+            ask(503, "/v1/log/verify", at=unformed)],
         "post /v1/cluster/reshard": [
             ask(200, "/v1/cluster/reshard?wait=1", {"shards": 1}), ask(400, "/v1/cluster/reshard", {"shards": 0}),
             ask(200, "/v1/cluster/reshard?dry_run=1", {"shards": 1}), ask(409, "/v1/cluster/reshard", {"shards": 2}),
-            ask(503, "/v1/cluster/reshard", {"shards": 1}, newborn)],
+            ask(503, "/v1/cluster/reshard", {"shards": 1}, unformed)],
         "post /v1/cluster/pause-replacement": [
             ask(400, "/v1/cluster/pause-replacement", {"seconds": 2592001}), ask(409, "/v1/cluster/pause-replacement", {"seconds": 60}),
             ask(200, "/v1/cluster/pause-replacement", {"seconds": 60}, secured),
-            ask(503, "/v1/cluster/pause-replacement", {"seconds": 60}, newborn)],
+            ask(503, "/v1/cluster/pause-replacement", {"seconds": 60}, unformed)],
         "post /v1/cluster/leader": [
             ask(200, "/v1/cluster/leader?dry_run=1", {"group": 0, "address": joining.address}),
             ask(400, "/v1/cluster/leader", []), ask(404, "/v1/cluster/leader", {"group": 9}),
-            ask(409, "/v1/cluster/leader", {"address": newborn.address}), ask(503, "/v1/cluster/leader", {}, newborn)],
-        **key_value_store_view(one, joining, newborn, small),
-        **faults(one, newborn, small),
+            ask(409, "/v1/cluster/leader", {"address": unformed.address}), ask(503, "/v1/cluster/leader", {}, unformed)],
+        **key_value_store_view(one, joining, unformed, small),
+        **faults(one, unformed, small),
         "put /v1/cluster/members/{address}": [
             ask(200, f"/v1/cluster/members/{one.address}"), ask(400, "/v1/cluster/members/nowhere"),
             ask(409, "/v1/cluster/members/nowhere:1"), ask(414, f"/v1/cluster/members/{long_key}"),
-            ask(503, f"/v1/cluster/members/{one.address}", at=newborn)],
+            ask(503, f"/v1/cluster/members/{one.address}", at=unformed)],
         "delete /v1/cluster/members/{address}": [
             ask(200, f"/v1/cluster/members/{joining.address}?dry_run=1"), ask(400, "/v1/cluster/members/nowhere"),
             ask(404, "/v1/cluster/members/nowhere:1"),
             ask(409, f"/v1/cluster/members/{small.address}", at=small), ask(414, f"/v1/cluster/members/{long_key}"),
-            ask(503, f"/v1/cluster/members/{one.address}", at=newborn),
+            ask(503, f"/v1/cluster/members/{one.address}", at=unformed),
             ask(202, f"/v1/cluster/members/{joining.address}")],
         "post /v1/cluster/members": [
             ask(200, "/v1/cluster/members", {"address": one.address}),
-            ask(200, "/v1/cluster/members?dry_run=1", {"address": newborn.address}),
+            ask(200, "/v1/cluster/members?dry_run=1", {"address": unformed.address}),
             ask(400, "/v1/cluster/members", {}), ask(409, "/v1/cluster/members", {"address": small.address}),
-            ask(503, "/v1/cluster/members", {"address": one.address}, newborn),
+            ask(503, "/v1/cluster/members", {"address": one.address}, unformed),
             # This request comes last, because earlier requests need a node without a cluster.
-            ask(202, "/v1/cluster/members", {"address": newborn.address})],
+            ask(202, "/v1/cluster/members", {"address": unformed.address})],
     }
 
 
@@ -311,7 +311,7 @@ def no_504(requests):
     return [request._replace(status="503") if request.status == "504" else request for request in requests]
 
 
-def key_value_store(unable, one, newborn, small):
+def key_value_store(unable, one, unformed, small):
     path, shard = "/key-value-store/granite", "/key-value-store-shard/"
     long_key, large = "/key-value-store/" + "k" * 51, '{"value":"%s"}' % ("x" * 3 * VALUE_BYTES_MAX)
     binary = "/key-value-store/binary"    # a key with a binary value, written through /v1
@@ -325,17 +325,17 @@ def key_value_store(unable, one, newborn, small):
             *no_504(unable(path, {"value": 1}))],
         "get /key-value-store/{key}": [
             ask(200, path), ask(200, path, at=small), ask(400, long_key), ask(404, path + "s"), ask(409, binary),
-            ask(413, path, large), ask(503, path, at=newborn)],
+            ask(413, path, large), ask(503, path, at=unformed)],
         "delete /key-value-store/{key}": [
             ask(412, path, If_None_Match="*"), *2 * [ask(200, path, Idempotency_Key="twice deleted there")],
             ask(400, long_key), *2 * [ask(404, path, Idempotency_Key="twice not there either")], ask(413, path, large),
             *no_504(unable(path))],
         "get /key-value-store-shard/shard-ids": [*(ask(200, shard + "shard-ids", at=node) for node in (one, small)),
-                                                 ask(503, shard + "shard-ids", at=newborn)],
+                                                 ask(503, shard + "shard-ids", at=unformed)],
         "get /key-value-store-shard/node-shard-id": [*(ask(200, shard + "node-shard-id", at=node) for node in (one, small)),
-                                                     ask(503, shard + "node-shard-id", at=newborn)],
+                                                     ask(503, shard + "node-shard-id", at=unformed)],
         "get /key-value-store-shard/shard-id-members/{id}": [
-            ask(503, shard + "shard-id-members/1", at=newborn),
+            ask(503, shard + "shard-id-members/1", at=unformed),
             ask(200, shard + "shard-id-members/1"), ask(200, shard + "shard-id-members/1", at=small),
             ask(404, shard + "shard-id-members/2")],
         "get /key-value-store-shard/shard-id-key-count/{id}": [
@@ -347,11 +347,11 @@ def key_value_store(unable, one, newborn, small):
         "put /key-value-store-shard/reshard": [
             ask(200, shard + "reshard", {"shard-count": 1}), ask(400, shard + "reshard", {"shard-count": 2}),
             ask(400, shard + "reshard", {}), ask(413, shard + "reshard", large),
-            ask(503, shard + "reshard", {"shard-count": 1}, newborn)],
+            ask(503, shard + "reshard", {"shard-count": 1}, unformed)],
     }
 
 
-def key_value_store_view(one, joining, newborn, small):
+def key_value_store_view(one, joining, unformed, small):
     """Returns the requests for /key-value-store-view. They remove the member `joining` and add it again with an empty
     directory."""
     path = "/key-value-store-view"
@@ -360,19 +360,19 @@ def key_value_store_view(one, joining, newborn, small):
         return {"socket-address": node.address}
 
     return {
-        "get /key-value-store-view": [ask(200, path), ask(503, path, at=newborn)],
+        "get /key-value-store-view": [ask(200, path), ask(503, path, at=unformed)],
         "delete /key-value-store-view": [
             ask(400, path, "{"), ask(404, path, {}), ask(409, path, change(small), small),
             ask(413, path, "x" * 3 * VALUE_BYTES_MAX),
-            ask(503, path, change(one), newborn), ask(200, path, change(joining)), lambda: start_anew(joining)],
+            ask(503, path, change(one), unformed), ask(200, path, change(joining)), lambda: start_anew(joining)],
         "put /key-value-store-view": [
             ask(400, path, "{"), ask(404, path, change(one)), ask(409, path, change(small)),
-            ask(413, path, "x" * 3 * VALUE_BYTES_MAX), ask(503, path, change(one), newborn),
+            ask(413, path, "x" * 3 * VALUE_BYTES_MAX), ask(503, path, change(one), unformed),
             ask(201, path, {"SA": joining.address})],
     }
 
 
-def kvs(unable, joining, newborn, small):
+def kvs(unable, joining, unformed, small):
     written, key = "key=granite&value=hard", "/kvs?key=granite"
     change = "/kvs/view_update"
     return {
@@ -382,22 +382,22 @@ def kvs(unable, joining, newborn, small):
             ask(400, "/kvs", "key=granite"), ask(412, "/kvs", written, If_None_Match="*"),
             *no_504(unable("/kvs", written))],
         "get /kvs": [ask(200, key), ask(200, key + "&causal_payload=1.0"), ask(400, "/kvs"), ask(404, key + "s"),
-                     ask(409, "/kvs?key=binary"), ask(503, key, at=newborn)],
+                     ask(409, "/kvs?key=binary"), ask(503, key, at=unformed)],
         "delete /kvs": [
             ask(412, key, If_None_Match="*"), *2 * [ask(200, key, Idempotency_Key="twice deleted in /kvs")],
             ask(400, "/kvs"), *2 * [ask(404, key, Idempotency_Key="twice not in /kvs")], *no_504(unable(key))],
-        "get /kvs/get_partition_id": [ask(200, "/kvs/get_partition_id"), ask(503, "/kvs/get_partition_id", at=newborn)],
+        "get /kvs/get_partition_id": [ask(200, "/kvs/get_partition_id"), ask(503, "/kvs/get_partition_id", at=unformed)],
         "get /kvs/get_all_partition_ids": [ask(200, "/kvs/get_all_partition_ids"),
-                                           ask(503, "/kvs/get_all_partition_ids", at=newborn)],
+                                           ask(503, "/kvs/get_all_partition_ids", at=unformed)],
         "get /kvs/get_partition_members": [
             ask(200, "/kvs/get_partition_members?partition_id=0"), ask(400, "/kvs/get_partition_members"),
-            ask(404, "/kvs/get_partition_members?partition_id=1"), ask(503, "/kvs/get_partition_members", at=newborn)],
+            ask(404, "/kvs/get_partition_members?partition_id=1"), ask(503, "/kvs/get_partition_members", at=unformed)],
         "get /kvs/get_number_of_keys": [ask(200, "/kvs/get_number_of_keys"),
-                                        ask(503, "/kvs/get_number_of_keys", at=newborn)],
+                                        ask(503, "/kvs/get_number_of_keys", at=unformed)],
         "put /kvs/view_update": [
-            ask(400, change, "type=add"), ask(404, change, "type=remove&ip_port=" + newborn.address),
+            ask(400, change, "type=add"), ask(404, change, "type=remove&ip_port=" + unformed.address),
             ask(409, change, "type=add&ip_port=" + small.address),
-            ask(503, change, "type=add&ip_port=" + joining.address, newborn),
+            ask(503, change, "type=add&ip_port=" + joining.address, unformed),
             ask(200, change, "type=add&ip_port=" + joining.address)],
     }
 
@@ -413,17 +413,17 @@ def write_as_etcd(node):
         assert response.status == 200, response
 
 
-def maintenance(newborn, full):
+def maintenance(unformed, full):
     upgrade, scrub, defrag = "/v1/cluster/upgrade", "/v1/scrub", "/v1/defrag"
     return {
-        "post " + upgrade: [ask(200, upgrade), ask(400, upgrade, []), ask(503, upgrade, at=newborn)],
-        "post " + scrub: [ask(202, scrub), ask(400, scrub, []), ask(503, scrub, at=newborn)],
+        "post " + upgrade: [ask(200, upgrade), ask(400, upgrade, []), ask(503, upgrade, at=unformed)],
+        "post " + scrub: [ask(202, scrub), ask(400, scrub, []), ask(503, scrub, at=unformed)],
         "post " + defrag: [ask(202, defrag, {"group": 1}), ask(400, defrag, {}), ask(404, defrag, {"group": 0}),
-                           ask(503, defrag, {"group": 1}, newborn), ask(507, defrag, {"group": 1}, full)],
+                           ask(503, defrag, {"group": 1}, unformed), ask(507, defrag, {"group": 1}, full)],
     }
 
 
-def snapshots(one, sharded, newborn):
+def snapshots(one, sharded, unformed):
     """Returns the requests for /v1/snapshots. A node holds at most two snapshots, and the test reads the second."""
     path, unknown, held = "/v1/snapshots", "/v1/snapshots/" + 16 * "0", []
 
@@ -438,7 +438,7 @@ def snapshots(one, sharded, newborn):
     return {
         "post /v1/snapshots": [
             ask(201, path, {"group": 0}), create, ask(429, path, {"group": 1}), ask(400, path, {}),
-            ask(404, path, {"group": 9}), ask(503, path, {"group": 1}, newborn)],
+            ask(404, path, {"group": 9}), ask(503, path, {"group": 1}, unformed)],
         "get /v1/snapshots/{id}/{number}": [
             lambda: ask(200, held[0] + "/0"), ask(400, unknown + "/0?limit=1"), ask(404, unknown + "/0")],
         "get /v1/snapshots/{id}": [lambda: ask(200, held[0]), ask(400, unknown + "?limit=1"), ask(404, unknown)],
@@ -447,7 +447,7 @@ def snapshots(one, sharded, newborn):
     }
 
 
-def restore(empty, newborn):
+def restore(empty, unformed):
     """Returns the requests for /v1/restore, which restore one row into the empty cluster `empty`."""
     begin, end = "/v1/restore/begin", "/v1/restore/end"
     rows, seal = "/v1/restore/rows?group=1", "/v1/restore/seal?group=1"
@@ -462,7 +462,7 @@ def restore(empty, newborn):
     token, token_row = "/v1/restore/token?name=shop", bytes([1, 0, 0, *range(32)])
 
     def unable(path, body=None):
-        return [ask(503, path, body, newborn), *on_full_disk(ask(507, path, body, empty))]
+        return [ask(503, path, body, unformed), *on_full_disk(ask(507, path, body, empty))]
 
     def right_seal():
         group = empty.request("GET", "/v1/status").json()["groups"][1]
@@ -482,11 +482,11 @@ def restore(empty, newborn):
     }
 
 
-def schedule(sharded, newborn, full):
+def schedule(sharded, unformed, full):
     def requests(action, body, *refused):
         path = f"/v1/schedule/{action}"
         return {f"post {path}": [ask(200, path, body, sharded), *(ask(412, path, each, sharded) for each in refused),
-                                 ask(400, path, {**body, "other": 1}), ask(503, path, body, newborn), ask(507, path, body, full)]}
+                                 ask(400, path, {**body, "other": 1}), ask(503, path, body, unformed), ask(507, path, body, full)]}
 
     return {**requests("claim", {"holder": "a", "ttl": 3600, "interval": 60}, {"holder": "b"}),
             **requests("record", {"destination": "/backups", "bytes": 1, "duration": 0, "interval": 60}),
@@ -520,22 +520,22 @@ def tokens(secured, isolated):
     }
 
 
-def faults(one, newborn, small):
-    """Returns the requests for /v1/faults. The node `one` lacks --enable-fault-injection, and `newborn` waits for two
+def faults(one, unformed, small):
+    """Returns the requests for /v1/faults. The node `one` lacks --enable-fault-injection, and `unformed` waits for two
     absent nodes with the same port."""
-    there = newborn.view.split(",")[1]
+    there = unformed.view.split(",")[1]
 
     def fault(name, argument, right, wrong):
         path = "/v1/faults/" + name
-        return [*(ask(200, path, {argument: value}, newborn) for value in right),
-                ask(200, f"{path}?node={newborn.address}", {argument: right[-1]}, newborn),
-                ask(404, path + "?node=nowhere:1", {argument: right[0]}, newborn),
-                ask(400, path, {argument: wrong}, newborn), ask(403, path, {argument: right[0]}, one)]
+        return [*(ask(200, path, {argument: value}, unformed) for value in right),
+                ask(200, f"{path}?node={unformed.address}", {argument: right[-1]}, unformed),
+                ask(404, path + "?node=nowhere:1", {argument: right[0]}, unformed),
+                ask(400, path, {argument: wrong}, unformed), ask(403, path, {argument: right[0]}, one)]
 
     def link(name):
         path = "/v1/faults/" + name
-        return [*fault(name, "to", [there], None), ask(404, path, {"to": 1}, newborn),
-                ask(409, path, {"to": there.split(":")[1]}, newborn)]
+        return [*fault(name, "to", [there], None), ask(404, path, {"to": 1}, unformed),
+                ask(409, path, {"to": there.split(":")[1]}, unformed)]
 
     return {
         "post /v1/faults/fail-link": link("fail-link"),
@@ -544,8 +544,8 @@ def faults(one, newborn, small):
         "post /v1/faults/slow-disk": fault("slow-disk", "ms", [1, 0], 5001),
         "post /v1/faults/full-disk": fault("full-disk", "on", [True, False], "on"),
         # A successful fail-process request kills the node, so faults.py tests that case.
-        "post /v1/faults/fail-process": [ask(400, "/v1/faults/fail-process", {}, newborn),
-                                         ask(404, "/v1/faults/fail-process?node=nowhere:1", at=newborn),
+        "post /v1/faults/fail-process": [ask(400, "/v1/faults/fail-process", {}, unformed),
+                                         ask(404, "/v1/faults/fail-process?node=nowhere:1", at=unformed),
                                          ask(403, "/v1/faults/fail-process", at=one)],
         "get /v1/debug/{name}": [
             *(ask(200, "/v1/debug/" + name, at=small) for names in c_table("admin/faults.c", "views") for name in names[:2]),
@@ -553,7 +553,7 @@ def faults(one, newborn, small):
             ask(404, "/v1/debug/nothing", at=small), ask(410, "/v1/debug/bc?from=1", at=small),
             ask(414, "/v1/debug/kv?prefix=" + "k" * 481, at=small),
             ask(415, "/v1/debug/kv", at=small, Content_Encoding="gzip"),
-            ask(503, "/v1/debug/bc", at=newborn)],
+            ask(503, "/v1/debug/bc", at=unformed)],
     }
 
 
@@ -913,28 +913,28 @@ class Nodes(Cluster):
     def make_nodes(self, count):
         *ports, absent = free_ports(count + 1)
         nodes = [OwnNode(self, port) for port in ports]
-        _, joining, newborn, small, full, slow, empty, *sharded = nodes
+        _, joining, unformed, small, full, slow, empty, *sharded = nodes
         for node in sharded:
             node.view = ",".join(n.address for n in sharded)
             node.env = {"TRILITH_REPLICAS": "1"}
-        for node in (joining, newborn):
+        for node in (joining, unformed):
             # Nothing listens at the other two addresses, so the node cannot form a cluster.
             node.view = f"{node.address},127.0.0.2:{absent},127.0.0.3:{absent}"
         small.env = {"TRILITH_IDEMPOTENCY_RECORDS": "1", "TRILITH_LOG_RETAIN": "0", "TRILITH_LIST_FORMAT": "string"}
         slow.env = {"TRILITH_REQUEST_TIMEOUT": "200ms"}
         # The timeout is short, because some requests wait in vain for a cluster.
-        newborn.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}
-        for node in (newborn, small, full, slow, empty):
+        unformed.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}
+        for node in (unformed, small, full, slow, empty):
             node.env["TRILITH_ENABLE_FAULT_INJECTION"] = "yes"
         return nodes
 
     def __enter__(self):
-        one, joining, newborn, small, full, slow, empty, *sharded = self.nodes
+        one, joining, unformed, small, full, slow, empty, *sharded = self.nodes
         for node in self.nodes:
             node.start()
         self.wait_ready([one, small, full, slow, empty, *sharded])
         wait_serving(joining)
-        wait_serving(newborn)
+        wait_serving(unformed)
         assert full.request("POST", "/v1/faults/full-disk", '{"on":true}').status == 200
         assert slow.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
         return self

@@ -265,7 +265,7 @@ Test(node_bootstrap, bad_views_are_refused_at_open)
     cluster_destroy(cluster);
 }
 
-Test(node_bootstrap, an_invalid_view_in_the_options_stops_the_unborn_alone)
+Test(node_bootstrap, an_invalid_view_in_the_options_stops_only_a_new_node)
 {
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[0];

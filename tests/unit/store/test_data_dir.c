@@ -641,13 +641,13 @@ Test(data_dir, a_damaged_identity_is_reported_by_a_read_only_look_too)
 
 /* ---- every system call fails once ---- */
 
-static uint32_t sweep_open(bool is_born)
+static uint32_t sweep_open(bool has_identity)
 {
     for (uint32_t n = 1;; n++) {
         teardown();
         setup();
         struct store_id id = {{0}};
-        if (is_born) {
+        if (has_identity) {
             open_dir();
             make_log();
             id = close_dir();
@@ -664,7 +664,7 @@ static uint32_t sweep_open(bool is_born)
         cr_assert_null(dir);
         cr_assert_gt(strlen(fault.reason), 0, "fault %u in %s", n, sys_fault_call());
         open_dir();
-        if (is_born) cr_assert(store_id_equal(data_dir_store_id(dir), &id), "fault %u", n);
+        if (has_identity) cr_assert(store_id_equal(data_dir_store_id(dir), &id), "fault %u", n);
     }
 }
 

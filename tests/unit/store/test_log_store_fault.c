@@ -19,7 +19,7 @@ TestSuite(log_store_fault, .init = fixture_setup, .fini = fixture_teardown, .tim
 
 static struct log_model *before; /* the log of group 1 before the commit under test */
 static struct log_model *after;  /* the log of group 1 after the commit under test */
-static struct log_model *born;   /* the log of group 2, which the commit creates */
+static struct log_model *added;  /* the log of group 2, which the commit creates */
 
 /* Gives group 1 a log of 100 entries with three configurations, two of which a commit can
  * delete. */
@@ -41,7 +41,7 @@ static void scene_setup(void)
 static enum tl_err scene_commit(struct log_op ops[2])
 {
     static const struct raft_hard_state hard_state = {.term = 2, .vote = 9, .commit = 90};
-    static const struct raft_hard_state born_hard_state = {.term = 1, .commit = 1};
+    static const struct raft_hard_state added_hard_state = {.term = 1, .commit = 1};
     static struct buf *entries[3];
     for (int i = 0; i < 3; i++) entries[i] = after->entries[97 + i];
     ops[0] = (struct log_op){
@@ -54,9 +54,9 @@ static enum tl_err scene_commit(struct log_op ops[2])
     };
     ops[1] = (struct log_op){
         .group = 2,
-        .entries = &born->entries[1],
+        .entries = &added->entries[1],
         .entries_count = 1,
-        .hard_state = &born_hard_state,
+        .hard_state = &added_hard_state,
     };
     return log_store_commit(fixture_store, ops, 2, &fixture_fault);
 }
@@ -73,9 +73,9 @@ static void scene_expect(void)
     (void)model_extend(after, ENTRY_CONF, 1, 40);
     (void)model_extend(after, ENTRY_COMMAND, 1, 5000);
     after->hard_state = (struct raft_hard_state){.term = 2, .vote = 9, .commit = 90};
-    born = model_create(2);
-    (void)model_extend(born, ENTRY_GENESIS, 1, 64);
-    born->hard_state = (struct raft_hard_state){.term = 1, .commit = 1};
+    added = model_create(2);
+    (void)model_extend(added, ENTRY_GENESIS, 1, 64);
+    added->hard_state = (struct raft_hard_state){.term = 1, .commit = 1};
     after->base.index = 6;
     after->base.term = 1;
     after->base.hash = entry_hash(before->entries[after->base.index]);
@@ -90,7 +90,7 @@ static bool scene_check(const char *call)
     cr_assert_eq(log_store_recover(fixture_store, 2, &info, &fixture_fault), TL_OK);
     buf_release(info.conf);
     model_assert_stored(info.exists ? after : before, call);
-    if (info.exists) model_assert_stored(born, call);
+    if (info.exists) model_assert_stored(added, call);
     cr_assert(fixture_conf_is(1, info.exists ? after->entries[98] : before->entries[98]), "%s",
               call);
     return info.exists;

@@ -166,7 +166,7 @@ Test(log_store_install, an_empty_suffix_may_stay)
     assert_conf("the snapshot's configuration", 100);
 }
 
-Test(log_store_install, a_group_may_be_born_by_an_install)
+Test(log_store_install, a_group_may_be_created_by_an_install)
 {
     struct log_chain chain = foreign_chain(77, 2);
     struct log_install install = install_of(base_of(&chain), false);

@@ -236,7 +236,7 @@ static const struct {
 static const struct {
     const char *arguments;
     const char *named;
-} unborn[] = {
+} bootstrap_cases[] = {
     {A "--join a:60000", "--join: a:60000 + 10000 is no port"},
     {A "--view 127.0.0.1:8086", "127.0.0.1:8085 is not in"},
     {A "--view 127.0.0.1:8085,127.0.0.1:8085", "twice"},
@@ -252,10 +252,11 @@ static const struct {
 
 Test(options, a_view_that_cannot_be_is_a_refusal_of_bootstrap_and_no_more)
 {
-    for (size_t i = 0; i < TL_COUNT_OF(unborn); i++) {
-        cr_expect_eq(parse(unborn[i].arguments), TL_OK, "%s: %s", unborn[i].arguments, message);
-        cr_expect_neq(strstr(options.bootstrap_refusal, unborn[i].named), NULL, "%s: %s",
-                      unborn[i].arguments, options.bootstrap_refusal);
+    for (size_t i = 0; i < TL_COUNT_OF(bootstrap_cases); i++) {
+        cr_expect_eq(parse(bootstrap_cases[i].arguments), TL_OK, "%s: %s",
+                     bootstrap_cases[i].arguments, message);
+        cr_expect_neq(strstr(options.bootstrap_refusal, bootstrap_cases[i].named), NULL, "%s: %s",
+                      bootstrap_cases[i].arguments, options.bootstrap_refusal);
         cr_expect_str_eq(options.address, "127.0.0.1:8085");
         cr_expect_str_eq(options.peer_address, "127.0.0.1:18085");
     }
