@@ -32,7 +32,7 @@ EXTRA_DIST += clients/javascript/package.json clients/javascript/src clients/jav
 EXTRA_DIST += clients/python/pyproject.toml clients/python/tests clients/python/trilith
 EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
-EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh
+EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh tests/lint/words.sh
 dist-hook:
 	find $(distdir) -name __pycache__ -prune -exec rm -rf {} +
 	$(srcdir)/scripts/version >$(distdir)/.tarball-version

@@ -375,7 +375,7 @@ static void try_frame(struct bytes source)
     }
 }
 
-/* Writes the checksum of [0, at) and [tail, end) at `at`, when there is room for it. */
+/* Writes the checksum of [0, at) and [tail, end) at `at`, when the checksum fits. */
 static void fix_checksum(struct buf *buf, size_t at, size_t tail, size_t end)
 {
     if (buf->count < at + 8 || end > buf->count || tail > end) {

@@ -109,11 +109,6 @@ errors=$(
             if (length(columns) > 100) report("line exceeds 100 columns")
         }
         /(FIXME|TODO|XXX)/ && !/XXXXXX"/ { report("unfinished mark") } # but not a template of mkstemp()
-        FILENAME ~ /^(src|include)/ {
-            if (tolower($0) ~ /(^|[^a-z])(birth|newcomers?|room|is_right|carry_out|given_up)([^a-z]|$)/)
-                report("nonstandard term; see \"Terms\" in docs/style.md")
-            if (/\/\* ([Oo]f|[Ll]ikewise|[Aa]s of)[^a-z]/) report("comment cannot be read alone")
-        }
         /[^a-z_](strcpy|strcat|sprintf|gets|atoi|alloca|strtok|rand)\(/ { report("banned function") }
         /^ *(\/\/|\/\*) *(cr_(assert|expect)|TL_ASSERT)/ { report("commented-out assertion") }
         /(\.disabled|cr_skip)/ { report("skipped test") }
@@ -121,6 +116,7 @@ errors=$(
         /^\}/ { if (start && FNR - start > 70) report("function exceeds 70 lines"); start = 0 }
         END { file_end() }
     ' $sources
+    srcdir=. tests/lint/words.sh
     # Code that system tests share is in tests/system/lib.
     tests=$(basename -s .py tests/system/*.py | paste -sd '|' -)
     grep -nE "^ *(from +|import +([a-z0-9_. ]+, *)*)($tests)([ ,;]|\$)" tests/system/*.py tests/system/lib/*.py bench/*.py |

@@ -1,0 +1,23 @@
+#!/bin/sh
+# words.sh - prints the lines, in any language, that break the rules about words in docs/style.md. Run by tidy.sh.
+set -eu
+cd "${srcdir:-.}"
+terms='answer(s|ed|ing)?|births?|newcomers?|rooms?|is_right|carry_out|given_up'
+# Scripts for the older APIs may depend on the text of this response.
+allowed='Socket address does not answer'
+
+search() { # options and pattern for grep
+    find src include tests bench -type f ! -name words.sh ! -path '*/corpus/*' |
+        grep -E '(\.([ch]|css|html|m?js|md|mk|patch|pml|proto|py|sh|txt)|/run|/Dockerfile)$' | sort |
+        LC_ALL=C xargs grep -HnE "$@"
+}
+
+report() { # message
+    cut -d: -f1,2 | sed "s,\$,: $1,"
+}
+
+search -i "(^|[^a-z])(un)?($terms)([^a-z]|\$)" | grep -vF "$allowed" |
+    report 'nonstandard term; see "Terms" in docs/style.md'
+# A line that begins with # or // may continue a comment, so only a capital letter counts there.
+search '(/\* |"""|[^ ] +(#|//) )([Oo]f|[Ll]ikewise|[Aa]s of)[^a-z]|(#|//) (Of|Likewise|As of)[^a-z]' |
+    report 'comment cannot be read alone'
