@@ -30,7 +30,7 @@ EXTRA_DIST += docker/partition/compose.yml docker/partition/groups.sh docker/par
 EXTRA_DIST += clients/javascript/package.json clients/javascript/src clients/javascript/test \
     clients/javascript/tsconfig.json
 EXTRA_DIST += clients/python/pyproject.toml clients/python/tests clients/python/trilith
-EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
+EXTRA_DIST += $(lint_tests) tests/fuzz tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
 EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh tests/lint/words.sh
 dist-hook:
@@ -130,9 +130,15 @@ check-sim-long: trilith-sim
 # Three seeds have every kind of outage, and the fourth has random faults too.
 check-sim-large: trilith-sim
 	./trilith-sim --seed 1 --seeds 4 --profile zones --nodes 128
-# This shows that the fuzz targets build and run. It is too short to find much.
+# FUZZ has the names of fuzz targets; by default all targets run, one after another.
+FUZZ_SECONDS = 300
+fuzz:
+	$(MAKE) -f Makefile -f $(srcdir)/tests/fuzz/programs.mk
 check-fuzz: fuzz
-	for name in etcd http security wire; do ./fuzz_$$name -runs=2000 -seed=1 -verbosity=0 || exit 1; done
+	$(srcdir)/tests/fuzz/run.py $(FUZZ)
+fuzz-long: fuzz
+	$(srcdir)/tests/fuzz/run.py --seconds $(FUZZ_SECONDS) $(FUZZ)
+.PHONY: fuzz fuzz-long
 # The bugs are planted in a copy of the sources. PLANTED has the arguments of tests/planted/run.py.
 check-planted:
 	$(MAKE) -s distdir distdir=planted.build
@@ -149,7 +155,7 @@ sim-coverage:
     check-sim-long check-sim-sample check-sim-second check-threads lint sim-coverage
 
 clean-local:
-	rm -rf deb deb.build fresh-logs go-cache kubernetes npm-* planted.build seaweedfs sim-coverage.build \
+	rm -rf deb deb.build fresh-logs fuzz.build go-cache kubernetes npm-* planted.build seaweedfs sim-coverage.build \
 	    unprivileged-logs
 # Tests that expect an assertion to fail cannot remove their directories. upgrade.py keeps its builds in old-*.
 mostlyclean-local:

@@ -95,7 +95,7 @@ tests_unit_test_http_SOURCES = $(key_files_sources) tests/unit/http/test_http_ac
     tests/unit/http/test_http_round_trip.c tests/unit/http/test_http_scan.c \
     tests/unit/http/test_http_server.c tests/unit/http/test_http_shard_status.c \
     tests/unit/http/test_http_shards.c tests/unit/http/test_http_text.c \
-    tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz_http.h \
+    tests/unit/http/test_http_txn.c tests/unit/http/test_http_ui.c tests/fuzz/fuzz.h \
     tests/unit/http/test_http_cluster_events.c tests/unit/http/test_http_overview.c \
     tests/unit/http/test_http2.c \
     tests/unit/http/test_http_etcd.c \
@@ -112,20 +112,7 @@ tests_unit_test_http2_memory_LDADD = libbase.a $(CRITERION_LIBS)
 
 check_PROGRAMS += tests/unit/test_etcd_message
 tests_unit_test_etcd_message_SOURCES = tests/unit/http/test_etcd_message.c tests/fuzz/fuzz_etcd.c \
-    tests/fuzz/fuzz_etcd.h
+    tests/fuzz/fuzz.h
 tests_unit_test_etcd_message_CPPFLAGS = $(tests_unit_test_http_CPPFLAGS)
 tests_unit_test_etcd_message_LDADD = $(tests_unit_test_http_LDADD)
 endif
-
-# As fuzz_wire: make fuzz && ./fuzz_http -max_total_time=60.
-fuzz: fuzz_http fuzz_etcd
-fuzz_http: src/http/protocol/chunks.c src/http/protocol/head.c src/http/syntax/failure.c \
-    src/http/syntax/parse.c $(libbase_a_SOURCES) tests/fuzz/fuzz_http.c tests/fuzz/fuzz_http.h
-	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) -I$(top_srcdir) \
-	    -o $@ $(filter %.c,$^)
-fuzz_etcd: $(etcd_message_sources) src/http/etcd/etcd.pb-c.c src/http/syntax/json_reader.c \
-    src/http/syntax/json.c src/http/syntax/parse.c src/http/syntax/text.c $(libbase_a_SOURCES) \
-    tests/fuzz/fuzz_etcd.c
-	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) $(H2O_CFLAGS) -I. \
-	    -I$(top_srcdir) -o $@ $(filter %.c,$^) $(H2O_LIBS) $(JANSSON_LIBS) $(PROTOBUF_C_LIBS)
-CLEANFILES += fuzz_http fuzz_etcd

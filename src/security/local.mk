@@ -13,15 +13,7 @@ key_files_sources = tests/lib/key_files.c tests/lib/key_files.h tests/lib/tmpdir
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_security
 tests_unit_test_security_SOURCES = $(key_files_sources) tests/fuzz/fuzz_security.c \
-    tests/fuzz/fuzz_security.h tests/unit/security/test_secret.c tests/unit/security/test_tls.c
+    tests/fuzz/fuzz.h tests/unit/security/test_secret.c tests/unit/security/test_tls.c
 tests_unit_test_security_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_security_LDADD = libsecurity.a libbase.a $(OPENSSL_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
 endif
-
-# Built on demand, like fuzz_wire: make fuzz && ./fuzz_security -max_total_time=60.
-fuzz: fuzz_security
-fuzz_security: $(libsecurity_a_SOURCES) $(libbase_a_SOURCES) $(key_files_sources) \
-    tests/fuzz/fuzz_security.c tests/fuzz/fuzz_security.h
-	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) -I$(top_srcdir) \
-	    -o $@ $(filter %.c,$^) $(OPENSSL_LIBS)
-CLEANFILES += fuzz_security

@@ -34,13 +34,3 @@ tests_unit_test_wire_CPPFLAGS = $(AM_CPPFLAGS) $(CRITERION_CFLAGS) \
     -DTL_SRCDIR='"$(abs_top_srcdir)"'
 tests_unit_test_wire_LDADD = libwire.a libbase.a $(CRITERION_LIBS)
 endif
-
-# On demand: make fuzz && ./fuzz_wire -max_total_time=60. Needs clang; built with one command, because
-# everything that is fuzzed must be instrumented.
-FUZZ_CC = clang
-fuzz: fuzz_wire
-fuzz_wire: $(libwire_a_SOURCES) $(libbase_a_SOURCES) tests/fuzz/fuzz_wire.c tests/fuzz/fuzz_wire.h
-	$(FUZZ_CC) -std=c11 -g -O1 -fsanitize=fuzzer,address,undefined $(DEFS) $(AM_CPPFLAGS) \
-	    -o $@ $(filter %.c,$^)
-.PHONY: fuzz
-CLEANFILES += fuzz_wire

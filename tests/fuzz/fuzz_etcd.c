@@ -1,6 +1,10 @@
-/* fuzz_etcd.c - see fuzz_etcd.h. `make fuzz` links it with libFuzzer. */
+/* fuzz_etcd.c - fuzzes the protobuf and JSON decoders of etcd's requests.
+ *
+ * A decoder must stay within its memory limits, and a decoded message must not change when it is
+ * encoded and decoded again.
+ */
 
-#include "fuzz_etcd.h"
+#include "fuzz.h"
 
 #include "src/http/etcd/message.h"
 
@@ -34,7 +38,7 @@ static void try_message(const ProtobufCMessageDescriptor *type, enum encoding en
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    /* These requests contain every type of field, and most other requests. */
+    /* Transaction, watch and authentication requests together contain every type of field. */
     static const ProtobufCMessageDescriptor *const types[] = {
         &etcd__txn_request__descriptor,
         &etcd__watch_request__descriptor,

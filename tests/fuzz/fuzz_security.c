@@ -1,6 +1,8 @@
-/* fuzz_security.c - see fuzz_security.h. `make fuzz` links this file with libFuzzer. */
+/* fuzz_security.c - fuzzes the parser of the secret file, and the TLS handshakes with peers and
+ * clients.
+ */
 
-#include "fuzz_security.h"
+#include "fuzz.h"
 
 #include "tests/lib/key_files.h"
 
@@ -26,7 +28,8 @@ static void try_secrets(struct bytes text)
     TL_ASSERT(secrets.is_open_first || secrets.count > 0);
 }
 
-/* No fixed bytes can complete a handshake, because each side contributes random numbers. */
+/* Feeds the input to a TLS session in two pieces. The handshake must not succeed, because a valid
+ * handshake depends on random numbers that the input cannot know. */
 static void try_session(struct tls *tls, struct bytes input)
 {
     size_t first_bytes = input.data[input.count - 1] * input.count / 256;

@@ -1,8 +1,8 @@
 /* fuzz_wire.c - feeds arbitrary bytes to every decoder, which must return an error or a value that
  * encodes to the same bytes.
  *
- * `make fuzz` links it with libFuzzer. Kinds with a checksum are tried twice: unchanged, and with a
- * corrected checksum, because a fuzzer cannot find a matching hash.
+ * The fuzzer is linked with zero_hash.c, so that its changes do not invalidate checksums. The unit
+ * tests use the real hash function, so stored records are also tried with corrected checksums.
  */
 
 #include "fuzz_wire.h"
@@ -18,6 +18,7 @@
 #include "trilith/wire/inquiry.h"
 #include "trilith/wire/placement.h"
 #include "trilith/wire/raft_message.h"
+#include "trilith/wire/restore.h"
 #include "trilith/wire/snapshot_chunk.h"
 #include "trilith/wire/schedule.h"
 #include "trilith/wire/token.h"
@@ -31,7 +32,7 @@ static void expect_same(struct bytes expected, struct bytes actual)
     fuzz_wire_accepted_count++;
 }
 
-/* The payload of an entry against the source it was decoded from. */
+/* Checks that a newly encoded log entry has the original payload, and releases the entry. */
 static void expect_payload(struct bytes source, struct buf *entry)
 {
     expect_same(source, entry_payload(entry));
@@ -51,12 +52,14 @@ static void try_entry(struct bytes source)
     if (entry_decode(source, &header) != TL_OK) {
         return;
     }
-    (void)entry_hash_is_valid(source, header.hash); /* only that it reads no further */
+    /* The sanitizers check that verifying the hash stays within the entry. */
+    (void)entry_hash_is_valid(source, header.hash);
     struct buf *entry = entry_create(header.type, header.payload_bytes);
     memcpy(entry->data + ENTRY_HEADER_BYTES, source.data + ENTRY_HEADER_BYTES,
            header.payload_bytes);
     entry_seal(entry, (struct hash128){0, 0}, &header);
-    memcpy(entry->data + 40, source.data + 40, HASH_BYTES); /* its place in the chain is unknown */
+    /* An entry's hash depends on the previous entry, which is unknown, so the hash is copied. */
+    memcpy(entry->data + 40, source.data + 40, HASH_BYTES);
     expect_same(source, buf_bytes(entry));
     buf_release(entry);
 }
@@ -81,7 +84,7 @@ static void try_command(struct bytes source)
     if (command_decode(source, &command) != TL_OK) {
         return;
     }
-    /* Encoding computes the fingerprint; a source with another one does not encode back. */
+    /* The encoder computes the fingerprint, so a command with a wrong fingerprint would change. */
     if (command.has_idempotency_key && command.type != COMMAND_DECIDE &&
         !hash_equal(command.fingerprint, command_fingerprint(&command))) {
         return;
@@ -142,7 +145,8 @@ static void try_row(struct bytes source)
     size_t head_bytes = ROW_HEADER_BYTES + header.content_type_bytes;
     expect_same(bytes_make(source.data, head_bytes), bytes_make(head, head_bytes));
     if (row_decode(source, true, &header) == TL_OK) {
-        (void)row_value_is_valid(source, &header); /* only that it reads no further */
+        /* The sanitizers check that verifying the checksum stays within the row. */
+        (void)row_value_is_valid(source, &header);
     }
 }
 
@@ -205,13 +209,14 @@ static void try_conf(struct bytes source)
         return;
     }
     TL_ASSERT(raft_conf_is_valid(&conf));
-    if (source.data[1] != 0) { /* no genesis */
+    if (source.data[1] != 0) { /* A genesis entry has another encoder than other configurations. */
         expect_payload(source,
                        conf_entry_create_first(&conf, (uint8_t)conf_payload_formats(source)));
     }
 }
 
-/* The source as the payloads of three parts; a source that begins a frame is one that goes on. */
+/* Splits the input into three parts of a large frame, and checks that reassembly restores the
+ * payload and allocates memory only for bytes that have arrived. */
 static void try_parts(struct bytes source)
 {
     struct reassembly reassembly = {.bytes = NULL};
@@ -262,7 +267,10 @@ static void try_fetch(struct bytes source)
     }
     struct fetch_reply reply;
     if (fetch_reply_decode(source, &reply) == TL_OK && reply.err == TL_OK) {
-        (void)fetch_is_served(&fetch, &reply.result); /* only that it reads no further */
+        /* The sanitizers check that matching a reply with each kind of request stays in bounds. */
+        for (fetch.kind = FETCH_ROW; fetch.kind <= FETCH_LEASE; fetch.kind++) {
+            (void)fetch_is_served(&fetch, &reply.result);
+        }
         expect_frame_payload(source, fetch_reply_encode(&reply));
     }
 }
@@ -315,6 +323,10 @@ static void try_frame_payloads(struct bytes source)
     if (leader_transfer_reply_decode(source, &transfer_reply) == TL_OK &&
         transfer_reply.err == TL_OK) {
         expect_frame_payload(source, leader_transfer_reply_encode(&transfer_reply));
+    }
+    struct repair_request repair;
+    if (repair_request_decode(source, &repair) == TL_OK) {
+        expect_frame_payload(source, repair_request_encode(&repair));
     }
     struct snapshot_ack ack;
     if (snapshot_ack_decode(source, &ack) == TL_OK) {
@@ -375,7 +387,8 @@ static void try_frame(struct bytes source)
     }
 }
 
-/* Writes the checksum of [0, at) and [tail, end) at `at`, when the checksum fits. */
+/* Stores a checksum at the offset `at`, unless the buffer is too short. The checksum covers the
+ * bytes before that offset, and the bytes from `tail` to `end`. */
 static void fix_checksum(struct buf *buf, size_t at, size_t tail, size_t end)
 {
     if (buf->count < at + 8 || end > buf->count || tail > end) {
@@ -409,6 +422,51 @@ static void try_token(struct bytes source)
     }
 }
 
+static void try_checkpoint(struct bytes source)
+{
+    struct checkpoint checkpoint;
+    uint8_t space[CHECKPOINT_BYTES];
+    if (checkpoint_decode(source, &checkpoint)) {
+        expect_same(source, checkpoint_encode(&checkpoint, space));
+    }
+}
+
+static void try_lease_page(struct bytes source)
+{
+    struct lease_page page;
+    if (source.count == 0 || !lease_page_decode(source, &page)) return;
+    struct buf *copy = buf_create(source.count);
+    lease_page_begin(copy, &page.lease, 0);
+    /* The encoder derives the remaining time from a deadline, which a lease page does not have. */
+    put_u64(copy->data + sizeof page.lease.ttl_s, page.remaining_s);
+    if (page.has_more) lease_page_set_more(copy);
+    struct reader keys = reader_make(page.keys);
+    while (reader_left(&keys) > 0) write_block(copy, read_block(&keys));
+    expect_same(source, buf_bytes(copy));
+    buf_release(copy);
+}
+
+/* Decodes the input as the progress of a restore, as its seal, and as a batch of its items. */
+static void try_restore(struct bytes source)
+{
+    struct restore restore;
+    if (restore_decode(source, &restore) == TL_OK) {
+        uint8_t bytes[RESTORE_BYTES];
+        restore_encode(&restore, bytes);
+        expect_same(source, bytes_make(bytes, sizeof bytes));
+    }
+    struct seal seal;
+    uint8_t space[SEAL_BYTES_MAX];
+    if (seal_decode(source, &seal) == TL_OK) expect_same(source, seal_encode(&seal, space));
+    struct load_traits traits;
+    if (load_check_items(source, &traits) != NULL) return;
+    struct reader items = reader_make(source);
+    for (struct bytes env_key, value; reader_left(&items) > 0;) {
+        TL_ASSERT(snapshot_item_read(&items, &env_key, &value));
+        TL_ASSERT(env_key_is_valid(env_key, value));
+    }
+}
+
 static void try_events(struct bytes source)
 {
     if (source.count == 0 || !events_are_valid(source, 0, UINT64_MAX)) return;
@@ -419,7 +477,8 @@ static void try_events(struct bytes source)
     buf_release(events);
 }
 
-/* The first byte is the length of the env key. The value follows, and gets correct checksums. */
+/* Decodes the input as a table item: one byte with the length of the key, the key, and a value
+ * whose checksums are corrected first. */
 static void try_item(struct bytes source)
 {
     if (source.count == 0 || source.count < 1u + source.data[0] + 16) return;
@@ -440,12 +499,13 @@ static void try_item(struct bytes source)
         expect_same(env_key, attempt_key_make(attempt.kind, attempt.id, space));
     } else if (history_item_decode(env_key, buf_bytes(value), &item) == TL_OK) {
         history_item_seal(&item, space, value->data);
+        expect_same(bytes_skip(source, 1 + env_key.count + 16), bytes_skip(buf_bytes(value), 16));
         expect_same(env_key, bytes_make(space, HISTORY_KEY_BYTES));
     }
     buf_release(value);
 }
 
-/* Each kind of stored record with its checksum made right. */
+/* Decodes the input as each kind of stored record, after correcting the checksum of that kind. */
 static void try_with_checksums(struct bytes source)
 {
     struct buf *buf = buf_copy(source);
@@ -478,6 +538,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     try_txn(source);
     try_schedule(source);
     try_token(source);
+    try_checkpoint(source);
+    try_lease_page(source);
+    try_restore(source);
     try_events(source);
     try_item(source);
     try_kv_result(source);

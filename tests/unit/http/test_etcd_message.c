@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #include "src/http/etcd/sorter.h"
-#include "tests/fuzz/fuzz_etcd.h"
+#include "tests/fuzz/fuzz.h"
 #include "trilith/base/prng.h"
 
 static h2o_mem_pool_t pool;

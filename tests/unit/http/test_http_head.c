@@ -9,7 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "../../fuzz/fuzz_http.h"
+#include "../../fuzz/fuzz.h"
 #include "http_client.h"
 #include "src/http/protocol/chunks.h"
 #include "src/http/protocol/head.h"

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 #include "src/security/tls_internal.h"
-#include "tests/fuzz/fuzz_security.h"
+#include "tests/fuzz/fuzz.h"
 #include "tests/lib/key_files.h"
 #include "trilith/base/prng.h"
 

@@ -1,0 +1,45 @@
+# Builds the fuzz targets in the directory fuzz.build. `make fuzz` reads this file after the generated Makefile.
+#
+# The targets have object files of their own, because libFuzzer needs clang and instrumented code, whatever the
+# configuration of the build is.
+FUZZ_CC = clang
+fuzz_flags = -fsanitize=fuzzer,address,undefined -fno-sanitize-recover=all -fprofile-instr-generate -fcoverage-mapping
+fuzz_objects = $(patsubst %.c,fuzz.build/%.o,$(filter %.c,$(1)))
+fuzz_programs = $(patsubst $(srcdir)/tests/fuzz/%.c,fuzz.build/%,$(wildcard $(srcdir)/tests/fuzz/fuzz_*.c))
+.DEFAULT_GOAL = fuzz-programs
+fuzz-programs: $(fuzz_programs)
+
+# Only the code with the inner loops is optimized, because instrumented code takes long to optimize.
+fuzz.build/src/base/%.o fuzz.build/src/wire/%.o fuzz.build/src/http/syntax/%.o: fuzz_optimization = -O1
+fuzz.build/%.o: %.c | src/http/etcd/etcd.pb-c.c src/http/ui_files.inc
+	$(AM_V_CC)$(MKDIR_P) $(@D) && $(FUZZ_CC) -std=c11 -g1 $(fuzz_optimization) $(fuzz_flags) \
+	    $(filter -W%,$(TL_CFLAGS) $(CFLAGS)) $(DEFS) -I. -I$(srcdir) $(libhttp_a_CPPFLAGS) $(CURL_CFLAGS) \
+	    $(OPENSSL_CFLAGS) -MMD -MP -c -o $@ $<
+-include $(shell find fuzz.build -name '*.d' 2>/dev/null)
+
+# The functions that each of these files replaces, if a target is linked with the file.
+wraps_fuzz_api.o = -Wl,--wrap=fault_fail_process
+wraps_fuzz_backup.o = -Wl,--wrap=buf_create
+wraps_fuzz_client.o = -Wl,--wrap=client_follow
+wraps_guarded_pool.o = -Wl,--wrap=h2o_mem_alloc_pool
+wraps_zero_hash.o = -Wl,--wrap=hash_bytes,--wrap=hash_checksum,--wrap=hash_parts
+$(fuzz_programs): fuzz.build/%: fuzz.build/tests/fuzz/%.o $(call fuzz_objects,$(libbase_a_SOURCES))
+	$(AM_V_CCLD)$(FUZZ_CC) $(fuzz_flags) $(foreach file,$(^F),$(wraps_$(file))) -o $@ $^ -Wl,--as-needed \
+	    $(H2O_LIBS) $(UV_LIBS) $(NGHTTP2_LIBS) $(PROTOBUF_C_LIBS) $(JANSSON_LIBS) $(CURL_LIBS) $(OPENSSL_LIBS) \
+	    $(UNISTRING_LIBS)
+
+syntax_sources = $(addprefix src/http/syntax/,failure.c json.c json_reader.c parse.c text.c) tests/fuzz/guarded_pool.c
+fuzz.build/fuzz_api: $(call fuzz_objects,$(libhttp_a_SOURCES) $(nodist_libhttp_a_SOURCES) $(libwire_a_SOURCES) \
+    $(libsecurity_a_SOURCES) $(key_files_sources) src/net/admission.c src/net/listener.c \
+    src/net/address_list.c $(filter src/store/memtable/%,$(libstore_a_SOURCES)) src/store/view/revision_scan.c \
+    tests/fuzz/guarded_pool.c tests/unit/http/fake_node.c)
+fuzz.build/fuzz_backup: $(call fuzz_objects,$(libwire_a_SOURCES) src/trilith/backup/backup_file.c \
+    src/store/table/key_ranges.c src/store/table/table_sums.c tests/fuzz/zero_hash.c)
+fuzz.build/fuzz_client: $(call fuzz_objects,$(trilith_literal_sources) \
+    $(addprefix src/trilith/,common/items.c common/output.c export/import_input.c export/import_row.c) \
+    $(libtrilith_a_SOURCES))
+fuzz.build/fuzz_etcd: $(call fuzz_objects,$(etcd_message_sources) $(nodist_libhttp_a_SOURCES) $(syntax_sources))
+fuzz.build/fuzz_http: $(call fuzz_objects,$(libwire_a_SOURCES) $(syntax_sources) \
+    $(addprefix src/http/,kv/txn_parse.c protocol/chunks.c protocol/head.c))
+fuzz.build/fuzz_security: $(call fuzz_objects,$(libsecurity_a_SOURCES) $(key_files_sources))
+fuzz.build/fuzz_wire: $(call fuzz_objects,$(libwire_a_SOURCES) tests/fuzz/zero_hash.c)

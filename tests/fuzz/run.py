@@ -1,0 +1,98 @@
+#!/usr/bin/env python3
+"""Runs fuzz targets, and prints the line coverage of their parsers. The current directory is the build directory.
+
+Each target starts from the inputs in tests/fuzz/corpus/NAME.txt. A line of that file is one input: either "hex " and
+hexadecimal digits, or text with Python's backslash escapes. Empty lines and lines that begin with # are ignored.
+"""
+
+import argparse
+import json
+import os
+import shlex
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+CORPUS = Path(__file__).resolve().parent / "corpus"
+BUILD = Path("fuzz.build")
+SHORT_RUN_INPUTS = 2000
+# The source files for which each target's coverage is reported, as patterns below src.
+PARSERS = {
+    "api": "http/admin/*.c http/compat/*.c http/kv/*.c http/router/*.c http/exchange/request.c "
+           "http/protocol/http2_head.c http/syntax/parse.c",
+    "backup": "trilith/backup/backup_file.c store/table/table_sums.c wire/snapshot_chunk.c",
+    "client": "trilith/export/*.c trilith/literal/*.c client/client_res*.c client/client_watch.c",
+    "etcd": "http/etcd/message*.c",
+    "http": "http/protocol/*.c http/syntax/json*.c http/kv/txn_parse.c",
+    "security": "security/secret.c security/tls.c",
+    "wire": "wire/*.c",
+}
+
+
+def write_corpus(name, directory):
+    """Writes each input of a target's corpus to a file of its own, as libFuzzer expects."""
+    for number, line in enumerate((CORPUS / f"{name}.txt").read_bytes().splitlines(), 1):
+        if line and not line.startswith(b"#"):
+            text = line.decode("unicode_escape")
+            data = bytes.fromhex(text[4:]) if line.startswith(b"hex ") else text.encode("latin-1")
+            Path(directory, f"line-{number}").write_bytes(data)
+
+
+def llvm_tool(name):
+    """Returns the path of an LLVM tool that matches the compiler's version."""
+    compiler = shlex.split(os.environ.get("FUZZ_CC", "clang"))
+    return subprocess.check_output([*compiler, f"-print-prog-name={name}"], text=True).strip()
+
+
+def print_coverage(name, program):
+    """Prints the share of the lines that a target has executed, for each of its parser's files and in total."""
+    profile = f"{program}.profdata"
+    subprocess.run([llvm_tool("llvm-profdata"), "merge", "-o", profile, f"{program}.profraw"], check=True)
+    report = subprocess.check_output([llvm_tool("llvm-cov"), "export", "-summary-only", "-instr-profile", profile, program])
+    rows = [(file["filename"].rpartition("src/")[2], file["summary"]["lines"]) for file in json.loads(report)["data"][0]["files"]
+            if any(Path(file["filename"]).match(f"src/{pattern}") for pattern in PARSERS[name].split())]
+    total = {field: sum(lines[field] for _, lines in rows) for field in ("covered", "count")}
+    for label, lines in [*rows, (f"total of {name}", total)]:
+        print(f"    {label:40} {lines['covered'] / lines['count']:6.1%} of {lines['count']:4} lines", flush=True)
+
+
+def run(name, seconds):
+    """Runs a target for the given time, or briefly with a fixed seed. Returns whether the target found no bug."""
+    program = BUILD / f"fuzz_{name}"
+    log = Path(f"{program}.log")
+    command = [program, "-max_len=8192", "-timeout=60", f"-artifact_prefix={program}-"]
+    if seconds:
+        found = Path(f"{program}.corpus")
+        found.mkdir(exist_ok=True)
+        command += [f"-max_total_time={seconds}", found]
+    else:
+        command += [f"-runs={SHORT_RUN_INPUTS}", "-seed=1"]
+    environment = {"UBSAN_OPTIONS": "print_stacktrace=1", **os.environ, "LLVM_PROFILE_FILE": f"{program}.profraw"}
+    with tempfile.TemporaryDirectory() as corpus, log.open("w") as output:
+        write_corpus(name, corpus)
+        code = subprocess.run([*command, "-print_funcs=0", corpus], stderr=output, env=environment).returncode
+    # Lines of libFuzzer's log that begin with # only report progress.
+    lines = [line for line in log.read_text(errors="replace").splitlines() if not line.startswith("#")]
+    if code != 0:
+        print(*lines[-100:], f"{name}: failed; the full output is in {log}", sep="\n", flush=True)
+        return False
+    print(f"{name}: {lines[-1]}", flush=True)
+    if seconds:
+        print_coverage(name, program)
+    return True
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seconds", type=int, help="the time for each target (default: a short run without coverage)")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"{', '.join(PARSERS)} (default: all)")
+    arguments = parser.parse_args()
+    for name in set(arguments.names) - set(PARSERS):
+        parser.error(f"there is no target {name}; the targets are {', '.join(PARSERS)}")
+    failed = [name for name in arguments.names or PARSERS if not run(name, arguments.seconds)]
+    sys.exit(f"failed: {' '.join(failed)}" if failed else 0)
+
+
+if __name__ == "__main__":
+    main()
