@@ -101,7 +101,8 @@ enum tl_err history_item_decode(struct bytes env_key, struct bytes value,
     item.last = get_u64(value.data + ITEM_AT_LAST);
     item.parts_count = get_u32(value.data + ITEM_AT_PARTS_COUNT);
     item.bytes = bytes_skip(value, HISTORY_ITEM_HEAD_BYTES);
-    if (item.first == 0 || item.first > item.last || item.part >= item.parts_count) {
+    if (item.first == 0 || item.first > item.last || item.part >= item.parts_count ||
+        get_u64(value.data + ITEM_AT_PARTS_COUNT) > UINT32_MAX) {
         return TL_ERR_CORRUPT;
     }
     *out_item = item;
