@@ -80,7 +80,13 @@ def check_backup(cluster):
         assert not os.path.exists(output)
     expect(1, "TMPDIR", [], "export", "--backup", path, env={**os.environ, "TMPDIR": "/nowhere"})
     expect(1, "No space", [], "export", "--backup", path, "/dev/full")
-    expect(2, "is a backup", [], "export", "--backup", path, path)
+    for content, text in ((data, "is a backup"), (flip(data, 20), "is a backup"), (b"\x28\xb5\x2f\xfd\x04", "is compressed"),
+                          (b"age-encryption.org/v1\n", "is encrypted"), (b"-----BEGIN AGE ENCRYPTED FILE-----\n", "is encrypted")):
+        with open(path + ".other", "wb") as other:
+            other.write(content)
+        expect(2, text, [], "export", "--backup", path, other.name)
+        expect(2, text, nodes, "export", other.name)
+        assert read(other.name) == content
     expect(2, "at most 480", [], "export", "--backup", path, "--prefix", "k" * 481)
     expect(2, "excludes --at", [], "export", "--backup", path, "--at", "1")
     expect(2, "too many arguments", nodes, "export", path, output)

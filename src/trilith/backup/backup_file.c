@@ -7,6 +7,7 @@
 #include <openssl/evp.h>
 #include <stdarg.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "trilith/store/table_sums.h"
@@ -651,4 +652,31 @@ void backup_reader_begin_merge(struct backup_reader *reader, off_t start, uint32
     reader->is_merging = true;
     reader->start = start;
     reader->open_runs = reader->spent_runs = groups;
+}
+
+/* ---- recognizing ---- */
+
+const char *backup_file_recognize(const char *path)
+{
+    static const struct {
+        const char *magic;
+        const char *description;
+    } kinds[] = {
+        {MAGIC, "a backup"},
+        {"\x28\xb5\x2f\xfd", "compressed with zstd, and may be a backup"},
+        {"age-encryption.org/", "encrypted with age, and may be a backup"},
+        {"-----BEGIN AGE ENCRYPTED FILE-----", "encrypted with age, and may be a backup"},
+    };
+    struct stat status;
+    if (stat(path, &status) != 0 || !S_ISREG(status.st_mode)) return NULL;
+    FILE *in = fopen(path, "rbe");
+    if (in == NULL) return "not readable, and may be a backup";
+    uint8_t head[BACKUP_HEAD_BYTES];
+    size_t count = fread(head, 1, sizeof head, in);
+    (void)fclose(in); /* The file was only read. */
+    for (size_t i = 0; i < TL_COUNT_OF(kinds); i++) {
+        if (bytes_have_prefix(bytes_make(head, count), bytes_of(kinds[i].magic)))
+            return kinds[i].description;
+    }
+    return NULL;
 }

@@ -131,4 +131,10 @@ TL_MUST_CHECK enum tl_err backup_reader_next(struct backup_reader *reader,
  * reader holds one chunk of each group, and TL_ERR_INVALID means that the file has changed. */
 void backup_reader_begin_merge(struct backup_reader *reader, off_t start, uint32_t groups);
 
+/* ---- recognizing ---- */
+
+/* Returns a phrase that completes "the file is", if the path names a regular file that may be a
+ * backup, including a compressed or encrypted backup of trilith-backup. Otherwise returns NULL. */
+const char *backup_file_recognize(const char *path);
+
 #endif

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "../backup/backup_file.h"
 #include "../cluster/cluster.h"
 #include "../common/progress.h"
 #include "../common/retry.h"
@@ -225,7 +226,16 @@ static int export_all(struct export *export, const char *path)
 
 int cli_export(struct cli *cli)
 {
-    if (cli->has_backup) return export_backup(cli);
+    const char *path = cli->args[0];
+    if (cli->has_backup) path = cli->args_count > 1 ? cli->args[1] : "-";
+    /* A pattern such as *.backup, or a forgotten --backup, makes a backup the output. */
+    const char *kind = strcmp(path, "-") != 0 ? backup_file_recognize(path) : NULL;
+    if (kind != NULL) {
+        (void)fprintf(stderr, "trilith: export: %s is %s; expected a name for the export\n", path,
+                      kind);
+        return TRILITH_USAGE;
+    }
+    if (cli->has_backup) return export_backup(cli, path);
     struct cli_survey survey;
     int code = cli_survey_begin(cli, "export", &survey);
     if (code != TRILITH_OK) {
@@ -246,7 +256,7 @@ int cli_export(struct cli *cli)
     const json_t *shards = json_object_get(survey.cluster, "shards");
     json_array_foreach(shards, i, shard) export.keys_total += cli_json_number(shard, "keys");
     if (json_array_size(shards) > 0) {
-        code = export_all(&export, cli->args[0]);
+        code = export_all(&export, path);
     } else {
         (void)fprintf(stderr, "trilith: export: there is no cluster yet\n");
         code = TRILITH_UNAVAILABLE;

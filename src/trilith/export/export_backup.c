@@ -10,7 +10,6 @@
 #include <errno.h>
 #include <jansson.h>
 #include <stdlib.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "../backup/backup.h"
@@ -211,36 +210,14 @@ static bool write_keys(struct extraction *extraction)
     return !extraction->has_failed && write_deferred(extraction);
 }
 
-/* Returns whether the path names a backup. A pattern such as *.backup can make a backup the second
- * argument by mistake. */
-static bool is_backup(const char *path)
+int export_backup(const struct cli *cli, const char *path)
 {
-    struct stat status;
-    if (strcmp(path, "-") == 0 || stat(path, &status) != 0 || !S_ISREG(status.st_mode))
-        return false;
-    FILE *in = fopen(path, "rbe");
-    if (in == NULL) return false;
-    struct backup_reader *reader = backup_reader_create(in);
-    enum tl_err err = backup_reader_begin(reader);
-    backup_reader_destroy(reader);
-    (void)fclose(in); /* The file was only read. */
-    return err == TL_OK || err == TL_ERR_NEWER_FORMAT;
-}
-
-int export_backup(const struct cli *cli)
-{
-    const char *path = cli->args_count > 1 ? cli->args[1] : "-";
     const struct trilith_range range = cli_range(cli);
     if (range.prefix_bytes > KEY_BYTES_MAX || range.start_bytes > KEY_BYTES_MAX ||
         range.end_bytes > KEY_BYTES_MAX) {
         (void)fprintf(stderr,
                       "trilith: export: --prefix, --start and --end take at most %u bytes\n",
                       KEY_BYTES_MAX);
-        return TRILITH_USAGE;
-    }
-    if (is_backup(path)) {
-        (void)fprintf(stderr, "trilith: export: %s is a backup; expected a name for the export\n",
-                      path);
         return TRILITH_USAGE;
     }
     struct extraction extraction = {.file = {.format = cli->format}};

@@ -5,7 +5,7 @@
 
 #include "../common/cli.h"
 
-/* Exports the backup that the first argument names, and returns the exit code. */
-int export_backup(const struct cli *cli);
+/* Exports the backup that the first argument names to `path`, and returns the exit code. */
+int export_backup(const struct cli *cli, const char *path);
 
 #endif
