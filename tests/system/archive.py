@@ -20,6 +20,7 @@ GLIBC = re.compile(r"lib(c|m|dl|rt|pthread|resolv)\.so\.\d+")
 SESSION = """
 PATH=$1:$PATH
 export TRILITH_ENDPOINTS=127.0.0.1:$2 TRILITH_TOKEN_FILE=keys/root.token
+trilith-backup --help >/dev/null
 trilith init keys >/dev/null
 trilith init other >/dev/null
 trilithd --address "$TRILITH_ENDPOINTS" --view "$TRILITH_ENDPOINTS" --data-dir data --secret-file keys/secret 2>log &
@@ -30,6 +31,16 @@ trilith --ca keys/ca.pem put stone granite >/dev/null
 if trilith --ca other/ca.pem get stone; then exit 1; fi
 if TRILITH_ENDPOINTS=https://$TRILITH_ENDPOINTS trilith get stone; then exit 1; fi
 trilith --ca keys/ca.pem get stone
+"""
+
+# Continues SESSION with a backup, through a symbolic link and without the archive in PATH. A minimal image lacks zstd.
+BACKUP = """
+mkdir backups
+touch empty.conf
+ln -s "$1/trilith-backup" link
+PATH=${PATH#*:} TRILITH_CA=keys/ca.pem BACKUP_DESTINATION=$PWD/backups ./link run --config empty.conf >&2
+zstd -dc backups/*.backup.zst | trilith verify - >&2
+test -f "$1/../share/man/man1/trilith-backup.1"
 """
 
 
@@ -70,7 +81,7 @@ def main():
             run("tar", "-xzf", archive, "-C", top, "--strip-components=1")
             only_glibc_comes_from_outside(top)
             the_licenses_are_included(top)
-            value = run("timeout", "120", "sh", "-ec", SESSION, "sh", f"{top}/bin", str(free_ports(1)[0]), cwd=directory)
+            value = run("timeout", "120", "sh", "-ec", SESSION + BACKUP, "sh", f"{top}/bin", str(free_ports(1)[0]), cwd=directory)
         assert value == "granite", value
     print(f"archive: a secured node and the command line work {f'in {image}' if image else 'with only glibc from outside'}")
 
