@@ -653,6 +653,8 @@ void raft_get_status(const struct raft *raft, struct raft_status *out_status)
     out_status->vote = raft->vote;
     out_status->leader = raft->leader;
     out_status->has_quorum = raft_hears_quorum(raft);
+    out_status->lacks_leader =
+        raft->leader == RAFT_ID_NONE || (!out_status->has_quorum && !raft_can_campaign(raft));
     out_status->first = raft->log.base.index + 1;
     out_status->last = raft->log.last;
     out_status->durable = raft->ops.durable;

@@ -165,6 +165,12 @@ def outage(is_silent=False):
             if other is not node:
                 (other.pause if is_silent else other.kill)()
         assert [count_locally(node) for _ in range(3)] == [3, 3, 3]
+        with Grpc(node) as client:
+            client.metadata.append(("hasleader", "true"))
+            response = client.call_once("range", {"key": b"k0"})
+            assert response.get("error") == "etcdserver: no leader", response
+            status = client.must("status")
+            assert status["errors"] == ["etcdserver: no leader"] and not status.get("leader"), status
 
 
 def silent_outage():

@@ -409,6 +409,9 @@ struct raft_status {
     /* True if a message has arrived within an election timeout from the leader or, on the leader,
      * from a quorum. */
     bool has_quorum;
+    /* True if no leader is known, or only a silent leader. A node forgets a silent leader when it
+     * campaigns, which a learner or a node with a stalled disk never does. */
+    bool lacks_leader;
     raft_index first; /* base.index + 1 */
     raft_index last;
     raft_index durable; /* the last index that is durable on this node */

@@ -52,11 +52,11 @@ void serve_status(struct etcd_call *call)
     response.version = (char *)ETCD_VERSION;
     response.dbsize = (int64_t)status.file_bytes;
     response.dbsizeinuse = (int64_t)status.map_used_bytes;
-    response.leader = status.raft.leader;
+    response.leader = status.raft.lacks_leader ? RAFT_ID_NONE : status.raft.leader;
     response.raftindex = status.raft.commit;
     response.raftterm = status.raft.term;
     response.raftappliedindex = status.state.index;
-    response.n_errors = status.raft.leader == RAFT_ID_NONE ? 1 : 0;
+    response.n_errors = status.raft.lacks_leader ? 1 : 0;
     response.errors = errors;
     call_respond(call, &response);
 }

@@ -13,7 +13,7 @@ bool etcd_requires_leader(const struct exchange *exchange)
     return false;
 }
 
-/* Returns whether this node is running and knows no leader. A Go client that requires a leader
+/* Returns whether this node is running and hears no leader. A Go client that requires a leader
  * cancels its watches and leases on the error "no leader", so a node that is only starting,
  * stopping or lagging must not send that error. */
 static bool lacks_leader(const struct http_server *server)
@@ -22,7 +22,7 @@ static bool lacks_leader(const struct http_server *server)
     if (node_applied_state(server->node, NODE_DATA_GROUP) == NULL) return false;
     struct node_group_status status;
     node_get_group_status(server->node, NODE_DATA_GROUP, &status);
-    return status.raft.leader == RAFT_ID_NONE;
+    return status.raft.lacks_leader;
 }
 
 /* Returns whether a client concludes from the error that its request had no effect. */
