@@ -410,6 +410,10 @@ static enum tl_err configure_clients(SSL_CTX *context, const struct credentials 
     /* An idle connection keeps no buffers, and the node sends only its own chain. */
     (void)SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
     SSL_CTX_set_alpn_select_cb(context, choose_protocol, NULL);
+    if (credentials->options.allows_p384) {
+        long rc = SSL_CTX_set1_groups_list(context, TLS_EXCHANGE_GROUPS_P384);
+        TL_ASSERT(rc == 1);
+    }
     const struct file *client_ca = &files[FILE_CLIENT_CA];
     if (client_ca->path != NULL) {
         if (client_ca->text != NULL &&

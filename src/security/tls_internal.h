@@ -13,6 +13,8 @@
 /* The groups of a node's key exchanges. A stranger chooses among them, so P-384 and P-521, which
  * take many times longer, are absent. */
 #define TLS_EXCHANGE_GROUPS "X25519:P-256"
+/* The groups for clients of a node with --allow-p384. */
+#define TLS_EXCHANGE_GROUPS_P384 TLS_EXCHANGE_GROUPS ":P-384"
 /* TLS 1.2 also requires the curve of the other side's certificate to be in the list of groups. */
 #define TLS_CERTIFICATE_GROUPS TLS_EXCHANGE_GROUPS ":P-384:P-521"
 #define TLS_RECORD_HEADER_BYTES 5u

@@ -642,6 +642,7 @@ static enum tl_err get_security(struct settings *settings, struct options *optio
     }
     enum tl_err err =
         get_security_flag(settings, SETTING_ALLOW_PLAIN_HTTP, &options->allows_plain_http);
+    if (err == TL_OK) err = get_security_flag(settings, SETTING_ALLOW_P384, &options->allows_p384);
     if (err == TL_OK) {
         err = get_security_flag(settings, SETTING_ALLOW_CORE_DUMPS, &options->allows_core_dumps);
     }

@@ -55,6 +55,7 @@ struct options {
     char key_file[OPTIONS_PATH_BYTES];
     char client_ca_file[OPTIONS_PATH_BYTES];
     bool allows_plain_http;
+    bool allows_p384;
     bool allows_core_dumps;
     uint32_t aliases_count;
     char aliases[OPTIONS_ALIASES_MAX][ADDRESS_HOST_BYTES_MAX]; /* IPv6 without brackets */

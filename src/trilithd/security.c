@@ -50,6 +50,7 @@ static void describe_files(struct security *security)
         .client_ca_file = path_or_null(options->client_ca_file),
         .hosts = {security->self.host},
         .hosts_count = 1,
+        .allows_p384 = options->allows_p384,
     };
     for (uint32_t i = 0; i < options->aliases_count; i++) {
         security->aliases[i] = options->aliases[i];

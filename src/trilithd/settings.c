@@ -107,6 +107,11 @@ static const struct {
          NULL,
          {NULL, NULL},
          "Accept clients without TLS, such as a proxy; they still need tokens"},
+    [SETTING_ALLOW_P384] =
+        {"allow-p384",
+         NULL,
+         {NULL, NULL},
+         "Accept P-384 for the key exchanges of clients; such handshakes take more CPU time"},
     [SETTING_ALLOW_CORE_DUMPS] =
         {"allow-core-dumps",
          NULL,

@@ -11,7 +11,7 @@ from lib.command_line import offline, online, test_delete_all, test_formats, tes
 
 
 def options_of(text):
-    return set(re.findall(r"^ {2,6}(?:-., )?(--[a-z-]+)", text, re.MULTILINE))
+    return set(re.findall(r"^ {2,6}(?:-., )?(--[a-z0-9-]+)", text, re.MULTILINE))
 
 
 def test_help():

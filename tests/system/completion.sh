@@ -70,10 +70,11 @@ expect 'trilithd --list-format ' 'array string'
 expect 'trilithd --log-format = j' 'json'
 expect 'trilithd --tls-c' '--tls-cert --tls-client-ca'
 expect 'trilithd --allow-plain-http --sec' '--secret-file'
+expect 'trilithd --allow-p3' '--allow-p384'
 expect 'trilithd --alias ' ''
 
 # Bash suggests the names of files for each option that takes one.
-for option in $("$build_dir/trilithd" --help | sed -n 's/^ *\(--[a-z-]*\)=\(FILE\|DIR\).*/\1/p'); do
+for option in $("$build_dir/trilithd" --help | sed -n 's/^ *\(--[a-z0-9-]*\)=\(FILE\|DIR\).*/\1/p'); do
     # shellcheck disable=SC2317 # The completion function calls compopt.
     if [[ $(compopt() { echo "$*"; }; expect "trilithd $option " '') != '-o default' ]]; then
         echo "trilithd $option: no names of files"
@@ -93,7 +94,7 @@ takes()
     # The invalid TMPDIR keeps `trilith demo` from really starting a cluster.
     ! TMPDIR=/nowhere "$build_dir/trilith" -e nowhere "$@" "$option" 2>&1 | grep -q 'does not take'
 }
-own_options=$("$build_dir/trilith" --usage | grep -o -e '--[a-z-]*=\?' | sort |
+own_options=$("$build_dir/trilith" --usage | grep -o -e '--[a-z0-9-]*=\?' | sort |
     grep -vxE -e '--(timeout|config|token-file|ca|secret-file|client-cert|client-key|endpoints|output)=|--(usage|help|version)')
 [[ $(wc -w <<<"$own_options") == 51 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'history k' 'import f' \

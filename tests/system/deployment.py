@@ -71,13 +71,13 @@ def test_notifications(cluster):
 def test_configuration(cluster):
     """Checks that debian/trilith.conf lists every option with a valid value, and that its defaults match --help."""
     text, usage = read("debian/trilith.conf"), " ".join(run(program("trilithd"), "--help").split())
-    values = dict(re.findall(r"^#?([a-z-]+) = (.*)", text, re.MULTILINE))
-    options = set(re.findall(r"--([a-z-]+)", run(program("trilithd"), "--usage")))
+    values = dict(re.findall(r"^#?([a-z0-9-]+) = (.*)", text, re.MULTILINE))
+    options = set(re.findall(r"--([a-z0-9-]+)", run(program("trilithd"), "--usage")))
     assert set(values) == options - NOT_IN_FILE, set(values) ^ (options - NOT_IN_FILE)
-    for name, description in re.findall(r"--([a-z-]+)=(.*?)(?= --[a-z-]+\[?=|$)", usage):
+    for name, description in re.findall(r"--([a-z0-9-]+)=(.*?)(?= --[a-z0-9-]+\[?=|$)", usage):
         if default := re.search(r"\((\w+)\)", description):
             assert values[name] == default[1], (name, default[1])
-    assert re.findall(r"^([a-z-]+) =", text, re.MULTILINE) == ["data-dir", "secret-file"]
+    assert re.findall(r"^([a-z0-9-]+) =", text, re.MULTILINE) == ["data-dir", "secret-file"]
     text = re.sub(r"^#(?!join|replicas|tls-)(?=[a-z])", "", text, flags=re.MULTILINE)
     text = text.replace("/etc/trilith/secret", cluster.keys.secret_file).replace("/var/lib/trilith", cluster.nodes[1].dir)
     run(program("trilithd"), "--check-config", "--config", write(cluster.dir, "trilith.conf", text))

@@ -16,10 +16,10 @@ help_of()
 }
 
 for page in trilith.1 trilithd.8; do
-    known=$(help_of "${page%.*}" | sed -n 's/^ \{1,6\}\(-[a-zA-Z?], \)\?\(--[a-z-]*\).*/\2/p' | sort -u)
+    known=$(help_of "${page%.*}" | sed -n 's/^ \{1,6\}\(-[a-zA-Z?], \)\?\(--[a-z0-9-]*\).*/\2/p' | sort -u)
     # In a manual page, the line after .TP names the option that the paragraph describes.
     described=$(grep -A1 -x '\.TP' "$source_dir/$page" | sed -n 's/\\-/-/g; /^\(\\fB-[a-z]\\fR, \)\?\\fB--/p' |
-        grep -o -e '\\fB--[a-z-]*' | sed 's/^\\fB//' | sort)
+        grep -o -e '\\fB--[a-z0-9-]*' | sed 's/^\\fB//' | sort)
     if [[ -z $known || "$known" != "$described" ]]; then
         echo "$page:"
         diff <(echo "$known") <(echo "$described")

@@ -674,7 +674,7 @@ def secret_files():
         del cluster.env["TRILITH_SECRET_FILE"]
         fails_to_start(node, [], "--secret-file is missing")
         node.empty()
-        for options in (["--allow-plain-http"], ["--allow-core-dumps"], ["--tls-client-ca", path],
+        for options in (["--allow-plain-http"], ["--allow-p384"], ["--allow-core-dumps"], ["--tls-client-ca", path],
                         ["--tls-cert", path, "--tls-key", path]):
             fails_to_start(node, options, "needs --secret-file")
         fails_to_start(node, ["--secret-file", path, "--tls-cert", path], "together")

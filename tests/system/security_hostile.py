@@ -424,6 +424,9 @@ def expensive_handshakes():
                 assert not is_served(version, *chain), (version, chain[-1].file)
         wait_metric(node, handshakes("failed"), 2 * (len(chains) + 1))
         stop(node)
+        cluster.wait_ready([node.start(["--tls-client-ca", ca.file, "--allow-p384"])])
+        assert is_served(ssl.TLSVersion.TLSv1_3, usual, group="secp384r1")
+        stop(node)
 
 
 # ---- TLS records without application data ----

@@ -32,6 +32,7 @@ struct credentials_options {
     /* The names and IP addresses in the node's own certificate, besides those of loopback. */
     const char *hosts[CREDENTIALS_HOSTS_MAX];
     uint32_t hosts_count;
+    bool allows_p384; /* true if clients may use P-384 for the key exchange */
 };
 
 /* Loads the files. Fails only if the secret file cannot be used; credentials_fault() reports the

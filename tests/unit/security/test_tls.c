@@ -210,6 +210,35 @@ Test(tls, a_flood_of_key_updates_fails_the_session)
     cr_assert_str_eq(tls_failure(far), "too many records without data");
 }
 
+/* Returns whether a client that offers only these groups can connect. */
+static bool connect_with_groups(const struct credentials *credentials, int version,
+                                const char *groups)
+{
+    struct tls_trust *trust = credentials_trust_self(credentials);
+    near = tls_connect(trust, NULL);
+    far = credentials_accept_client(credentials);
+    cr_assert_eq(SSL_set_max_proto_version(near->ssl, version), 1);
+    cr_assert_eq(SSL_set1_groups_list(near->ssl, groups), 1);
+    bool is_connected = shake_hands();
+    end_sessions();
+    tls_trust_destroy(trust);
+    return is_connected;
+}
+
+Test(tls, p384_is_accepted_only_if_it_is_allowed)
+{
+    key_files_open(&far_files, SECRET_A);
+    cr_assert_not(connect_with_groups(far_files.credentials, TLS1_3_VERSION, "P-384"));
+    const struct credentials_options options = {.secret_file = far_files.path, .allows_p384 = true};
+    credentials_close(far_files.credentials);
+    cr_assert_eq(credentials_open(&options, &far_files.credentials, NULL), TL_OK);
+    cr_assert(connect_with_groups(far_files.credentials, TLS1_3_VERSION, "P-384"));
+    cr_assert(connect_with_groups(far_files.credentials, TLS1_3_VERSION, "X25519"));
+    cr_assert_not(connect_with_groups(far_files.credentials, TLS1_3_VERSION, "P-521"));
+    /* TLS 1.2 also needs the curve of the node's own certificate, which is P-256. */
+    cr_assert_not(connect_with_groups(far_files.credentials, TLS1_2_VERSION, "P-384"));
+}
+
 /* Sends the server only the header of a ClientHello, with each byte in a separate TLS record. */
 static enum tls_state announce_hello(uint32_t bytes)
 {
