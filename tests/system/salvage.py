@@ -19,7 +19,7 @@ import time
 
 from lib.backups import (LOG, PAGE, TABLE, change, command, expect, files_of, filled_cluster, flip, flip_items, flip_value, items_of,
                          new_cluster, newest_meta, read, root_of, rows_of_file, rows_of_node, trim_log, verify)
-from lib.cluster import wait_for
+from lib.cluster import Cluster, wait_for
 from lib.needs import NAMESPACES, USER_NAMESPACE, has, has_user_namespaces
 
 RANDOM_KEYS = [f"random/{i:02}" for i in range(40)]
@@ -197,6 +197,12 @@ class Salvage:
         return not self.ranges and not self.is_truncated
 
 
+def inspect_damaged(directory):
+    """Returns the reasons of the damage that inspect reports, and the descriptions of what is lost."""
+    report = json.loads(expect(1, "", [], "-o", "json", "inspect", directory).stdout)
+    return [damage["reason"] for damage in report["damage"]], [lost["text"] for lost in report["lost"]]
+
+
 # ---- tests of the salvage ----
 
 def test_intact(source, _):
@@ -243,6 +249,39 @@ def test_items(source, _):
         assert saved.is_complete() and "identity is ignored" in saved.messages, saved.messages
     report = json.loads(expect(1, "", [], "-o", "json", "inspect", saved.directory).stdout)
     assert len(report["groups"]) == 2 and [damage["file"] for damage in report["damage"]] == [saved.directory + "/identity"]
+
+
+def test_page_numbers(source, _):
+    """LMDB reads a page with a wrong number, but the next write would free another page in its place."""
+    for pattern, page_of in ((TABLE, lambda data: PAGE * root_of(data)), (TABLE, lambda data: items_of(data)[b"rquiet"].page),
+                             (LOG, lambda data: PAGE * root_of(data))):
+        (reason,), lost = inspect_damaged(source.copy(pattern, lambda data, page_of=page_of: flip(data, page_of(data))))
+        assert "the number of a page is wrong" in reason and not lost, (reason, lost)
+
+
+def test_whole_log(*_):
+    """The log begins with its first entry, and the history follows the last row in the table."""
+    with Cluster(1) as cluster:
+        node = cluster.nodes[0]
+        assert all(node.put(key, "value").status == 201 for key in "xyz")
+        node.kill(signal.SIGTERM)
+        expect(0, "as it was written", [], "inspect", node.dir)
+        for table in glob.glob(node.dir + "/kv.*"):
+            os.rename(table, cluster.dir + "/moved")
+            assert inspect_damaged(node.dir) == (["the table is missing, but the log reaches back to the beginning"], [])
+            os.rename(cluster.dir + "/moved", table)
+        change(node.dir, TABLE, flip_value("x"))
+        assert inspect_damaged(node.dir)[1] == []
+
+        shutil.rmtree(node.dir + "/log")
+        data = read(*glob.glob(f"{node.dir}/{TABLE}"))
+        key, history = min(item for item in items_of(data).items() if item[0] > b"rz")
+        assert key.startswith(b"v"), key
+        for row_damage, at, lost in ((data, history.key_at + 1, []),
+                                     (flip(data, items_of(data)[b"ry"].key_at + 1), history.value_at + 20,
+                                      ["group 1: all keys after 'x' and before 'z'"])):
+            change(node.dir, TABLE, lambda _, damaged=flip(row_damage, at): damaged)
+            assert (found := inspect_damaged(node.dir)[1]) == ["group 1: key 'x'", *lost], found
 
 
 def test_table_file(source, _):

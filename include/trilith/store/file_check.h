@@ -60,4 +60,9 @@ TL_MUST_CHECK enum tl_err file_check_rewrite(struct file_check *check,
                                              struct file_check_result *out_result,
                                              struct tl_fault *out_fault);
 
+/* Checks the structure of all trees and of the free list of a file that no process uses. Writes
+ * nothing, and needs no transaction. */
+TL_MUST_CHECK enum tl_err file_check_offline(const char *dir, uint32_t group,
+                                             struct tl_fault *out_fault);
+
 #endif

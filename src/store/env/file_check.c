@@ -41,6 +41,7 @@ struct file_check {
     uint64_t differing_count;
 
     struct lmdb_file walked; /* the file as it was during the caller's transaction */
+    bool is_offline;         /* true in file_check_offline() */
     enum walk_stage stage;
     struct lmdb_walk outer; /* the walk of the main tree, and then that of the free list */
     struct lmdb_walk named;
@@ -53,6 +54,7 @@ static enum tl_err open_file(struct file_check *check, struct tl_fault *out_faul
     enum tl_err err = lmdb_file_open(check->dir, check->group, &check->compared, out_fault);
     if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_ERR_IO : err;
     check->page_bytes = check->compared.version.main.page_bytes;
+    if (check->is_offline) return TL_OK;
     check->differing = lmdb_pages_create(check->compared.version.main.pages_count);
     char path[sizeof check->dir + sizeof "/data.mdb"];
     (void)snprintf(path, sizeof path, "%s/data.mdb", check->dir);
@@ -64,14 +66,20 @@ static enum tl_err open_file(struct file_check *check, struct tl_fault *out_faul
     return lmdb_env_fail(errno, "open with O_DIRECT", path, check->group, out_fault);
 }
 
-enum tl_err file_check_begin(const char *dir, uint32_t group, struct file_check **out_check,
-                             struct tl_fault *out_fault)
+static struct file_check *file_check_create(const char *dir, uint32_t group)
 {
     struct file_check *check = calloc(1, sizeof *check);
     TL_ASSERT(check != NULL);
     (void)snprintf(check->dir, sizeof check->dir, "%s", dir); /* a truncated path is not found */
     check->group = group;
     check->cached_fd = check->direct_fd = -1;
+    return check;
+}
+
+enum tl_err file_check_begin(const char *dir, uint32_t group, struct file_check **out_check,
+                             struct tl_fault *out_fault)
+{
+    struct file_check *check = file_check_create(dir, group);
     check->on_disk = aligned_alloc(PAGE_BYTES_MAX, CHUNK_BYTES);
     check->cached = malloc(CHUNK_BYTES);
     TL_ASSERT(check->on_disk != NULL && check->cached != NULL);
@@ -254,7 +262,8 @@ static void begin_named(struct file_check *check, const struct lmdb_item *item)
 {
     struct lmdb_tree tree;
     if (!lmdb_item_tree(&check->outer.tree, item, &tree)) return;
-    if (check->differing_count == 0 && tree.items_count > FILE_CHECK_NAMED_ITEMS_MAX) return;
+    bool may_skip = check->differing_count == 0 && !check->is_offline;
+    if (may_skip && tree.items_count > FILE_CHECK_NAMED_ITEMS_MAX) return;
     check->named = (struct lmdb_walk){.tree = tree, .seen = check->used};
     check->stage = WALK_NAMED;
 }
@@ -310,6 +319,17 @@ enum tl_err file_check_walk(struct file_check *check, uint32_t items_max, uint64
     enum tl_err err = walk(check, items_max, bytes_max, out_fault);
     (void)lmdb_map_set_current(outer);
     *out_is_done = check->stage == WALK_DONE;
+    return err;
+}
+
+enum tl_err file_check_offline(const char *dir, uint32_t group, struct tl_fault *out_fault)
+{
+    struct file_check *check = file_check_create(dir, group);
+    check->is_offline = true;
+    enum tl_err err = open_file(check, out_fault);
+    while (err == TL_OK && check->stage != WALK_DONE)
+        err = walk(check, UINT32_MAX, UINT64_MAX, out_fault);
+    file_check_end(check);
     return err;
 }
 

@@ -28,9 +28,10 @@ static const struct bytes no_bound;
 /* The damage among the items of one kind. */
 struct damage {
     enum env_key_kind kind;
-    struct key_ranges ranges;
-    bool has_gap;        /* true if the keys of some lost items are unknown */
-    uint64_t keys_count; /* the number of damaged items whose keys are known */
+    struct key_ranges ranges; /* the gaps and the known keys */
+    struct key_ranges keys;   /* only the known keys */
+    bool has_gap;             /* true if the keys of some lost items are unknown */
+    uint64_t keys_count;      /* the number of damaged items whose keys are known */
 };
 
 enum { ROWS, RECORDS, LEASES, INTENTS, COMMITS, KINDS_COUNT };
@@ -144,9 +145,20 @@ static void pass_key(struct copy *copy, struct bytes key)
     copy->previous_key = key;
 }
 
+/* Returns whether an item has the intact key of a history item. No history is copied. */
+static bool is_history_item(const struct lmdb_item *item)
+{
+    return item->value.data != NULL && env_key_is_valid(item->key, item->value) &&
+           (item->key.data[0] == ENV_KEY_HISTORY || item->key.data[0] == ENV_KEY_DELETIONS);
+}
+
 static void take_damaged(struct copy *copy, const struct lmdb_item *item)
 {
     copy->has_damage = true;
+    if (is_history_item(item)) {
+        pass_key(copy, item->key);
+        return;
+    }
     struct row_header header;
     bool is_key_intact = item->key.count > 0 && item->key.data[0] == ENV_KEY_ROW &&
                          item->value.data != NULL &&
@@ -158,6 +170,7 @@ static void take_damaged(struct copy *copy, const struct lmdb_item *item)
     }
     pass_key(copy, item->key);
     key_ranges_add_key(&copy->damages[ROWS].ranges, item->key);
+    key_ranges_add_key(&copy->damages[ROWS].keys, item->key);
     copy->damages[ROWS].keys_count++;
 }
 
@@ -211,7 +224,9 @@ static void add_losses(struct copy *copy, const struct damage *damage, uint64_t 
         (damage->has_gap ? known_count <= expected_count && copied_count < expected_count
                          : known_count == expected_count);
     if (is_explained && !copy->is_disordered) {
-        key_ranges_add_all(&copy->out->lost, &damage->ranges);
+        /* If the known keys account for all missing items, the gaps had items of other kinds. */
+        key_ranges_add_all(&copy->out->lost,
+                           known_count == expected_count ? &damage->keys : &damage->ranges);
         return;
     }
     key_ranges_add(&copy->out->lost, damage->kind, no_bound, no_bound);
@@ -343,7 +358,10 @@ static void copy_items(struct copy *copy, const struct lmdb_file *file, bool by_
         guess_state(copy);
     }
     adopt_sums(copy, &copy->out->state);
-    for (size_t i = 0; i < KINDS_COUNT; i++) key_ranges_clear(&copy->damages[i].ranges);
+    for (size_t i = 0; i < KINDS_COUNT; i++) {
+        key_ranges_clear(&copy->damages[i].ranges);
+        key_ranges_clear(&copy->damages[i].keys);
+    }
 }
 
 /* Returns whether this way of reading finds the state row and all items. */

@@ -17,6 +17,7 @@
 
 #include "backup.h"
 #include "replay.h"
+#include "trilith/store/file_check.h"
 #include "trilith/store/salvage.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/placement.h"
@@ -45,6 +46,7 @@ struct group_report {
 struct inspect {
     enum cli_format format;
     struct data_dir *dir;
+    char log_dir[PATH_BYTES];
     struct log_store *log;
     struct log_reader *reader;
     struct store_id cluster_id;
@@ -76,8 +78,11 @@ static void progress_end(const struct progress *progress, uint64_t count, const 
                          enum tl_err err)
 {
     progress_clear(progress);
-    (void)fprintf(stderr, "%s: %" PRIu64 " %s, %s\n", progress->what, count, unit,
-                  err == TL_OK ? "ok" : "DAMAGED");
+    if (err == TL_OK) {
+        (void)fprintf(stderr, "%s: %" PRIu64 " %s, ok\n", progress->what, count, unit);
+    } else {
+        (void)fprintf(stderr, "%s: DAMAGED\n", progress->what);
+    }
 }
 
 /* ---- the log ---- */
@@ -156,6 +161,15 @@ static void check_log(struct inspect *inspect, struct group_report *report)
     if (err == TL_OK && end_err != TL_OK) add_damage(inspect, &fault);
 }
 
+/* Checks the parts of the log's file that only a write would use, such as the free list. */
+static void check_log_pages(struct inspect *inspect, struct group_report *unused)
+{
+    (void)unused;
+    struct tl_fault fault;
+    if (file_check_offline(inspect->log_dir, UINT32_MAX, &fault) != TL_OK)
+        add_damage(inspect, &fault);
+}
+
 /* ---- the table ---- */
 
 /* Checks that the log has the entry that was last applied to the table. */
@@ -220,6 +234,7 @@ static enum tl_err verify_table(struct inspect *inspect, struct table *table,
         if (err == TL_OK && report->group == 0) find_placement(inspect, reader);
         table_reader_end(reader);
     }
+    if (err == TL_OK) err = file_check_offline(report->table_dir, report->group, fault);
     const struct table_totals *totals = &report->totals;
     progress_end(&progress, totals->items_count, "items", err);
     table_reader_destroy(reader);
@@ -254,10 +269,14 @@ static void check_table(struct inspect *inspect, struct group_report *report)
                                               .is_read_only = true};
         err = table_open(&options, &table, &fault);
     }
-    if (err == TL_ERR_NOT_FOUND && report->info.base.index == 0) return; /* nothing flushed yet */
     if (err == TL_ERR_NOT_FOUND) {
-        tl_fault_set(&fault, report->table_dir, report->group, report->info.base.index,
-                     "the table is missing, and the log does not reach back to the beginning");
+        const struct log_group_info *info = &report->info;
+        /* A node creates the table before it appends any entry other than the genesis. */
+        if (info->base.index == 0 && info->last_index <= 1) return;
+        tl_fault_set(&fault, report->table_dir, report->group, info->base.index,
+                     "the table is missing, %s",
+                     info->base.index == 0 ? "but the log reaches back to the beginning"
+                                           : "and the log does not reach back to the beginning");
     }
     if (err == TL_OK) err = check_open_table(inspect, table, report, &fault);
     if (err != TL_OK) add_damage(inspect, &fault);
@@ -337,8 +356,7 @@ static void print_tables(const struct inspect *inspect)
         const struct group_report *report = &inspect->groups[i];
         uint32_t row = table.rows_count;
         cli_table_set(&table, row, 0, "%" PRIu32, report->group);
-        cli_table_set(&table, row, 1, "%s",
-                      report->has_table ? last_name(report->table_dir) : "none yet");
+        cli_table_set(&table, row, 1, "%s", report->has_table ? last_name(report->table_dir) : "-");
         if (!report->has_table) continue;
         char digest[HASH_TEXT_BYTES];
         hash_format(report->state.rows_digest, digest);
@@ -497,8 +515,7 @@ static void list_groups(struct inspect *inspect, struct group_report *unused)
 static void run_check(void *context)
 {
     struct inspect *inspect = context;
-    char path[PATH_BYTES];
-    (void)snprintf(path, sizeof path, "%s/log", data_dir_path(inspect->dir));
+    const char *path = inspect->log_dir;
     const struct log_store_options options = {
         .dir = path, .map_bytes = MAP_BYTES, .is_read_only = true};
     struct tl_fault fault;
@@ -544,8 +561,13 @@ static void list_tables(struct inspect *inspect)
     }
 }
 
-static void find_lost_keys(struct group_report *report)
+/* Finds the keys that a damaged table has lost. As in replay_salvage(), nothing is lost if the log
+ * is intact and begins with entry 1. */
+static void find_lost_keys(const struct inspect *inspect, struct group_report *report)
 {
+    struct log_salvage log = {.group = report->group};
+    log_salvage(inspect->log_dir, &log);
+    if (log.index > 0 && log.index >= report->state.index && log.defect == NULL) return;
     struct table_salvage salvage;
     struct tl_fault ignored; /* The check of the table has reported the damage. */
     if (table_salvage(report->table_dir, report->group, NULL, &salvage, &ignored) == TL_OK) {
@@ -566,9 +588,10 @@ static void check_groups(struct inspect *inspect)
     }
     for (uint32_t i = 0; i < inspect->groups_count; i++) {
         struct group_report *report = &inspect->groups[i];
-        if (has_log) (void)check_in_child(inspect, report, check_log);
-        if (!check_in_child(inspect, report, check_table)) find_lost_keys(report);
+        if (has_log && !check_in_child(inspect, report, check_log)) is_readable = false;
+        if (!check_in_child(inspect, report, check_table)) find_lost_keys(inspect, report);
     }
+    if (is_readable) (void)check_in_child(inspect, NULL, check_log_pages);
 }
 
 /* Checks the marker files, the log and all tables. The caller has locked the directory. */
@@ -612,6 +635,8 @@ int cli_inspect(struct cli *cli)
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
     inspect->format = cli->format;
+    (void)snprintf(inspect->log_dir, sizeof inspect->log_dir, "%s/log",
+                   data_dir_path(inspect->dir));
     check_directory(inspect);
     if (inspect->format == CLI_FORMAT_JSON) {
         print_json(inspect);

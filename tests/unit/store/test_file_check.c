@@ -61,6 +61,7 @@ static enum tl_err check_structure(void)
         err = file_check_walk(check, 100, UINT64_MAX, &is_done, &fault);
     }
     file_check_end(check);
+    cr_assert_eq(file_check_offline(dir, FULL_TABLE_GROUP, &fault), err);
     return err;
 }
 
