@@ -226,6 +226,13 @@ void exchange_wait_end(struct exchange *exchange)
     exchange->server->exchanges_waiting_count--;
 }
 
+void exchange_resume(struct exchange *exchange)
+{
+    h2o_linklist_unlink(&exchange->paused);
+    exchange_wait_end(exchange);
+    exchange->on_resume(exchange);
+}
+
 /* ---- waiting for the cluster to form ---- */
 
 void exchange_await_cluster(struct exchange *exchange, exchange_on_resume on_resume)
@@ -279,9 +286,7 @@ static void on_sleep_timer(uv_timer_t *timer)
     h2o_linklist_insert_list(&sleeping, &server->sleeping);
     while (!h2o_linklist_is_empty(&sleeping)) {
         struct exchange *exchange = TL_CONTAINER_OF(sleeping.next, struct exchange, paused);
-        h2o_linklist_unlink(&exchange->paused);
-        exchange_wait_end(exchange);
-        exchange->on_resume(exchange); /* may free the exchange */
+        exchange_resume(exchange);
     }
 }
 
@@ -337,9 +342,7 @@ static void resume(struct http_server *server, h2o_linklist_t *paused, size_t tu
     while (!is_last && !h2o_linklist_is_empty(paused) && server->turn_bytes < turn_bytes_max) {
         struct exchange *exchange = TL_CONTAINER_OF(paused->next, struct exchange, paused);
         is_last = &exchange->paused == newest;
-        h2o_linklist_unlink(&exchange->paused);
-        exchange_wait_end(exchange);
-        exchange->on_resume(exchange); /* may free the exchange */
+        exchange_resume(exchange);
     }
 }
 

@@ -635,6 +635,8 @@ void exchange_use_turn(struct exchange *exchange, size_t bytes);
 /* Calls on_resume in a later turn, so that long work does not block the loop. Exchanges go first if
  * they have used at most HTTP_SMALL_BYTES and no pipelined request follows them. */
 void exchange_pause(struct exchange *exchange, exchange_on_resume on_resume);
+/* Continues a paused or sleeping exchange at once, which may free the exchange. */
+void exchange_resume(struct exchange *exchange);
 /* Calls on_resume once, now or later: when the node has a cluster, when the request's deadline has
  * passed, or when the server closes. */
 void exchange_await_cluster(struct exchange *exchange, exchange_on_resume on_resume);

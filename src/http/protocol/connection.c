@@ -9,6 +9,10 @@
  * requests, so all of them are counted, however small they are. Connections on which no caller has
  * been admitted have limits of their own (strangers.c).
  *
+ * A handler may abort a connection, but the connection's memory is freed only in a later turn, and
+ * is counted until then. Up to ABORTED_CREDIT_BYTES of that memory can be reserved in advance, so
+ * that the request which has displaced a slow client is served.
+ *
  * Memory is reserved before it is allocated. A response can be six times as large as the values in
  * it, so it reserves its encoded size while it grows; see respond_make_text().
  */
@@ -28,6 +32,7 @@
 #define REFUSAL_BYTES_MAX 1024u
 /* At the connection limit, this many strangers may take the places of idle admitted connections. */
 #define DISPLACING_STRANGERS_MAX 64u
+#define ABORTED_CREDIT_BYTES (16u * 1024u * 1024u)
 #define TRIM_INTERVAL_BYTES (16u * 1024u * 1024u)
 
 struct connection *http_connection_of_tcp(void *tcp)
@@ -54,7 +59,7 @@ static void move_to_end(h2o_linklist_t *list, h2o_linklist_t *link)
 
 static size_t held_bytes_of(const struct connection *connection)
 {
-    if (connection->is_aborted) return 0;
+    if (connection->is_aborted && !connection->is_admitted) return 0;
     if (connection->http2 != NULL) return http2_held_bytes(connection->http2);
     if (connection->socket == NULL) return 0;
     const h2o_buffer_t *input = connection->socket->input;
@@ -107,7 +112,12 @@ void http_connection_count(struct connection *connection)
     server->held_bytes = server->held_bytes - connection->held_bytes + bytes;
     if (bytes > connection->held_bytes) maybe_trim_heap(server, bytes - connection->held_bytes);
     connection->held_bytes = bytes;
-    if (bytes == 0) {
+    if (connection->is_aborted) {
+        server->http1->aborted_bytes -= connection->aborted_bytes;
+        server->http1->aborted_bytes += bytes;
+        connection->aborted_bytes = bytes;
+    }
+    if (bytes == 0 || connection->is_aborted) {
         http_unlink(&connection->holding);
     } else if (connection->http2 != NULL) {
         list_http2(connection);
@@ -120,7 +130,8 @@ void http_connection_wait(struct connection *connection)
 {
     struct http_server *server = connection->server;
     connection->waiting_since_ms = uv_now(server->loop);
-    if (connection->held_bytes > 0) move_to_end(&server->http1->holding, &connection->holding);
+    if (connection->held_bytes > 0 && !connection->is_aborted)
+        move_to_end(&server->http1->holding, &connection->holding);
 }
 
 void http_connection_begin_stream(struct connection *connection)
@@ -154,12 +165,13 @@ bool http_reserve_memory(struct http_server *server, size_t bytes, size_t bytes_
 {
     h2o_linklist_t *link = server->http1->holding.next;
     for (uint32_t i = 0; i < SLOW_CLIENT_CHECKS_MAX && link != &server->http1->holding; i++) {
-        if (server->held_bytes + bytes <= bytes_max) break;
+        if (server->held_bytes - server->http1->aborted_bytes + bytes <= bytes_max) break;
         struct connection *connection = TL_CONTAINER_OF(link, struct connection, holding);
         link = link->next;
         if (is_slow(connection)) http_connection_abort(connection, failure_of_err(TL_ERR_FULL));
     }
-    return server->held_bytes + bytes <= bytes_max;
+    size_t credit_bytes = TL_MIN(server->http1->aborted_bytes, (size_t)ABORTED_CREDIT_BYTES);
+    return server->held_bytes - credit_bytes + bytes <= bytes_max;
 }
 
 bool http_connection_reserve(const struct connection *connection, size_t bytes, size_t bytes_max)
@@ -223,6 +235,7 @@ static void on_connection_closed(uv_handle_t *handle)
     }
     if (connection->http2 != NULL) {
         http2_session_destroy(TL_TAKE(&connection->http2));
+        http_connection_count(connection);
         if (!connection->has_had_request) server->counters.requestless_count++;
     }
     tls_destroy(TL_TAKE(&connection->tls));
@@ -230,6 +243,7 @@ static void on_connection_closed(uv_handle_t *handle)
     http_input_forget(connection);
     h2o_linklist_unlink(&connection->link);
     TL_ASSERT(!h2o_linklist_is_linked(&connection->holding));
+    TL_ASSERT(connection->held_bytes == 0);
     server->connections_count--;
     buf_release(connection->records);
     connection->magic = 0;
@@ -320,6 +334,27 @@ static void send_refusal(struct connection *connection, const struct failure *fa
     h2o_mem_clear_pool(&pool);
 }
 
+/* Makes the current or next write fail, upon which h2o frees the request and closes the socket. */
+static void fail_writes(struct connection *connection)
+{
+    shut_down(&connection->tcp, SHUT_RDWR);
+    http_link(&connection->server->http1->failing, &connection->failing);
+}
+
+void http_connections_resume_aborted(struct http_server *server)
+{
+    h2o_linklist_t due;
+    h2o_linklist_init_anchor(&due);
+    h2o_linklist_insert_list(&due, &server->http1->failing);
+    while (!h2o_linklist_is_empty(&due)) {
+        struct connection *connection = TL_CONTAINER_OF(due.next, struct connection, failing);
+        move_to_end(&server->http1->failing, &connection->failing);
+        struct exchange *exchange = connection->exchange;
+        if (exchange != NULL && exchange->has_responded && exchange->waiting == EXCHANGE_PAUSED)
+            exchange_resume(exchange);
+    }
+}
+
 void http_connection_abort(struct connection *connection, const struct failure *failure)
 {
     TL_ASSERT(!connection->is_aborted);
@@ -333,7 +368,7 @@ void http_connection_abort(struct connection *connection, const struct failure *
     connection->server->counters.aborted_count++;
     http_connection_count(connection);
     if (!h2o_socket_is_reading(socket)) {
-        shut_down(&connection->tcp, SHUT_RDWR); /* h2o's current or next write fails */
+        fail_writes(connection);
         return;
     }
     if (socket->input->size > 0) {
@@ -366,7 +401,7 @@ void http_connection_cut(struct connection *connection)
         http_connection_drop(connection);
     } else {
         connection->is_aborted = true;
-        shut_down(&connection->tcp, SHUT_RDWR); /* h2o's current or next write fails */
+        fail_writes(connection);
         if (connection->exchange != NULL) exchange_cancel(connection->exchange);
     }
 }
@@ -378,6 +413,7 @@ static void on_socket_closed(void *memory)
     struct connection *connection = TL_CAST(connection, memory, CONNECTION_MAGIC);
     size_t sent_bytes = TL_TAKE(&connection->socket)->bytes_written;
     http_unlink(&connection->written);
+    http_unlink(&connection->failing);
     http_connection_count(connection);
     if (connection->preface != NULL) return;
     http_tls_on_closed(connection);

@@ -197,7 +197,7 @@ void http1_create(struct http_server *server,
     http1->on_connection_closed = on_connection_closed;
     h2o_linklist_t *const lists[] = {&http1->connections, &http1->streaming, &http1->holding,
                                      &http1->unsent,      &http1->written,   &http1->parked,
-                                     &http1->unread};
+                                     &http1->unread,      &http1->failing};
     for (size_t i = 0; i < TL_COUNT_OF(lists); i++) h2o_linklist_init_anchor(lists[i]);
     h2o_globalconf_t *config = &http1->config;
     h2o_config_init(config);
@@ -241,6 +241,7 @@ void http1_destroy(struct http_server *server)
 
 void http1_on_turn(struct http_server *server)
 {
+    http_connections_resume_aborted(server);
     http_socket_send_responses(server);
     http_socket_end_writes(server);
     http_input_on_turn(server);

@@ -70,8 +70,7 @@ void http2_session_wake(struct http2_session *session)
     http_server_stay_awake(session->server);
 }
 
-/* Aborts the session. Its calls end in the next turn (invariant 1 in http2.h), but their memory is
- * counted as free at once. */
+/* Aborts the session. Its calls end in the next turn (invariant 1 in http2.h). */
 static void abort_session(struct http2_session *session, uint32_t code)
 {
     session->connection->is_aborted = true;

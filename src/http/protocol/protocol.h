@@ -50,6 +50,8 @@ struct http1 {
     h2o_linklist_t holding;  /* connections that hold memory, longest wait first */
     h2o_linklist_t unsent;   /* connections with a write that has not begun */
     h2o_linklist_t written;  /* connections with a completed write that h2o has not been told of */
+    h2o_linklist_t failing;  /* aborted HTTP/1.1 connections that h2o has not closed yet */
+    size_t aborted_bytes;    /* the part of server->held_bytes that aborted connections hold */
     uint64_t unparsed_count; /* inputs that h2o has refused without counting them */
     size_t untrimmed_bytes;  /* growth of the held memory since the heap was last trimmed */
     struct admission strangers;
@@ -72,8 +74,10 @@ struct connection {
     uv_tcp_t tcp;
     struct http_server *server; /* outlives the connection */
     h2o_linklist_t link;        /* the link in http1->connections or http1->streaming */
-    h2o_linklist_t holding;     /* the link in http1->holding, while held_bytes > 0 */
+    h2o_linklist_t holding;     /* the link in http1->holding */
     size_t held_bytes;          /* the connection's part of server->held_bytes */
+    size_t aborted_bytes;       /* the connection's part of http1->aborted_bytes */
+    h2o_linklist_t failing;     /* the link in http1->failing */
     uint64_t waiting_since_ms;  /* when the server began to wait for the client */
     struct exchange *exchange;  /* the current request, or NULL */
     h2o_socket_t *socket; /* h2o's socket; set from h2o_socket_read_start() to on_socket_closed() */
@@ -170,6 +174,9 @@ bool http_connection_is_lost(struct connection *connection);
 /* Closes the connection. A request that has not arrived completely gets `failure` as its
  * response. */
 void http_connection_abort(struct connection *connection, const struct failure *failure);
+/* Resumes the paused responses of aborted connections, so that h2o fails and frees them.
+ * They would otherwise keep their memory until all earlier paused exchanges have had a turn. */
+void http_connections_resume_aborted(struct http_server *server);
 /* Closes a connection from which h2o is reading, without a response. */
 void http_connection_drop(struct connection *connection);
 /* Closes a connection in any state, without sending anything. */

@@ -179,6 +179,71 @@ Test(http_connection, a_response_that_is_not_taken_counts_and_gives_way, .timeou
     (void)close(fd);
 }
 
+/* Returns the size of the responses that exist, whether or not the server counts them. */
+static size_t response_bytes_in_memory(void)
+{
+    size_t bytes = 0;
+    h2o_linklist_t *list = &server->http1->connections;
+    for (h2o_linklist_t *link = list->next; link != list; link = link->next) {
+        const struct exchange *exchange = TL_CONTAINER_OF(link, struct connection, link)->exchange;
+        if (exchange != NULL) bytes += exchange->response_bytes;
+    }
+    return bytes;
+}
+
+/* Sends a GET on each of `count` new connections. All reads become ready in the next turn. */
+static void begin_gets(int *out_fds, uint32_t count)
+{
+    const char *get = "GET /v1/kv/k HTTP/1.1\r\nHost: t\r\n\r\n";
+    server->options.connections_max = count;
+    fake.is_held = true;
+    for (uint32_t i = 0; i < count; i++) {
+        out_fds[i] = client_connect();
+        client_send(out_fds[i], get, strlen(get));
+        while (fake.reads_count <= i) server_turn();
+    }
+    fake.is_held = false;
+}
+
+static void make_all_slow(void)
+{
+    h2o_linklist_t *list = &server->http1->holding;
+    for (h2o_linklist_t *link = list->next; link != list; link = link->next) {
+        make_slow(TL_CONTAINER_OF(link, struct connection, holding));
+    }
+}
+
+/* Each new read uses a whole turn, so the earlier responses wait to send their second piece. */
+Test(http_connection, an_aborted_response_is_freed_without_waiting_for_its_turn, .timeout = 600)
+{
+    int fds[12];
+    fake_set_row("k", "", bytes_make(zeros, MIB), 5);
+    server->options.held_bytes_max = 4 * MIB;
+    begin_gets(fds, TL_COUNT_OF(fds));
+    while (fake.lent_count < TL_COUNT_OF(fds)) {
+        make_all_slow();
+        server_turn();
+        cr_assert_leq(response_bytes_in_memory(), 5 * MIB);
+    }
+    cr_assert_gt(server->counters.aborted_count, 0);
+    close_all(fds, TL_COUNT_OF(fds));
+}
+
+Test(http_connection, aborted_responses_are_counted_until_they_are_freed, .timeout = 600)
+{
+    int fds[24];
+    const size_t all_bytes = TL_COUNT_OF(fds) * MIB;
+    fake_set_row("k", "", bytes_make(zeros, MIB), 5);
+    begin_gets(fds, TL_COUNT_OF(fds));
+    while (fake.lent_count < TL_COUNT_OF(fds)) server_turn();
+    make_all_slow();
+    cr_assert_not(http_reserve_memory(server, all_bytes, all_bytes));
+    cr_assert_geq(server->held_bytes, all_bytes);
+    while (server->connections_count > 0) server_turn();
+    cr_assert(http_reserve_memory(server, all_bytes, all_bytes));
+    close_all(fds, TL_COUNT_OF(fds));
+}
+
 /* A HEAD request reads and verifies the whole value as a GET does, but does not send the value. */
 Test(http_connection, a_turn_reads_one_large_value)
 {
