@@ -630,8 +630,8 @@ int cli_inspect(struct cli *cli)
     if (err != TL_OK) {
         (void)fprintf(stderr, "trilith: inspect: %s: %s\n", fault.file, fault.reason);
         bool is_foreign = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
-                           err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT ||
-                           err == TL_ERR_OLDER_FORMAT;
+                          err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT ||
+                          err == TL_ERR_OLDER_FORMAT;
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
     inspect->format = cli->format;
