@@ -46,7 +46,7 @@ for (const { call, responses, result } of cases.retries) {
     const db = await open(t, address);
     const promise = call === "put" ? db.put("k", "v") : db.get("k");
     assert.equal(await promise.then(() => "ok", (error) => error.outcome), result);
-    assert.deepEqual(writeIds(requests), responses.map(() => (call === "put" ? "a" : "-")));
+    assert.deepEqual(writeIds(requests), responses.map(() => (call === "put" ? "a1" : "-")));
   });
 }
 

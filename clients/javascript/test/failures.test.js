@@ -48,7 +48,7 @@ test("a silent node is left for the next endpoint, where later calls begin", asy
   const db = await open(t, [silent.address, healthy.address]);
   await db.put("k", "v");
   await db.put("k", "v");
-  assert.deepEqual(writeIds([...silent.requests, ...healthy.requests]), ["a", "a", "b1"]);
+  assert.deepEqual(writeIds([...silent.requests, ...healthy.requests]), ["a1", "a1", "a2"]);
 });
 
 test("a connection is reused, but not after a 5xx response", async (t) => {
@@ -142,7 +142,7 @@ for (const [name, cluster, reply, options, expected] of [
     const db = await open(t, `http://${endpoint.address}`, options);
     for (let i = 0; i < 3; i++) await db.put("k", "v");
     assert.equal(leader.requests.map(({ method }) => method).join(" "), expected);
-    if (reply === "lost") assert.deepEqual(writeIds([leader.requests[1], endpoint.requests[2]]), ["a", "a"]);
+    if (reply === "lost") assert.deepEqual(writeIds([leader.requests[1], endpoint.requests[2]]), ["a2", "a2"]);
   });
 }
 

@@ -786,10 +786,8 @@ Test(client, waiter_without_leases_checks_the_key_and_tries_after_a_delete, .tim
     expect_request(&scene.servers[0], 4, "since=4 ");
     expect_request(&scene.servers[0], 5, "PUT /v1/kv/k?ttl=600 ");
     expect_request(&scene.servers[0], 5, "If-None-Match: *");
-    char keys[2][64];
-    idempotency_key_of(scene.servers[0].requests[0], keys[0]);
-    idempotency_key_of(scene.servers[0].requests[5], keys[1]);
-    cr_assert_str_neq(keys[0], keys[1]);
+    expect_request(&scene.servers[0], 0, "Trilith-Sequence: 1\r");
+    expect_request(&scene.servers[0], 5, "Trilith-Sequence: 3\r");
 }
 
 #define LEASE RESPONSE("200", "{\"lease\":\"8\",\"ttl\":600}")
@@ -990,7 +988,7 @@ Test(client, renewals_have_no_key_and_are_retried, .timeout = 600)
     trilith_response_clear(&scene.response);
     cr_assert_eq(trilith_touch(scene.client, "k", 1, &options, &scene.response), TRILITH_OK);
     scene_end(&scene);
-    expect_keys(&scene.servers[0], "- - - - a");
+    expect_keys(&scene.servers[0], "- - - - a1");
 }
 
 /* ---- a client with a single endpoint ---- */
@@ -1004,7 +1002,7 @@ Test(client, single_endpoint_that_is_silent_gets_a_new_connection, .timeout = 60
         trilith_put(scene.client, "k", 1, "a value of some length", 22, NULL, &scene.response),
         TRILITH_OK);
     scene_end(&scene);
-    expect_keys(&scene.servers[0], "a a");
+    expect_keys(&scene.servers[0], "a1 a1");
 }
 
 Test(client, single_endpoint_that_is_unavailable_gets_a_new_connection, .timeout = 600)
@@ -1157,8 +1155,10 @@ Test(cases, retries)
         cr_assert_str_eq(result, text_of(row, "result"), "row %zu: %s", i, result);
         cr_assert_eq(scene.response.attempts_count, count, "row %zu", i);
         scene_end(&scene);
-        char keys[2 * RESPONSES_MAX + 1] = "";
-        for (size_t j = 0; j < count; j++) memcpy(keys + 2 * j, is_put ? " a" : " -", 2);
+        char keys[3 * RESPONSES_MAX + 1] = "";
+        for (size_t j = 0; j < count; j++) {
+            snprintf(keys + strlen(keys), sizeof keys - strlen(keys), " %s", is_put ? "a1" : "-");
+        }
         expect_keys(&scene.servers[0], keys + 1);
     }
 }

@@ -380,10 +380,11 @@ static struct kv_result model_apply(struct model *model, size_t key_at,
         }
         return result;
     }
-    model_evict(model, now_us, command->records_max);
-    if (model->records_next - model->records_first >= command->records_max) {
-        uint64_t age_us =
-            now_us - model->records[model->records_next - command->records_max].time_us;
+    /* An eighth of the records is reserved for sessions. */
+    size_t plain_max = command->records_max - command->records_max / 8;
+    model_evict(model, now_us, plain_max);
+    if (model->records_next - model->records_first >= plain_max) {
+        uint64_t age_us = now_us - model->records[model->records_next - plain_max].time_us;
         uint64_t wait_us = age_us > RECORD_KEEP_MIN_US ? 0 : RECORD_KEEP_MIN_US + 1 - age_us;
         return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .number = (int64_t)wait_us};
     }

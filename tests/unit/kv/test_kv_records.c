@@ -334,11 +334,6 @@ Test(kv_records, plain_keys_leave_an_eighth_and_existing_sessions_need_no_free_r
     }
 }
 
-Test(kv_records, before_the_mark_plain_keys_fill_all_records)
-{
-    for (uint64_t n = 0; n < 8; n++) cr_assert_eq(do_keyed(n, RECORDS_MAX).status, KV_CREATED);
-}
-
 Test(kv_records, the_age_of_a_session_counts_from_its_last_write)
 {
     for (uint64_t n = 0; n < RECORDS_MAX; n++) do_in_session(n, 1, 1);

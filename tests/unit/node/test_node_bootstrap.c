@@ -109,6 +109,7 @@ Test(node_bootstrap, two_addresses_of_one_store_are_not_formed_with)
         bytes_make(own->data + FRAME_HEADER_BYTES, own->count - FRAME_HEADER_BYTES);
     cr_assert_eq(bootstrap_message_decode(payload, &reply), TL_OK);
     snprintf(reply.address, sizeof reply.address, "%s", cluster->sites[1].address);
+    reply.formats = FORMATS_NEWEST;
     struct buf *frame = bootstrap_message_encode(&reply);
     struct bytes reply_bytes = buf_bytes(frame);
     for (uint32_t i = 0; i < 3; i++) {

@@ -384,9 +384,12 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     static char large[100000];
     memset(large, 'x', sizeof large - 1);
     struct cluster *cluster = cluster_create(1);
-    cluster->sites[0].options.history_bytes = 1; /* a history would keep the value */
+    /* Make the table's history smaller than the large value, so that the history drops it. */
+    cluster->sites[0].options.limits_divisor = 128;
     struct site *site = &cluster->sites[cluster_form(cluster)];
     put(site, "k", large);
+    cluster_pass(cluster, 6 * CLUSTER_S);
+    put(site, "k", "u"); /* The event of this write contains the large value too. */
     cluster_pass(cluster, 6 * CLUSTER_S);
     put(site, "k", "v");
     cr_assert_eq(node_defrag(site->node, NODE_DATA_GROUP), TL_OK);
