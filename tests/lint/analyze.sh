@@ -25,6 +25,6 @@ analyze() { # file compiler-option...
 setup="$(sha256sum <"$0") $* $(clang-19 --version)"
 export setup
 export -f analyze
-# A build in the source tree leaves the output of protoc-c there.
+# Skip the files that protoc-c generates, which are in src after a build in the source tree.
 find "$srcdir/src" -name '*.c' ! -name '*.pb-c.c' -printf '%P\n' | sort |
     xargs -P "$(nproc)" -I {} bash -o pipefail -c 'analyze "$@"' analyze {} "$@"

@@ -13,7 +13,7 @@ is_installed() { # program
 }
 
 if is_installed clang-format-19; then
-    # A build in the source tree leaves the output of protoc-c there.
+    # Skip the files that protoc-c generates, which are in src after a build in the source tree.
     find bench examples include scripts src tests -name '*.[ch]' ! -name '*.pb-c.[ch]' \
         -exec clang-format-19 --dry-run -Werror {} + || status=1
 fi

@@ -4,7 +4,8 @@
 # If a finding is intended, disable it for that one command, and give the reason.
 set -euo pipefail
 cd "${srcdir:-.}"
-# A source archive has no .ci. The subdirectories of debian are the output of a package build.
+# .ci is matched by a pattern, because a source archive lacks it. The subdirectories of debian are skipped, because they
+# are the output of a package build.
 {
     find bench clients deploy docker docs examples scripts src tests \( -name node_modules -o ! -readable \) -prune -o -type f -print0
     find . -maxdepth 2 ! -readable -prune -o -type f \( -path './.ci/*' -o -path './debian/*' \) -print0

@@ -122,7 +122,8 @@ errors=$(
     grep -nE "^ *(from +|import +([a-z0-9_. ]+, *)*)($tests)([ ,;]|\$)" tests/system/*.py tests/system/lib/*.py bench/*.py |
         sed 's/: */: /2; s/: /: an import of a test: /'
 )
-# A crash point is documented, and the simulator fails unless it dies there.
+# Check that each crash point is documented, and has a counter with which the simulator verifies that a node has crashed
+# there.
 points=$(grep -rhoE 'CRASH_POINT\("[a-z-]+"\)' src | sed 's/.*("\(.*\)").*/\1/' | sort -u)
 for point in $points; do
     grep -q "^| \`$point\` |" docs/testing/crash-points.md ||

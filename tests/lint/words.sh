@@ -3,7 +3,7 @@
 set -eu
 cd "${srcdir:-.}"
 terms='answer(s|ed|ing)?|births?|newcomers?|rooms?|is_right|carry_out|given_up'
-# Scripts for the older APIs may depend on the text of this response.
+# This error message is exempt from the list of terms, because scripts for the older APIs may depend on its text.
 allowed='Socket address does not answer'
 
 search() { # options and pattern for grep
@@ -18,6 +18,7 @@ report() { # message
 
 search -i "(^|[^a-z])(un)?($terms)([^a-z]|\$)" | grep -vF "$allowed" |
     report 'nonstandard term; see "Terms" in docs/style.md'
-# A line that begins with # or // may continue a comment, so only a capital letter counts there.
+# Find comments that begin like a fragment. After # or // at the start of a line, only a capitalized word counts,
+# because the line may continue a sentence.
 search '(/\* |"""|[^ ] +(#|//) )([Oo]f|[Ll]ikewise|[Aa]s of)[^a-z]|(#|//) (Of|Likewise|As of)[^a-z]' |
     report 'comment cannot be read alone'

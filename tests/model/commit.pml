@@ -122,7 +122,7 @@ hidden byte i;
 
 /* ---- the sequential model and the properties ---- */
 
-/* A position has two bits for the value of each tablet. */
+/* A position packs the values of all tablets into one byte, with two bits for each tablet. */
 #define POSITION(t, value) ((value) << 2 * (t))
 #define EXPECTED(t) ((sequential >> 2 * (t)) & 3)
 byte sequential;
@@ -231,8 +231,8 @@ end:
 #define DECIDE_COPIES 1
 #endif
 
-/* The fence below which the home tablet refuses attempts, after a RESOLVE that has found no commit
- * record. */
+/* The home tablet's fence after a RESOLVE has found no commit record. The tablet refuses attempts
+ * whose start time is below its fence. */
 #if defined BUG_NO_FENCE
 #define RAISED_FENCE(a, t) tablets[t].fence
 #elif defined BUG_FENCE_FALLS
@@ -392,7 +392,8 @@ end:
     /* A PREPARE is lost or refused. */
     :: d_step { attempts[a].prepares[t] -> attempts[a].prepares[t]-- }
     :: d_step {
-        /* A lost vote needs no step, as the coordinator can abort in spite of a vote. */
+        /* A PREPARE is applied. The loss of its vote is not modeled separately, because the
+         * coordinator may abort even if the vote arrives. */
         attempts[a].prepares[t] && CAN_PREPARE(r, t) ->
         printf("tablet %d: PREPARE(%d)\n", t, a);
         attempts[a].prepares[t]--;

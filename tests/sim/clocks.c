@@ -36,7 +36,7 @@ uint64_t clocks_real_ns(const struct sim *sim)
     return sim->now_ns + sim->clocks.slept_ns;
 }
 
-/* ---- a map from hashes ---- */
+/* ---- a hash table with 128-bit keys ---- */
 
 static struct clock_item *map_slot(const struct clock_map *map, struct hash128 key)
 {
@@ -74,7 +74,7 @@ static struct clock_item *map_get(struct clock_map *map, struct hash128 key, boo
     return item;
 }
 
-/* ---- life ---- */
+/* ---- setup and cleanup ---- */
 
 void clocks_init(struct sim *sim)
 {
@@ -165,7 +165,7 @@ void clocks_maybe_pause_in_turn(struct sim *sim, struct sim_node *node)
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) host_wake(sim, &sim->nodes[i]);
 }
 
-/* ---- what clients do ---- */
+/* ---- future causal tokens and late retries ---- */
 
 void clocks_disturb(struct sim *sim, struct command *command)
 {
@@ -208,7 +208,7 @@ bool clocks_draw_repeat(struct sim *sim, struct client *client)
     return true;
 }
 
-/* ---- judges ---- */
+/* ---- checks of timestamps and idempotency ---- */
 
 void clocks_on_made(struct sim *sim, const struct buf *entry)
 {

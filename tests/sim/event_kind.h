@@ -19,17 +19,17 @@ enum event_kind {
     EVENT_PREFETCH, /* runs the prefetch job in `data` */
     EVENT_SNAPSHOT, /* runs the first of a node's queued snapshot jobs */
     EVENT_SNAPSHOT_DONE,
-    /* Delivers the frame in `data`; `a` and `b` are the connection's generation and class. */
+    /* Delivers the frame in `data`; `a` is the link's generation, `b` its enum peer_class. */
     EVENT_FRAME,
     EVENT_BOOTSTRAP_ASK,
     EVENT_BOOTSTRAP_REPLY,
     EVENT_DRAIN_CHECK,
     EVENT_CRASH,
     EVENT_CONNECT, /* tries to connect the machines `a` and `b` */
-    /* A node detects that its link to `peer` broke; `a` and `b` are the link's generation and
-     * class. */
+    /* A node detects that its link to `peer` broke; `a` is the link's generation (which changes
+     * with each reconnection), and `b` is its enum peer_class. */
     EVENT_LINK_DOWN,
-    EVENT_REFUSED,  /* a node's connection of class `b` to `peer` is refused */
+    EVENT_REFUSED,  /* a node's connection to `peer` is refused; `b` is an enum peer_class */
     EVENT_REQUEST,  /* the client request in `data` reaches its node */
     EVENT_READ_NOW, /* executes the delayed read request in `data` */
     EVENT_REPLY,    /* the response in `data` reaches its client */
@@ -39,14 +39,14 @@ enum event_kind {
     EVENT_FAULT,
     EVENT_HEAL, /* ends network partition number `a` */
     EVENT_OPERATOR,
-    EVENT_ROLLBACK, /* continues disk rollback number `a` */
+    EVENT_ROLLBACK, /* continues the `a`-th replacement of a disk by an older copy */
     EVENT_HUNG,     /* checks that a leader whose log commits hang has stepped down */
     EVENT_DEPOSAL,  /* isolates the node `peer`; `a` is an enum deposal */
-    EVENT_MOMENT,   /* injects fault `a` into the node `peer`, if its incarnation is still `b` */
+    EVENT_MOMENT,   /* injects fault `a` into the node `peer`, if it still runs process `b` */
     EVENT_MOMENT_NEXT,
     EVENT_SPACE, /* ends period number `a` of full file systems */
     EVENT_PAUSE, /* pauses the node `peer` again, just after it has resumed */
-    EVENT_ROT, /* checks that incarnation `a` of the node `peer` has exited after finding damage */
+    EVENT_ROT,   /* checks that process `a` of the node `peer` has exited after finding damage */
     EVENT_UPGRADE,
     EVENT_WATCHER,      /* runs the next step of the watching client `peer` */
     EVENT_WATCH_RESUME, /* the watching client `peer` resumes its watch number `a` */

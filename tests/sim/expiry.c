@@ -26,7 +26,7 @@ void expiry_deinit(struct sim *sim)
     for (raft_group g = 0; g < SIM_GROUPS_MAX; g++) free(sim->expiries[g].proposals);
 }
 
-/* ---- the turns of replicas ---- */
+/* ---- observing replicas in each event loop iteration ---- */
 
 static void add_led_time(const struct sim *sim, struct sim_expiry *expiry, uint64_t real_ns)
 {

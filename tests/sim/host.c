@@ -339,7 +339,7 @@ static struct node_io node_io_of(struct sim_node *node)
     };
 }
 
-/* ---- life ---- */
+/* ---- finding, starting and stopping nodes ---- */
 
 struct sim_node *host_find(struct sim *sim, raft_id id)
 {

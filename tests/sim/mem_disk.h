@@ -77,8 +77,8 @@ struct mem_disk {
     /* True if all writes to the disk fail without effect. The simulator sets this at a crash point,
      * and opening the disk again clears it. */
     bool is_cut_off;
-    /* Two flags since the disk was last opened: a read has returned corrupted bytes, and the disk's
-     * own checks have detected damage. */
+    /* Whether a read has returned corrupted bytes, and whether the disk's own checks have detected
+     * damage, since the disk was last opened. */
     bool is_damage_given;
     bool is_damage_found;
     /* True if the simulator has changed the last entry of a log and given it a valid hash. */

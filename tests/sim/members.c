@@ -451,7 +451,7 @@ void members_on_event(struct sim *sim, const struct sim_event *event)
     }
 }
 
-/* ---- the end ---- */
+/* ---- checks of the final membership ---- */
 
 /* Returns whether the node knows the address of a member, from which it can learn of its
  * removal. */

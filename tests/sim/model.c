@@ -1010,7 +1010,7 @@ static struct kv_result run_any(struct model *model, const struct command *comma
     }
 }
 
-/* ---- at most once ---- */
+/* ---- idempotency records ---- */
 
 /* Returns the hash that identifies a retried command. A DECIDE carries its transaction's hash. */
 static struct hash128 fingerprint_of(const struct command *command)

@@ -253,7 +253,7 @@ uint32_t nemesis_separate(struct sim *sim, struct member_set some, struct member
     return number;
 }
 
-/* ---- the others ---- */
+/* ---- crashes, pauses and other faults ---- */
 
 static void crash_all(struct sim *sim)
 {
@@ -311,7 +311,8 @@ static bool hang_all_alike(struct sim *sim)
     return keep_leaders(sim);
 }
 
-/* Makes a leader's log commits hang. A leader reacts to that at most once in ten seconds. */
+/* Makes a leader's log commits hang, unless the previous hang was too recent: a leader steps down
+ * for that reason at most once in ten seconds. */
 static void hang_leader(struct sim *sim, struct sim_node *victim)
 {
     bool is_again = sim->hung_ns != 0 && sim->now_ns - sim->hung_ns < HUNG_APART_NS;

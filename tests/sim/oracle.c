@@ -27,7 +27,7 @@ static uint32_t node_of_disk(const struct sim *sim, const struct mem_disk *disk)
     return number;
 }
 
-/* ---- what becomes durable (hooks of the disks) ---- */
+/* ---- checks of writes before they become durable ---- */
 
 /* Checks that a stored term never decreases, and that a node votes once per term (invariants 6,
  * 7). */
@@ -41,8 +41,8 @@ static void check_hard_state(struct sim *sim, uint32_t node, const struct mem_lo
                  "[6] group %" PRIu32 ": the term of node %u falls from %" PRIu64 " to %" PRIu64,
                  op->group, node, old->term, new->term);
     }
-    /* A disk that was replaced by an older copy still counts, with its contents before the
-     * replacement. */
+    /* Compare with every disk that this replica has had, so that restoring an older copy of a disk
+     * cannot hide a second vote. */
     for (uint32_t i = 0; i < sim->stores_count; i++) {
         const struct mem_log *other = &sim->stores[i].disk->logs[op->group];
         if (sim->stores[i].id != sim->nodes[node].id || other->joined != log->joined) continue;
@@ -175,7 +175,7 @@ static raft_index retain_floor(void *context, raft_group group)
     return floor;
 }
 
-/* ---- tables as recovery finds them ---- */
+/* ---- checks of the tables on disk ---- */
 
 struct table_check {
     struct sim *sim;
@@ -353,7 +353,7 @@ void oracle_deinit(struct sim *sim)
     free(sim->judgements);
 }
 
-/* ---- the ghost log ---- */
+/* ---- the reference log of committed entries ---- */
 
 /* Invariant 14: a write that was reported as not executed is not committed, and a write without an
  * Idempotency-Key is committed at most once. */
@@ -524,7 +524,7 @@ static void ghost_extend(struct sim *sim, const struct sim_node *node, raft_grou
     }
 }
 
-/* ---- a node after its turn ---- */
+/* ---- checks after each event loop iteration ---- */
 
 /* Invariants 1 and 4: a term has at most one leader, and the newest leader has all committed
  * entries. */
@@ -742,7 +742,7 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
     sim->judgements_count = 0;
 }
 
-/* ---- what leaves a node ---- */
+/* ---- checks of outgoing messages ---- */
 
 /* Checks that a vote or an acknowledgement is on the sender's disk before it is sent (invariant
  * 8). */

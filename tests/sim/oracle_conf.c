@@ -140,7 +140,7 @@ void conf_on_committed(struct sim *sim, raft_group group, const struct buf *entr
     }
 }
 
-/* ---- what becomes durable ---- */
+/* ---- checks of configurations before they become durable ---- */
 
 static bool has_committed_in(const struct ghost_log *ghost, raft_term term)
 {
@@ -196,7 +196,7 @@ void conf_on_log_op(struct sim *sim, uint32_t node, const struct mem_log *log,
     }
 }
 
-/* ---- a node after its turn ---- */
+/* ---- checks after each event loop iteration ---- */
 
 static bool ids_equal(const raft_id *a, uint32_t a_count, const raft_id *b, uint32_t b_count)
 {

@@ -35,7 +35,7 @@ bool sim_is_quiet(const struct sim *sim)
     return sim->is_calm || sim->rollback.node != NULL;
 }
 
-/* ---- promises between nodes ---- */
+/* ---- recording delivered votes and acknowledgements ---- */
 
 static void note(struct sim_promise *promise, const struct raft_message *message)
 {
@@ -76,7 +76,7 @@ void rollback_on_frame(struct sim *sim, struct sim_node *to, const struct sim_no
     }
 }
 
-/* ---- what counts ---- */
+/* ---- observing sent and delivered frames ---- */
 
 static bool head_of(struct bytes payload, struct raft_batch_head *out_head)
 {
@@ -119,7 +119,7 @@ static bool breaks(const struct mem_disk *disk, const struct sim_promise *promis
     return false;
 }
 
-/* ---- whether it can be borne ---- */
+/* ---- whether the cluster can survive an outdated disk ---- */
 
 static bool is_well(const struct sim *sim, const struct sim_node *node)
 {
@@ -153,7 +153,7 @@ static bool leads(const struct sim *sim, const struct sim_node *node)
     return host_leads(sim, node, 0) || host_leads_data(sim, node);
 }
 
-/* ---- the fault ---- */
+/* ---- replacing a disk by its older copy ---- */
 
 void rollback_inject(struct sim *sim, struct sim_node *node)
 {

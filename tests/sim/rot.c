@@ -154,7 +154,7 @@ void rot_inject(struct sim *sim, struct sim_node *node)
     }
 }
 
-/* ---- alteration ---- */
+/* ---- altered log entries with valid hashes ---- */
 
 /* Returns whether all other disks already have a log entry, so that an altered copy cannot be
  * replicated to them. */
@@ -211,7 +211,7 @@ void rot_alter(struct sim *sim, struct sim_node *node)
     sim_trace(sim, "n%u: entry %" PRIu64 " was written with other bytes", node->number, log->last);
 }
 
-/* ---- what is found ---- */
+/* ---- checks of the nodes' reactions to damage ---- */
 
 static void push_judge(struct sim *sim, const struct sim_node *node)
 {
@@ -286,7 +286,7 @@ void rot_check_sent(struct sim *sim, const struct sim_node *from,
     }
 }
 
-/* ---- the end ---- */
+/* ---- damage that remains at the end of a run ---- */
 
 static bool has_log_damage(const struct mem_disk *disk)
 {

@@ -36,7 +36,7 @@
 #define SIM_KEYS_MAX 8u
 #define SIM_WATCHERS_MAX 6u
 #define SIM_CHECKPOINT_CLIENTS 2u
-/* The number of most recently granted leases that clients use; a tablet uses only one. */
+/* The number of recent leases that clients use per group; sharded runs use only one. */
 #define SIM_LEASES_MAX 3u
 #define SIM_HISTORY_AMPLE_BYTES (256u << 20)
 #define SIM_GROUPS_MAX (1u + TABLETS_COUNT) /* the most Raft groups in a run */
@@ -454,7 +454,7 @@ struct sim_rollback {
     struct sim_node *node; /* the machine whose disk is being rolled back, or NULL */
     uint64_t number;
     bool is_done;         /* true once the older copy has replaced the machine's disk */
-    uint64_t incarnation; /* the process that runs on the old disk; 0 until it sends a frame */
+    uint64_t incarnation; /* the number of the process on the old disk; 0 until it sends a frame */
     bool knows_better[SIM_SMALL_NODES_MAX];
 };
 
@@ -522,7 +522,7 @@ struct clock_map {
 /* The upper limit for the timestamps of committed log entries, which rises with real time. */
 struct clock_chain {
     uint64_t limit_us;
-    uint64_t real_ns; /* the real time at which the limit applied; 0 before the first commit */
+    uint64_t real_ns; /* the real time for which limit_us holds; 0 before the first commit */
 };
 
 struct sim_past {
@@ -566,7 +566,7 @@ struct sim_expiry {
     uint64_t led_real_ns;
     struct proposal *proposals; /* the time of each entry's proposal, by log index */
     size_t proposals_capacity;
-    /* These four fields describe the replica whose node is running its event loop. */
+    /* The next four fields record a replica's state before the current event loop iteration. */
     bool is_turn_seen;
     bool had_quorum;
     raft_index last_before_turn;
@@ -658,7 +658,7 @@ struct sim_presence {
     uint64_t present_ns;
     /* When the machine could last reach the leader or half of the voters of the metadata group. */
     uint64_t heard_ns;
-    /* When connections to the machine were last not refused, because it ran or was partitioned. */
+    /* When the machine last ran or was partitioned; after that, connections to it are refused. */
     uint64_t unrefused_ns;
 };
 
@@ -711,9 +711,9 @@ struct sim {
     uint64_t turn_real_ns; /* when the last event loop iteration of any node began */
     uint64_t isolated_until_ns; /* when the most recent isolation of a node ends */
     uint64_t hung_ns;           /* when a leader's log commits were last made to hang, or 0 */
-    /* The connections, indexed by the lower machine number, the higher number, and the class. */
+    /* The connections, indexed [lower machine number][higher number][enum peer_class]. */
     struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT];
-    /* The number of partitions that block each direction, indexed [from][to][class]. */
+    /* The number of partitions that block each direction, indexed [from][to][enum peer_class]. */
     uint32_t blocked[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT];
     /* For each partition, a bit mask of the connection classes that it cuts between each pair of
      * machines. */
@@ -754,7 +754,7 @@ struct sim {
     raft_id settled_leader[SIM_GROUPS_MAX];
     uint32_t probes_count;
     bool has_probed;
-    /* The number of responses that client 0 had received before its current test request. */
+    /* Client 0's response count before its current request to the recovered cluster. */
     uint64_t probe_responses_count;
 };
 

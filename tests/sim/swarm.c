@@ -133,7 +133,7 @@ static void draw_timed(struct draw *draw, struct swarm *swarm)
     swarm->ttl_s_max = (uint32_t)PICK(draw, 1, 2, 4);
 }
 
-/* ---- profiles: one thing in the foreground ---- */
+/* ---- profiles, each of which stresses one fault or feature ---- */
 
 static void profile_calm(struct swarm *swarm);
 
@@ -403,7 +403,8 @@ static void profile_rot(struct swarm *swarm)
 {
     swarm->founders_count = swarm->nodes_count = 3 + 2 * (swarm->clients_count % 2);
     swarm->storm_ns = 15 * SIM_S;
-    /* With few clients, all disks often have the same log. */
+    /* Use few clients, so that all disks often have the same log. Only an entry that all other
+     * disks have can be altered. */
     swarm->clients_count = TL_MIN(swarm->clients_count, 3);
     swarm->think_mean_ns = 50 * SIM_MS;
     swarm->rot_weight = 3;
@@ -520,7 +521,7 @@ static void profile_shards(struct swarm *swarm)
     swarm->reset_weight = TL_MAX(swarm->reset_weight, 1);
     swarm->operator_mean_ns = 0;
     swarm->wipe_weight = swarm->rollback_weight = swarm->rot_weight = swarm->full_weight = 0;
-    /* Causal tokens do not advance the timestamps of a sharded cluster. */
+    /* Send no causal tokens from the future: they do not advance a sharded cluster's timestamps. */
     swarm->future_token_ppm = 0;
     swarm->limits_divisor = 1;
     /* The bandwidth is unlimited, because the many tablets send many heartbeats. */
@@ -547,7 +548,9 @@ static void profile_tentative(struct swarm *swarm)
     swarm->crash_all_weight = swarm->hang_weight = swarm->wipe_weight = 0;
     swarm->rot_weight = swarm->full_weight = 0;
     swarm->future_token_ppm = 0;
-    swarm->records_max = 0; /* a full table of idempotency records would delay tentative writes */
+    /* Use the large default limit on idempotency records: a full table would delay committing
+     * writes that were accepted without a quorum. */
+    swarm->records_max = 0;
     swarm->request_timeout_ns = 2 * SIM_S;
     swarm->down_mean_ns = 200 * SIM_MS;
     swarm->crash_in_commit_ppm = 2000;

@@ -278,7 +278,8 @@ void tablets_maybe_read_past(const struct sim *sim, struct judgement *judgement,
     const struct model *model = &sim->models[judgement->group];
     uint64_t age = judgement->attempt / 4 % 32; /* how many log entries the read goes back */
     if (judgement->attempt % 4 != 0 || model->steps_count <= age) return;
-    /* The final test requests must succeed, so they read no revision that may be compacted. */
+    /* Reads that test the recovered cluster must succeed, so they avoid past revisions, which may
+     * be compacted. */
     if (sim->has_probed) return;
     judgement->is_past = fetch->is_at = true;
     judgement->applied = model->steps_count - age;

@@ -37,7 +37,7 @@ void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *
     }
     sim->result->counters.writes_dropped++;
     struct attempt *attempt = find_kept(sim, node->store, number);
-    /* An unknown write was never acknowledged to a client. */
+    /* A dropped write without a matching request was never acknowledged, and needs no check. */
     if (attempt != NULL) attempt->is_dropped = true;
 }
 

@@ -62,7 +62,7 @@ struct watcher {
     bool is_opened_at_rest;
     /* The error that ended the watch; TL_OK if the watch is running or its node has exited. */
     enum tl_err end;
-    /* The last time at which the watch's node was allowed to be without peers. */
+    /* When the watch began, or its node last got a frame, was paused or needed no peers. */
     uint64_t excused_ns;
     uint64_t installs_count;
     uint64_t proofs_count;
@@ -459,7 +459,8 @@ static void open_watch(struct watcher *watcher, struct sim_node *node)
     if (sim->models[1].steps_count == 0 || has_altered_disk(sim)) return;
     if (!watcher->has_range) draw_range(watcher);
     if (!watcher->has_range && watcher->is_opened_at_rest) {
-        /* The watch failed as compacted after the cluster had recovered. */
+        /* The previous watch asked the recovered cluster for compacted events, so continue from the
+         * revisions at the time of the recovery. */
         memcpy(watcher->positions, watcher->goals, sizeof watcher->positions);
     }
     enum tl_err err = node_watch_open(node->node, &watcher->watch, watcher->positions);

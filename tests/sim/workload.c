@@ -103,7 +103,7 @@ bool workload_is_idle(const struct sim *sim)
     return sim->requests == NULL;
 }
 
-/* ---- what to ask ---- */
+/* ---- generating random commands ---- */
 
 static void draw_condition(struct sim *sim, struct command *command, uint32_t key)
 {
@@ -364,8 +364,8 @@ static bool is_cross(const struct sim *sim, const struct command *command)
 
 /* ---- the extended commands of etcd's API ---- */
 
-/* Returns whether to generate an extended transaction. Such transactions use leases, so only runs
- * with expiring keys have them. */
+/* Returns whether to generate a transaction with the extensions for etcd's API. Such transactions
+ * use leases, so only unsharded runs with expiring keys have them. */
 static bool is_extended(struct sim *sim)
 {
     return sim->swarm.timed_ppm > 0 && !sim_is_sharded(sim) &&
@@ -809,7 +809,7 @@ static void read_ready(struct node_read *read, enum tl_err err)
     }
 }
 
-/* ---- at the node ---- */
+/* ---- executing requests on a node ---- */
 
 static void link_request(struct request *request)
 {
@@ -931,7 +931,7 @@ static void on_request(struct sim *sim, struct request *request)
     host_wake(sim, node);
 }
 
-/* ---- back at the client ---- */
+/* ---- how clients handle responses and timeouts ---- */
 
 static void on_reply(struct sim *sim, const struct reply *reply)
 {

@@ -33,7 +33,8 @@ if TRILITH_ENDPOINTS=https://$TRILITH_ENDPOINTS trilith get stone; then exit 1; 
 trilith --ca keys/ca.pem get stone
 """
 
-# Continues SESSION with a backup, through a symbolic link and without the archive in PATH. A minimal image lacks zstd.
+# This shell script runs after the script SESSION. It makes a backup through a symbolic link, without the archive's
+# programs in PATH. It is separate because it needs zstd, which a minimal image lacks.
 BACKUP = """
 mkdir backups
 touch empty.conf

@@ -398,7 +398,7 @@ def test_lost_shard(_):
             expect(1, "no backup contains groups 13-24", new.nodes, "restore", *paths[:2])
             expect(0, "Restored 2001 keys.", new.nodes, "restore", *paths)
             check_restored(new, summary(rows_of_file(whole)), 2000)
-            kill_all(new)  # The next backup reads a log that contains the entries of a restore.
+            kill_all(new)  # Back up the restored node's directory too, to test a log with the entries of a restore.
             assert summary(rows_of_file(back_up_directory(new.nodes[0]))) == summary(rows_of_file(whole))
 
         check_stuck_reader(second[0], shards[1]["tablets"][0])

@@ -40,7 +40,8 @@ def first_position(node, query):
 
 
 def change(cluster, state, count):
-    """Writes and deletes random keys, in the cluster and in `state`. Some values are too large for the first pass of a scan."""
+    """Writes and deletes random keys, in the cluster and in `state`. Some values are large, so that a sharded scan has
+    to fetch them in a second pass."""
     for _ in range(count):
         key = f"{random.choice('ab')}/{random.randrange(60):02}"
         if key in state and random.random() < 0.4:

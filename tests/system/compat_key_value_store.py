@@ -46,7 +46,7 @@ class Client:
 
 
 def replace_disk(store, client):
-    gone = store.nodes[1]           # A middle node shows whether a returning node regains its position in the view.
+    gone = store.nodes[1]           # Choose the middle node, to check that it returns to its old position in the view.
     rest = [n for n in store.nodes if n is not gone]
     assert gone.kill(15) == 0
     began = time.monotonic()
@@ -97,7 +97,7 @@ def add_and_delete(store, client):
     first, joiner = store.nodes[0], Member(store, 3)
     view = store.view
     store.view += f",{joiner.address}"
-    store.nodes.append(joiner)    # The cleanup stops all nodes in this list.
+    store.nodes.append(joiner)    # Register the node, so that the cluster's cleanup stops it.
     joiner.start()
     if IS_STRICT:
         wait_for(lambda: "event=listening" in joiner.log_text(), 30, "the new node to listen", joiner)

@@ -226,7 +226,7 @@ def die_installing(run, point):
     run.take_death(away)
     used = [os.path.basename(group["table"]["directory"]) for group in inspect(away)]
     used_of = {group_of(table): number_of(table) for table in used}
-    # Group 0 may need a snapshot too, because each election adds to its log.
+    # Tables are compared per Raft group, because the metadata group may have needed a snapshot too.
     unused = set(tables_of(away)) - set(used)
     are_new = {used_of[group_of(table)] > number_of(table) for table in unused}
     return away, are_new

@@ -170,7 +170,8 @@ def check_stopping_node(cluster):
     put was executed."""
     node = cluster.leader()
     with Grpc(node) as client:
-        # A client that sends `hasleader` would not retry after a `no leader` error.
+        # With `hasleader`, etcd's clients do not retry after a `no leader` error, so the stopping node must report a
+        # different error.
         client.metadata.append(("hasleader", "true"))
         watch = client.watch(key=b"none")
         messages = [message_of("put", {"key": b"stopping/%d" % i}) for i in range(20)]

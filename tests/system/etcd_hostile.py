@@ -124,7 +124,7 @@ def bad_json():
             check_limits(client)
             for name in CALLS:
                 for body in (b"[]", b"1", b"null", b"{}x", b'{"a":"\\u12"}', b'{"a":1,}', b"\0", b"[" * 100000, b'{"a":' * 100000):
-                    # A stream accepts this body, because it begins with a valid request.
+                    # Streaming calls accept `{}x`, because it begins with a valid request.
                     if name in STREAMS and body == b"{}x":
                         continue
                     expect_error(client.post(name, body), INVALID)

@@ -192,7 +192,7 @@ def full_disks():
             time.sleep(0.2)
         for node in cluster.nodes:
             inject(node, "full-disk", on=False)
-        # If the lease had expired, the expiry would be applied before this write.
+        # Wait for a successful write, which would follow any expiry of the lease in the log.
         wait_for(lambda: "code" not in client.call("put", key=b"k"), 10, "free space")
         assert client.must("keepalive", ID=lease).get("TTL") == 4
 

@@ -143,7 +143,7 @@ def refuse_further_requests(node):
             assert stream.read()["created"]
             expect_error(stream.read(), INVALID, text)
         expect_error(gateway.post("range", to_json({"key": b"one"}) * 2), INVALID, "JSON")
-        # Parsing 20,000 requests takes many iterations of the event loop.
+        # Send 20,000 empty requests first, so that parsing the body spans many iterations of the event loop.
         stream = gateway.open_body("watch", b"{}" * 20000 + first + to_json(cancel(0)))
         assert stream.read()["created"] and stream.read()["canceled"] and stream.read() == END
 

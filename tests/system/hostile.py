@@ -130,8 +130,8 @@ def responses(stop, ports):
 
 
 def escapes(stop, ports):
-    """Requests values that grow sixfold when escaped in JSON, and reads nothing. With five kinds of request, each kind
-    reaches every node of three or four."""
+    """Requests values that grow sixfold when escaped in JSON, and reads nothing. Requests and nodes are used in turn;
+    there are five requests, so that each reaches every node in a cluster of three or four."""
     txn = '{"then":[{"op":"get","key":"control"}]}'
     texts = [f"GET {path} HTTP/1.1\r\nHost: t\r\n\r\n" for path in
              ("/v1/kv?prefix=control", "/v1/kv?prefix=control&limit=1", "/kvs?key=control", "/key-value-store/control")]

@@ -146,7 +146,7 @@ check-symbolic:
 	RELEASE='$(RELEASE)' $(srcdir)/scripts/check-fresh tests/system/symbolic.sh
 .PHONY: check-fresh check-symbolic
 
-# gVisor has its own loopback, and discards what is written to the file system. So the programs are built before.
+# Runs the quickstart in gVisor, which has its own loopback and discards file writes, so the programs are built first.
 check-gvisor: all
 	$(install_packages) curl runsc
 	cd $(srcdir) && runsc --rootless --network=none do scripts/quickstart --once

@@ -169,7 +169,7 @@ def a_flipped_byte_is_named(cluster):
     damage = json.loads(trilith("-o", "json", "inspect", victim.dir)[1])["damage"]
     assert [(d["group"], d["index"]) for d in damage] == [(1, index)], damage
 
-    # An existing set-aside folder keeps the node from replacing its damaged data.
+    # Create the folder set-aside: while it exists, the node cannot move its damaged data there and rejoin empty.
     os.mkdir(os.path.join(victim.dir, "set-aside"))
     logged = len(victim.log_text())
     victim.start()

@@ -161,7 +161,7 @@ def main():
     parser.add_argument("--connections", type=int, default=250, help="of the load txn")
     parser.add_argument("--only")
     args = parser.parse_args()
-    # The responses to the transactions exceed the default --client-memory.
+    # Raise --client-memory, because the responses of the `txn` load exceed the default.
     with Cluster(3, ["--client-memory", "1GiB"]) as cluster:
         for i in range(3):
             response = cluster.nodes[0].put(f"large{i}", b"v" * MB, {"Content-Type": "text/plain"})

@@ -20,7 +20,8 @@ VERSION_FILES = {
     "debian/changelog": "trilith (1.2.3) bookworm; urgency=medium",
     "docs/api_description.yml": "  version: 1.2.3",
 }
-# The call that matches the pattern FAILING exits with CODE.
+# This script replaces the builds and tests of a release. It records each call in $CALLS, and exits with $CODE if the
+# call matches the pattern $FAILING.
 RECORDER = """#!/bin/bash
 call="${0##*/} $*"
 echo "$call" >>"$CALLS"
@@ -95,11 +96,11 @@ def check_preconditions(repository):
 
 def check_failures(repository):
     assert repository.release(1, "failed: build\n", FAILING="build ") == ["build "]
-    # A skip is a failure, and the steps after a failure still run.
+    # A release step that exits with 77 (skipped) must count as failed, and the later steps must still run.
     targets = targets_of(repository.release(1, "failed: archive\n", "| BEYOND |", FAILING="build-archive*", CODE="77"))
     known = re.findall(r"(?m)^  (\S+) ", pathlib.Path(ROOT, "scripts/make-help.txt").read_text())
     assert set(targets) <= set(known), f"unknown targets: {set(targets) - set(known)}"
-    # The results of one commit do not count for the next commit.
+    # After a new commit, the release must repeat the steps that have already passed.
     repository.commit()
     assert targets_of(repository.release(1, "failed: check-timing\n", FAILING="*check-timing*")) == targets
     shutil.rmtree(repository.path / "build-release")

@@ -118,12 +118,12 @@ class Source:
         post(node, "/v1/kv/counter?op=incr")
         transact(node, [{"key": "counter", "value": "11"}], [put_op("follower", "right")], [put_op("follower", "wrong")])
         assert node.put("condition", "wrong", {"If-None-Match": "*"}).status == 412
-        # If the salvage skips the previous request, it cannot know the revision of this write.
+        # A salvage that cannot replay the conditional put above cannot know the revision of this write.
         etag = node.put("etag", "first").headers["ETag"]
         assert node.put("etag", "second", {"If-Match": etag}).status == 200
         self.values["etag"].add(b"first")
         transact(node, [{"key": "guard", "exists": True}], [put_op("then", "right")], [put_op("else", "wrong")])
-        # If the salvage skips an earlier request, it cannot know the revision of this write.
+        # A salvage that cannot replay one of the requests above cannot know the revision of this write.
         revision = node.put("stamp", "1").revision
         compare_range(node, "compared/", "compared0", "all_compared", target="VALUE", value=encoded("10"))
         compare_range(node, "stamp", "stamq", "all_stamped", target="MOD", mod_revision=revision)
@@ -252,7 +252,8 @@ def test_items(source, _):
 
 
 def test_page_numbers(source, _):
-    """LMDB reads a page with a wrong number, but the next write would free another page in its place."""
+    """Checks that `inspect` reports a wrong number in a page's header as damage without data loss. LMDB can read such a
+    page, but the next write would free another page in its place."""
     for pattern, page_of in ((TABLE, lambda data: PAGE * root_of(data)), (TABLE, lambda data: items_of(data)[b"rquiet"].page),
                              (LOG, lambda data: PAGE * root_of(data))):
         (reason,), lost = inspect_damaged(source.copy(pattern, lambda data, page_of=page_of: flip(data, page_of(data))))
@@ -260,7 +261,8 @@ def test_page_numbers(source, _):
 
 
 def test_whole_log(*_):
-    """The log begins with its first entry, and the history follows the last row in the table."""
+    """Checks that `inspect` reports no loss for a missing or damaged table while the log is complete. Without the log,
+    damage to the change history, which is stored after the last row, must not count as lost keys."""
     with Cluster(1) as cluster:
         node = cluster.nodes[0]
         assert all(node.put(key, "value").status == 201 for key in "xyz")

@@ -312,7 +312,7 @@ def main():
     parser.add_argument("--shards", type=int, default=3)
     parser.add_argument("--spares", type=int, default=1)
     parser.add_argument("--idle", type=int, default=0)
-    # Some members are detected as down 2 s later than others. The default must exceed that, or a lost zone would look
+    # The default must exceed 2 s, the spread with which members are detected as down. Otherwise a lost zone would look
     # like one dead node.
     parser.add_argument("--replace-after", type=int, default=5)
     parser.add_argument("--nodes", type=int, default=36)

@@ -24,7 +24,7 @@ DELAY_US = 2_500_000
 CATCH_UP_S = 120
 CONNECTIONS = 16
 VALUE_BYTES = 64 * 1024
-PERIOD_S = 0.025  # This pace gives 42 MB/s in total, or 12.6 GB of log on the slow node in five minutes.
+PERIOD_S = 0.025  # Each writer's interval between puts. Together they write 42 MB/s, or 12.6 GB of log in five minutes.
 KEYS = 200
 
 

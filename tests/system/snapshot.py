@@ -128,8 +128,8 @@ def main():
     parser.add_argument("--rows", type=int, default=100000)
     parser.add_argument("--kills", type=int, default=4)
     args = parser.parse_args()
-    # The retained log must be smaller than what the follower misses, but four times its size must hold the writes
-    # during a snapshot transfer.
+    # Retain less log than the follower misses, so that it needs a snapshot. During the transfer the leader keeps up to
+    # four times as much, which must hold the concurrent writes.
     retain = max(args.rows * 60, 4 << 20)
     with Cluster(3, options=["--log-retain", str(retain)]) as cluster:
         away = cluster.followers()[0]

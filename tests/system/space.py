@@ -273,7 +273,7 @@ def repair():
         wait_for(lambda: len([d for d in os.listdir(damaged.dir) if d.startswith("kv.1.")]) == 1, 10, "one table")
         # The leader's table size is used, because the replicas keep different amounts of history.
         table_bytes = data_groups(leader)[1]["map_used_bytes"]
-        # This is too little for a repair, which needs the table's size plus 32 MiB.
+        # Leave too little free space for a repair, which needs the table's size plus 32 MiB.
         image.leave(table_bytes + 12 * MIB)
         flip(damaged, 1, "value", random.Random(1), keys)
         scrub_node(damaged)

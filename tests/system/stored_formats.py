@@ -176,7 +176,7 @@ def check_too_old():
             done = run_trilith(empty.nodes, *words, text=True)
             assert done.returncode != 0 and "too old" in done.stderr and "damaged" not in done.stderr, done
         assert digests_of(directory) == before
-        expect(empty.nodes[0].put("new", "value"), 201)     # The refused restore has not begun.
+        expect(empty.nodes[0].put("new", "value"), 201)     # The refused restore must leave the cluster writable.
     print("stored_formats: a directory and a backup in format 4 are refused and unchanged")
 
 

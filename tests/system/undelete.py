@@ -101,8 +101,8 @@ def test_page(_):
 
 
 def test_large_deletion(keys_count):
-    """Tests recovering from an accidental deletion of several steps between intended deletions, through a load balancer
-    and with a read-only token."""
+    """Tests finding an accidental deletion that spans several revisions, and exporting its keys, with intended
+    deletions before and after it. Uses a load balancer and a read-only token."""
     with Cluster(6, ["--shards", "2"], secured=True) as cluster, Balancer(cluster.nodes) as balancer:
         nodes, root = cluster.nodes, ["--secret-file", cluster.keys.secret_file]
         replace(f"{cluster.dir}/token", add_token(nodes[0], "reader", read=["p/"]))

@@ -38,7 +38,8 @@ OLD_FORMAT, NEW_FORMAT = 5, 6
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 LARGE = 1024 * 1024 - 64
 OUTAGE_S = 5                    # the longest time that a write may take while nodes are restarted
-MIXED_S = 16                    # Mixed versions run for longer than the 10 s after which a restarted node leads again.
+# How long both versions run together. This exceeds the 10 s after which a restarted node leads again.
+MIXED_S = 16
 # The limit of leader changes per group while versions are mixed. One change is expected, whereas nodes that disagree
 # about the preferred leader cause about two per second.
 LEADER_CHANGES_MAX = 3
@@ -281,8 +282,8 @@ def inspect(node):
 
 
 def kill_before_flush(c):
-    """Forms a cluster of one node, writes a key, and kills the node. A node flushes after five seconds, which may be sooner on a
-    busy machine. In that case the function empties the directory and returns False."""
+    """Forms a cluster of one node, writes a key, and kills the node before its first flush. On a busy machine the
+    flush, due after five seconds, may come first; the function then empties the directory and returns False."""
     node = c.nodes[0].start()
     c.wait_ready()
     assert node.put("logged", "1").status == 201

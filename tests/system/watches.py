@@ -343,7 +343,7 @@ def large_lease(cluster):
     write(cluster, "PUT", "/v1/kv/l/brief?ttl=1", "")
     for each in cluster.nodes:
         each.request("POST", "/v1/faults/full-disk", '{"on":true}')
-    # The injected full disk blocks deletions too, so the leader must expire the overdue keys afterwards.
+    # The injected fault also blocks expiry. If l/brief becomes due meanwhile, the leader must delete it afterwards.
     wait_for(lambda: node.put("refused", "").status == 507, 20, "a full disk")
     for each in cluster.nodes:
         each.request("POST", "/v1/faults/full-disk", '{"on":false}')

@@ -101,6 +101,6 @@ class ControlPlane(Programs):
 
 
 def paced(condition):
-    """Returns the condition with a delay of 0.2 s after each failure, because requests cost the API server much CPU
-    time."""
+    """Wraps a polled condition so that it sleeps 0.2 s whenever it is false, because requests cost the API server much
+    CPU time."""
     return lambda: condition() or time.sleep(0.2)

@@ -8,7 +8,7 @@ import time
 from lib import cluster
 from lib.cluster import run_trilith, wait_for
 
-REVISION = "aa1c517f"           # The previous version; see "A release" in CONTRIBUTING.md.
+REVISION = "aa1c517f"           # the Git commit of the previous version; see "A release" in CONTRIBUTING.md
 
 
 def run(*command, **more):

@@ -17,8 +17,8 @@ UNAVAILABLE = (503, {"msg": "error", "error": "key value store is not available"
 
 PORT = 8085
 STRICT = {"TRILITH_TENTATIVE_WRITES": "no"}
-# The environment variables for each list format of the older APIs. Only the first variant uses tentative writes, which
-# must not affect the responses.
+# The environment variables that make the older APIs return lists as arrays or as strings. Only "array" accepts writes
+# without a quorum, which must not affect the responses.
 DIALECTS = {
     "array": {},
     "string": {"TRILITH_LIST_FORMAT": "string", **STRICT},
