@@ -85,7 +85,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         backup_reader_begin_merge(reader, 0, summary->head.groups);
         TL_ASSERT(read_items(reader, true, &second) == TL_OK);
         TL_ASSERT(first.items_count == second.items_count && first.bytes == second.bytes);
-        /* A partial backup has no exact round trip, because the reader merges its lost ranges. */
+        /* A backup that lists lost key ranges cannot be reproduced exactly, because the reader
+         * merges those ranges. */
         if (!summary->head.is_partial) expect_same_file(&summary->head, buf_bytes(file));
     } else {
         TL_ASSERT(summary->reason[0] != '\0');

@@ -28,8 +28,9 @@ static void try_message(const ProtobufCMessageDescriptor *type, enum encoding en
         struct bytes encoded = encode(&pool, encoding, message);
         arena = (struct message_arena){.pool = &pool};
         message = message_decode(type, encoding, encoded, &arena);
-        /* protobuf-c keeps an unknown field 0 if its tag is padded, and refuses the short tag that
-         * it then writes. The server does not encode requests, so that is harmless. */
+        /* Decoding protobuf again may fail: protobuf-c accepts field number 0 in an overlong tag,
+         * but refuses the minimal tag that it then writes. That is harmless, because the server
+         * never encodes requests. */
         TL_ASSERT(message != NULL || arena.is_exhausted || encoding == ENCODING_PROTOBUF);
         TL_ASSERT(message == NULL || bytes_equal(encoded, encode(&pool, encoding, message)));
     }

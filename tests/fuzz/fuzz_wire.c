@@ -84,7 +84,8 @@ static void try_command(struct bytes source)
     if (command_decode(source, &command) != TL_OK) {
         return;
     }
-    /* The encoder computes the fingerprint, so a command with a wrong fingerprint would change. */
+    /* The encoder recomputes the command's hash (its fingerprint), so a command with a wrong hash
+     * cannot encode to the same bytes. */
     if (command.has_idempotency_key && command.type != COMMAND_DECIDE &&
         !hash_equal(command.fingerprint, command_fingerprint(&command))) {
         return;
@@ -209,7 +210,8 @@ static void try_conf(struct bytes source)
         return;
     }
     TL_ASSERT(raft_conf_is_valid(&conf));
-    if (source.data[1] != 0) { /* A genesis entry has another encoder than other configurations. */
+    /* The configuration in a log's first entry has a separate encoder. */
+    if (source.data[1] != 0) {
         expect_payload(source,
                        conf_entry_create_first(&conf, (uint8_t)conf_payload_formats(source)));
     }
@@ -437,7 +439,8 @@ static void try_lease_page(struct bytes source)
     if (source.count == 0 || !lease_page_decode(source, &page)) return;
     struct buf *copy = buf_create(source.count);
     lease_page_begin(copy, &page.lease, 0);
-    /* The encoder derives the remaining time from a deadline, which a lease page does not have. */
+    /* Copy the lease's remaining time. The encoder would compute it from a deadline, which is not
+     * part of the decoded input. */
     put_u64(copy->data + sizeof page.lease.ttl_s, page.remaining_s);
     if (page.has_more) lease_page_set_more(copy);
     struct reader keys = reader_make(page.keys);
@@ -446,7 +449,8 @@ static void try_lease_page(struct bytes source)
     buf_release(copy);
 }
 
-/* Decodes the input as the progress of a restore, as its seal, and as a batch of its items. */
+/* Decodes the input in each format that restoring a backup uses: the progress record, the totals
+ * expected at the end (the seal), and a batch of items. */
 static void try_restore(struct bytes source)
 {
     struct restore restore;

@@ -1,5 +1,5 @@
-/* full_table.h - tables with rows, records and their queue, and a matching state row, for tests of
- * functions that read a whole table.
+/* full_table.h - creates tables that contain rows, idempotency records with their eviction queue,
+ * and matching totals, for tests of functions that read a whole table.
  *
  * Thread:     one.
  */

@@ -1,4 +1,4 @@
-/* key_files.h - a secret file in a directory of a test's own, and its credentials.
+/* key_files.h - creates a temporary file with a cluster secret, and loads credentials from it.
  *
  * Thread:     the test's.
  */

@@ -1,4 +1,4 @@
-/* log_entries.h - sealed, chained entries for tests of the log.
+/* log_entries.h - creates valid, hash-chained entries for tests of the Raft log.
  *
  * Role:       A chain creates the entries of one group in order. Each payload contains the index of
  *             its entry, so that exchanged entries are detected.

@@ -1,4 +1,4 @@
-/* net_names.h - names whose addresses a test defines.
+/* net_names.h - lets a test define the IP addresses of host names.
  *
  * This program's getaddrinfo() replaces that of the C library. The test defines the names that end
  * in ".test"; the system resolves all others. */

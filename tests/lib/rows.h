@@ -19,7 +19,7 @@ void rows_fill(uint8_t *buffer, raft_index index, struct bytes value);
 /* Asserts that an encoded row is valid, and returns its value. */
 struct bytes rows_value(struct bytes row);
 
-/* Returns a group state with which a test can freeze a memtable at log index `index`. */
+/* Returns the Raft group state to pass to memtable_freeze() for log index `index`. */
 struct group_state rows_final(raft_index index);
 
 #endif

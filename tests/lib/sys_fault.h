@@ -1,8 +1,8 @@
-/* sys_fault.h - makes the n-th system call of the code under test fail, and records their order.
+/* sys_fault.h - makes the n-th system call of the code under test fail, and records the order of
+ * the calls.
  *
- * As lmdb_fault.h, for the calls in SYS_FAULT_WRAPS (tests/lib/local.mk). LMDB's own calls are not
- * reached: it is a shared library. One thread.
- */
+ * The linker redirects the calls listed in SYS_FAULT_WRAPS (tests/lib/local.mk). Calls made inside
+ * LMDB are not affected, because it is a shared library. Not thread-safe. */
 
 #ifndef TL_TESTS_SYS_FAULT_H
 #define TL_TESTS_SYS_FAULT_H

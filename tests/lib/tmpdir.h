@@ -1,4 +1,5 @@
-/* tmpdir.h - a directory of a test's own, below UNIT_TEST_DIR, or else the working directory.
+/* tmpdir.h - creates a temporary directory for a test, in $UNIT_TEST_DIR if that is set and
+ * otherwise in the working directory.
  *
  * Role:       Avoids /tmp, which may be too small. A directory on a tmpfs makes tests faster.
  * Thread:     any.

@@ -148,7 +148,8 @@ Test(client, lost_write_is_not_repeated_in_another_cluster, .timeout = 600)
     "HTTP/1.1 " status "\r\nConnection: close\r\nTrilith-Node: " node \
     "\r\nContent-Length: 0\r\n\r\n"
 
-/* The node b:1 is an older one, which ignores Trilith-Intended-Node. */
+/* The responses from b:1 imitate an older server version, which serves a request even if its
+ * Trilith-Intended-Node header names another node. */
 Test(client, bound_client_accepts_only_the_responses_of_its_node, .timeout = 600)
 {
     static struct server server = {.responses = {RESPONSE_OF("200 OK", "b:1"), ok_response,
@@ -239,7 +240,8 @@ Test(client, a_write_without_a_key_is_repeated_only_while_it_was_not_executed, .
     trilith_client_destroy(client);
 }
 
-/* Serves one request, and ends like a killed process when the next one has arrived. */
+/* Serves one request, then closes the connection without responding to the next request, as a
+ * killed server would. */
 static void *serve_and_die(void *context)
 {
     struct server *server = context;
@@ -699,7 +701,8 @@ Test(client, watch_leaves_a_silent_node, .timeout = 600)
     cr_assert_str_eq(scene.seen, "1 9* ");
 }
 
-/* A server that has compacted position 1 is tried again once the watch has advanced. */
+/* The first server no longer has the events at position 1. The client must try that server again
+ * after the second server has advanced the watch to position 2. */
 Test(client, watch_is_compacted_only_if_every_endpoint_lacks_the_same_position, .timeout = 600)
 {
     static struct scene scene = {
@@ -1019,7 +1022,7 @@ Test(client, single_endpoint_that_is_unavailable_gets_a_new_connection, .timeout
     cr_assert_eq(scene.servers[0].late_requests_count, 0);
 }
 
-/* ---- the cases that all client libraries share ---- */
+/* ---- test cases shared by the client libraries of all languages ---- */
 
 static json_t *cases;
 

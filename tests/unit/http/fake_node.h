@@ -67,9 +67,10 @@ struct fake_node {
     uint64_t age_ms;
     uint64_t applied_revision;
     uint64_t applied_time_us;
-    /* Whether the node lacks a quorum and serves /key-value-store and /kvs tentatively. */
+    /* Whether the node has no quorum, but still serves /key-value-store and /kvs from its own
+     * data. */
     bool is_alone;
-    /* The uncommitted write that tentative reads see instead of the stored row, or NULL. */
+    /* An uncommitted write that reads without a quorum see instead of the stored row, or NULL. */
     const struct outbox_entry *kept;
     struct buf *row; /* the only stored row, whose key is row_key; owned by the fake node */
     char row_key[64];
@@ -94,7 +95,7 @@ struct fake_node {
     /* The error with which each Raft group refuses a fetch at once, or TL_OK. */
     enum tl_err fetch_refusals[TABLETS_COUNT + 1];
     uint32_t fetch_rows_max; /* the maximum number of rows in a fetched page; 0 for no limit */
-    /* The number of fetches at which the first row is deleted; 0 for never. */
+    /* The value of fetches_count at which rows[0] is deleted; 0 for never. */
     uint32_t deletes_first_row_at;
     uint32_t rows_count;
     /* The rows of the sharded cluster, sorted by key and owned by the fake node. */
@@ -112,7 +113,7 @@ struct fake_node {
     bool are_peers_silent;
     enum inquiry_end inquiry_end;
     struct bytes inquiry_reply;
-    enum fault_link link_result; /* the result of a request to break or fix a link to a peer */
+    enum fault_link link_result; /* the result of injecting or ending a network fault */
     uint32_t broken_links_count;
     struct member broken_links[2];
     /* The following fields record the calls to the node, for the test to check. */

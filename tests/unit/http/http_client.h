@@ -82,7 +82,7 @@ long long number(const json_t *object, const char *name);
  * `expected`. `body` may be NULL. */
 struct response *expect_json(const char *method, const char *target, const char *body, int status,
                              const char *expected);
-/* Expects that the node got no request. */
+/* Asserts that the HTTP server has passed no request to the fake node. */
 void expect_untouched(void);
 
 #endif

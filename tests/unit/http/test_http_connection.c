@@ -179,7 +179,7 @@ Test(http_connection, a_response_that_is_not_taken_counts_and_gives_way, .timeou
     (void)close(fd);
 }
 
-/* Returns the size of the responses that exist, whether or not the server counts them. */
+/* Returns the size of all responses in memory, independently of the server's own accounting. */
 static size_t response_bytes_in_memory(void)
 {
     size_t bytes = 0;
@@ -191,7 +191,8 @@ static size_t response_bytes_in_memory(void)
     return bytes;
 }
 
-/* Sends a GET on each of `count` new connections. All reads become ready in the next turn. */
+/* Sends a GET on each of `count` new connections. The fake node completes all reads in the next
+ * event loop iteration. */
 static void begin_gets(int *out_fds, uint32_t count)
 {
     const char *get = "GET /v1/kv/k HTTP/1.1\r\nHost: t\r\n\r\n";
@@ -213,7 +214,8 @@ static void make_all_slow(void)
     }
 }
 
-/* Each new read uses a whole turn, so the earlier responses wait to send their second piece. */
+/* Each new response uses up the bytes that one event loop iteration may send, so earlier responses
+ * stay partly sent. Aborting such a response must free its memory at once. */
 Test(http_connection, an_aborted_response_is_freed_without_waiting_for_its_turn, .timeout = 600)
 {
     int fds[12];
@@ -312,8 +314,8 @@ Test(http_connection, requests_that_a_client_has_sent_ahead_end_with_it)
     cr_assert_eq(server->connections_count, 0);
 }
 
-/* A request is aborted after its response has been sent, while h2o goes on to the client's next
- * bytes. */
+/* The server aborts a connection that has a finished response and a pipelined malformed request.
+ * The connection must be closed and counted exactly once. */
 Test(http_connection, one_that_is_aborted_while_its_response_leaves_ends_once)
 {
     const char *put = "PUT /v1/kv/a HTTP/1.1\r\nHost: t\r\nContent-Length: 1\r\n\r\n1";

@@ -1,5 +1,5 @@
-/* etcd's API correctly tells a client whether its call may have had an effect. These tests use the
- * JSON gateway, and errors that a real cluster gives rarely. */
+/* Tests that the errors of the etcd API tell a client whether its call may have had an effect. The
+ * tests send JSON requests, and script errors that a real cluster rarely produces. */
 
 #include <criterion/criterion.h>
 

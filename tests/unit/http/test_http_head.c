@@ -1,4 +1,4 @@
-/* Requests that a proxy and the server could interpret differently are refused. */
+/* Tests that the server refuses requests that a proxy could interpret differently. */
 
 #include <criterion/criterion.h>
 #include <errno.h>

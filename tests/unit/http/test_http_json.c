@@ -1,4 +1,4 @@
-/* Only valid JSON is stored as JSON, however deeply it is nested. */
+/* Tests that the JSON validator accepts only valid JSON, however deeply it is nested. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>

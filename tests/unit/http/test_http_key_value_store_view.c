@@ -45,8 +45,8 @@ Test(http_view, the_view_holds_the_running_members_in_order)
     expect_view("two.test:8082,three.test:8083");
 }
 
-/* A node that restarts with an empty disk is a second member at the same address until it replaces
- * its old membership. */
+/* A node that restarts with an empty disk joins as a new member, so two members temporarily share
+ * an address. The response must list that address once, in its original position. */
 Test(http_view, an_address_that_is_taken_over_keeps_its_place)
 {
     fake.status.members[3] = fake.status.members[1];

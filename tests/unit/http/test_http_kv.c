@@ -73,8 +73,8 @@ Test(http_kv, put_hands_everything_to_the_node)
     cr_assert_not(command->value_is_json);
 }
 
-/* Whitespace around header values must not affect a request's identity, because a proxy may remove
- * the whitespace. */
+/* A proxy may strip whitespace around header values, so the whitespace must not change the command
+ * or its idempotency key. */
 Test(http_kv, blanks_around_header_values_do_not_count)
 {
     (void)request(
@@ -486,7 +486,7 @@ Test(http_kv, large_values_are_given_to_the_sockets_in_shares_of_a_turn)
         most = TL_MAX(most, given);
         if (client_take(&other) > 0) all_at_other = all;
     }
-    /* One loop iteration may send its byte budget, one more piece of a value, and the response
+    /* One loop iteration may exceed HTTP_TURN_BYTES only by one piece of a value and the
      * headers. */
     cr_assert_leq(most, HTTP_TURN_BYTES + HTTP_PIECE_BYTES + CLIENTS_COUNT * 512, "%zu", most);
     cr_assert_gt(other.count, 0);
@@ -513,7 +513,7 @@ Test(http_kv, a_small_value_does_not_wait_for_large_ones_that_are_on_their_way)
         server_turn();
     }
     cr_assert_gt(other.count, 0);
-    /* The small response may wait for the byte budgets of two loop iterations at most. */
+    /* The small response may be delayed by at most two loop iterations' worth of large values. */
     cr_assert_leq(all, 2 * (HTTP_TURN_BYTES + HTTP_PIECE_BYTES), "%zu", all);
     for (uint32_t i = 0; i < CLIENTS_COUNT; i++) client_end(&clients[i]);
     client_end(&other);

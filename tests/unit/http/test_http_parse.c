@@ -1,4 +1,4 @@
-/* Input of clients is parsed as documented, and malformed input is refused. */
+/* Tests that client input is parsed as documented, and that malformed input is refused. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

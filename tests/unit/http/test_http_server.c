@@ -653,9 +653,9 @@ Test(http_server, upgrade_to_http2_is_ignored)
 Test(http_server, connections_without_a_request_are_counted)
 {
     send_unreadable("GET * HTTP/2.0\r\n\r\n");
-    (void)close(client_connect()); /* This connection sends no request and is counted. */
+    (void)close(client_connect());
     for (int i = 0; i < 100; i++) server_turn();
-    /* This connection sends a request and is not counted. */
+    /* A connection with a valid request must not increase the metric. */
     (void)request("GET", "/livez", "", NULL);
     for (int i = 0; i < 100; i++) server_turn();
     cr_assert_eq(metric("trilith_http_connections_without_request_total"), 2);
@@ -663,8 +663,8 @@ Test(http_server, connections_without_a_request_are_counted)
 
 /* ---- requests that end before their response ---- */
 
-/* A client cannot end a request that waits for the node, because h2o does not read from its
- * connection. However, h2o itself may free the request at any time. */
+/* h2o may free a request while the node is still executing it. The test frees the request directly,
+ * because h2o would not notice a client's disconnection at that stage. */
 Test(http_server, request_that_is_disposed_of_is_cancelled_at_the_node)
 {
     static const struct {

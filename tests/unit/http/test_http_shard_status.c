@@ -1,4 +1,4 @@
-/* The status of shards in GET /v1/cluster, /v1/status, /admin/status and /metrics. */
+/* Tests of how GET /v1/cluster, /v1/status, /admin/status and /metrics report shards. */
 
 #include <criterion/criterion.h>
 #include <jansson.h>

@@ -197,7 +197,7 @@ void kv_fake_fail_get(struct kv_table *table, uint32_t n)
 
 void kv_fixture_init(struct kv_fixture *fixture)
 {
-    const struct group_state nothing = {.formats = FORMATS_OLDEST}; /* The genesis is empty. */
+    const struct group_state nothing = {.formats = FORMATS_OLDEST};
     *fixture = (struct kv_fixture){.table = calloc(1, sizeof(struct kv_table))};
     fixture->time_us = 1700000000000000u;
     kv_state_init(&fixture->state, &nothing);

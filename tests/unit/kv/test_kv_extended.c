@@ -170,8 +170,8 @@ static void put_many(uint32_t count, const char *value)
     }
 }
 
-/* Returns whether a transaction stays within its limits if it compares the key range from `start`
- * on `count` times. */
+/* Runs a transaction with `count` conditions, each on all keys from `start` onward. Returns false
+ * if the transaction is refused as too large. */
 static bool may_compare(enum txn_condition_type type, enum txn_comparison comparison,
                         const char *start, uint32_t count)
 {
@@ -209,7 +209,7 @@ Test(kv_extended, comparisons_examine_a_limited_size_of_values)
     cr_assert(may_compare(TXN_IF_VALUE, TXN_GREATER, "k0001", 1));
     cr_assert_not(may_compare(TXN_IF_VALUE, TXN_GREATER, "k", 1));
     cr_assert(may_compare(TXN_IF_VERSION, TXN_GREATER, "k", 1));
-    /* An entry of an older format has the same outcome as in the version that wrote it. */
+    /* The limit must not change the outcome of log entries that older versions have written. */
     while (txn->conditions_count < 5) {
         txn->conditions[txn->conditions_count++] = (struct txn_condition){
             .type = TXN_IF_VALUE, .comparison = TXN_GREATER, .key = bytes_of("k0000")};

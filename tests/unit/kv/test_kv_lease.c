@@ -8,7 +8,7 @@
 #include "trilith/wire/tablet.h"
 #include "trilith/wire/txn.h"
 
-/* One second of a TTL in microseconds, including the allowance for fast clocks. */
+/* One second of a TTL in microseconds. TTLs are extended by 1/64 in case a clock runs fast. */
 #define SECOND_US UINT64_C(1015625)
 
 static struct kv_fixture fixture;
@@ -113,7 +113,8 @@ Test(kv_lease, only_a_tick_at_or_after_the_deadline_deletes_a_key)
     run((struct command){
         .type = COMMAND_PUT, .key = bytes_of("b"), .ttl_s = 1, .stamp_us = 10 * SECOND_US});
     cr_assert_eq(fixture.state.group.rows_count, 2);
-    cr_assert_eq(tick(0), 1); /* A tick with an earlier time does not set the lease clock back. */
+    /* The key expires despite the tick's time of 0, because the expiry clock never goes back. */
+    cr_assert_eq(tick(0), 1);
     cr_assert_eq(fixture.state.group.revision, 4);
     struct event event = first_event_of(4);
     cr_assert(event.is_expired && event.row.count == 0 && event.previous.count > 0);

@@ -5,7 +5,7 @@
 
 #include "kv_fixture.h"
 
-/* One second of a TTL in microseconds, including the allowance for fast clocks. */
+/* One second of a TTL in microseconds. TTLs are extended by 1/64 in case a clock runs fast. */
 #define SECOND_US UINT64_C(1015625)
 #define OP(kind, name, ...) ((struct txn_op){.type = (kind), .key = bytes_of(name), __VA_ARGS__})
 #define GET(name) OP(COMMAND_GET, name, .by = 0)
@@ -322,7 +322,7 @@ Test(kv_locks, the_first_failing_operation_of_any_tablet_is_reported)
     cr_assert(!exists("a") && fixture.state.group.commits_count == 0);
 }
 
-/* ---- holding a tablet for a checkpoint ---- */
+/* ---- blocking a tablet's writes during a cluster-wide checkpoint ---- */
 
 Test(kv_locks, a_held_tablet_only_finishes_until_the_release_with_its_id)
 {

@@ -1,5 +1,4 @@
-/* kv_model: seeded random commands, compared with a model that shares no code with the state
- * machine.
+/* Tests that compare the state machine with an independent model, using seeded random commands.
  *
  * The model uses plain arrays, and jansson and strtoll for the values. A second replica applies the
  * same log, and is sometimes stopped and started from its encoded state. At the end both replicas
@@ -380,7 +379,7 @@ static struct kv_result model_apply(struct model *model, size_t key_at,
         }
         return result;
     }
-    /* An eighth of the records is reserved for sessions. */
+    /* An eighth of the idempotency records is reserved for requests in client sessions. */
     size_t plain_max = command->records_max - command->records_max / 8;
     model_evict(model, now_us, plain_max);
     if (model->records_next - model->records_first >= plain_max) {

@@ -360,8 +360,9 @@ Test(kv_records, a_session_is_never_evicted_within_a_minute_of_a_write_that_move
     cr_assert_eq(do_in_session(100, 1, 1).status, KV_TOO_MANY_RECORDS);
 }
 
-/* Skipping empty slots of the eviction queue must not advance records_first, because the outbox
- * takes an advance to mean that an idempotency record may have been evicted. */
+/* Empty slots in the eviction queue must not advance records_first. A node that resends a write
+ * accepted without a quorum takes an advance to mean that the write's idempotency record may have
+ * been evicted. */
 Test(kv_records, holes_alone_do_not_advance_the_queue)
 {
     for (uint64_t sequence = 1; sequence < 10; sequence++) {

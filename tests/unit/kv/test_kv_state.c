@@ -577,7 +577,7 @@ Test(kv_state, a_log_that_begins_below_the_oldest_format_is_refused)
 {
     const struct raft_conf conf = {.voters_count = 1, .voters = {1}};
     for (uint8_t formats = FORMATS_NONE; formats <= FORMATS_NEWEST; formats++) {
-        fixture.state.group.formats = FORMATS_NONE; /* as in a new table */
+        fixture.state.group.formats = FORMATS_NONE; /* A new table has no format version yet. */
         struct kv_result result;
         cr_assert_eq(kv_fixture_apply(&fixture, conf_entry_create_first(&conf, formats), &result),
                      formats < FORMATS_OLDEST ? TL_ERR_CORRUPT : TL_OK);

@@ -1,5 +1,5 @@
-/* main.c - runs the tests of the layer net. On a machine without an IPv6 loopback address, such as
- * a container, it leaves out the suite net_ipv6 and reports that as a skip. */
+/* main.c - runs the tests of the network layer. On a machine without an IPv6 loopback address, the
+ * suite net_ipv6 is reported as skipped. */
 
 #include <criterion/criterion.h>
 #include <criterion/options.h>

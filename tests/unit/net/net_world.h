@@ -1,4 +1,4 @@
-/* net_world.h - a scripted node, log store and table around the real pump.
+/* net_world.h - runs the real event loop driver (pump.h) with a fake node, log store and table.
  *
  * Several pumps run on one loop. The scripted node follows the test and counts its calls. The test
  * also controls the duration and the errors of the stores. Threads, sockets and timers are real. */
@@ -19,7 +19,8 @@ struct node {
     char peer_address[32];
     /* The test sets the following fields to script the node. */
     void (*on_turn)(struct node *node); /* an optional callback for each event loop turn */
-    bool is_drain_slow;                 /* whether draining lasts until the test sets is_drained */
+    /* Whether node_drain() stays unfinished until is_drained is set. */
+    bool is_drain_slow;
     /* Whether the node sends an urgent frame as soon as a Raft connection is up. */
     bool speaks_first;
     enum tl_err frame_reply;
@@ -63,7 +64,7 @@ struct node {
     char fault_reason[160];
 };
 
-/* A prefetch that ends only when all prefetches with the same barrier have begun. */
+/* A fake prefetch job that waits at a barrier, so that it ends only if the jobs run in parallel. */
 struct prefetch {
     pthread_barrier_t *barrier;
 };

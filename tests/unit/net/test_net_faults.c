@@ -1,6 +1,6 @@
-/* Injected faults: a broken link drops everything in both directions, whichever end has broken it,
- * and works again after the fix. The disk is slow, and the loop is paused, for the requested time.
- */
+/* Tests of fault injection. A broken link must drop all traffic in both directions until it is
+ * fixed, whichever node has broken it. Disk delays and event loop pauses must last for the
+ * requested time. */
 
 #include <criterion/criterion.h>
 
@@ -182,7 +182,7 @@ Test(net_faults, bootstrap_question_over_a_broken_link_is_not_heard)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(1);
     cr_assert_eq(fault_break_link(high, name_of(ports[0])), FAULT_LINK_CHANGED);
-    /* This request carries the address of a node whose link is not broken. */
+    /* This request gets a reply, because its sender address is not that of the broken link. */
     ask_with("127.0.0.1:1");
     cr_assert(world_run(has_reply, NULL, 5000));
     cr_assert_eq(pump_node(high)->bootstraps_count, 1);

@@ -1,4 +1,5 @@
-/* A blocked stderr stops neither the node nor its shutdown, and only whole lines are lost. */
+/* Tests that a blocked stderr stalls neither the node nor its shutdown, and that log lines are
+ * dropped only as a whole. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

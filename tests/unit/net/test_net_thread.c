@@ -1,4 +1,4 @@
-/* thread_start(): a signal for the process reaches the thread that waits for it, and no other. */
+/* Tests that threads created by thread_start() do not receive signals sent to the process. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

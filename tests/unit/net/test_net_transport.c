@@ -1,5 +1,5 @@
-/* transport: accepted connections, delivered frames, and the notifications of the node when a peer
- * comes up or goes down. */
+/* Tests of the transport between nodes: accepting connections, delivering frames, and reporting
+ * that a peer is up or down. */
 
 #include <arpa/inet.h>
 #include <criterion/criterion.h>
@@ -673,7 +673,8 @@ Test(net_transport, large_and_urgent_frames_of_all_sizes_arrive_whole)
     cr_assert_eq(pump_get_metrics(high)->connections_refused_count, 0);
 }
 
-/* A connection's I/O limit per loop turn: FLUSH_BYTES_MAX and READ_BYTES_MAX. */
+/* The bytes that a connection may write (FLUSH_BYTES_MAX) or read (READ_BYTES_MAX) in one event
+ * loop iteration. */
 #define SHARE_BYTES (128u * 1024u)
 
 /* A node holds back log entries while its send queue is long, and must be woken when it drains. */
@@ -904,7 +905,7 @@ Test(net_transport, turn_reads_a_share_and_the_rest_follows)
     widen(fd, 1, PEER_CLASS_RAFT);
     struct wanted wanted = {high, pump_node(high)->frames_count + 13};
     struct buf *frame = world_frame(60000, 1);
-    /* Start a frame, so that one read stays below the per-turn limit. */
+    /* Send only the start of a frame, so that the first read stays below SHARE_BYTES. */
     world_write(fd, bytes_make(frame->data, 1000));
     world_run_for(5);
     world_write(fd, bytes_make(frame->data + 1000, frame->count - 1000));
@@ -940,7 +941,8 @@ Test(net_transport, what_was_sent_before_the_end_is_read_in_shares)
     buf_release(frame);
 }
 
-/* Closes one of two connections that are at their per-turn limit. The other must continue. */
+/* Closes one of two connections that have reached their I/O limit for a loop iteration. The other
+ * connection must continue. */
 static void check_end_while_held(uint8_t lost)
 {
     world_close(TL_TAKE(&high));

@@ -106,8 +106,8 @@ static bool has_turned(void *context)
     return node->turns_count > *(uint32_t *)context;
 }
 
-/* The timer must never fire early. Its lateness is the best of several tries, because the machine
- * may be busy. */
+/* The timer must never fire early. Only the smallest of 20 delays must be under a millisecond,
+ * because the machine may be busy. */
 Test(net_turn, two_millisecond_deadline_is_met_and_does_not_spin)
 {
     uint64_t late_ns_min = UINT64_MAX;

@@ -70,7 +70,8 @@ struct site {
     bool lacks_data_group;
     uint64_t tick_ns;      /* the time added to the node's clock at each reading */
     uint64_t cut_chunk_ns; /* the simulated time needed to create one snapshot chunk */
-    /* Whether log reads run between the commit of a snapshot installation and its completion. */
+    /* Whether pending log reads run after a snapshot installation is committed to the log store,
+     * but before the node is notified. */
     bool reads_at_switch;
     bool is_mute;        /* whether all frames that the node sends are dropped */
     bool is_raft_mute;   /* whether the Raft frames that the node sends are dropped */

@@ -39,7 +39,8 @@ Test(log_time, does_not_jump_when_a_clock_is_set_forward)
     cr_assert_gt(at_us, START_US + 19 * S_US, "a backlog is caught up at nearly double speed");
 }
 
-/* Log time may run faster than real time, but cannot save up that allowance for a later jump. */
+/* Log entry timestamps advance at most twice as fast as real time, even after a day at normal
+ * speed. */
 Test(log_time, does_not_jump_after_hours_in_which_it_went_as_fast_as_real_time)
 {
     struct log_time time = begun(0, START_US);
@@ -67,7 +68,7 @@ Test(log_time, goes_on_when_clocks_stand_still_or_are_set_back)
 
 Test(log_time, clocks_that_were_set_back_are_met_in_the_end)
 {
-    /* Log time starts an hour ahead of all clocks. */
+    /* The last log entry's timestamp is an hour ahead of the wall clock. */
     struct log_time time = begun(0, START_US + HOUR_US);
     uint64_t i = 0;
     while (log_time_advance(&time, i * 60 * S, START_US + i * 60 * S_US) !=
@@ -76,8 +77,8 @@ Test(log_time, clocks_that_were_set_back_are_met_in_the_end)
     }
 }
 
-/* An entry that requests no timestamp is followed, at the same instant, by an entry with a causal
- * token. */
+/* While the monotonic clock stands still, further calls return the same timestamp, however late a
+ * timestamp they request. */
 Test(log_time, the_first_wish_of_a_moment_decides)
 {
     struct log_time time = begun(0, START_US);
@@ -89,7 +90,8 @@ Test(log_time, the_first_wish_of_a_moment_decides)
                  "an earlier moment is that one");
 }
 
-/* Many steps of 7 microseconds advance log time as far as one step of the same total length. */
+/* Rounding errors must not push timestamps outside their rate limits, even in steps of 7.3
+ * microseconds. */
 Test(log_time, many_short_turns_are_as_one_long_one)
 {
     struct log_time slow = begun(0, START_US);
@@ -136,9 +138,9 @@ Test(log_time, ends_at_the_largest_number)
     cr_assert_eq(log_time_advance(&time, 7200 * S, 0), UINT64_MAX);
 }
 
-/* Returns the real time in which log time advances five minutes, for which the API promises at
- * least 150 s. Leaders change at random intervals, requested times jump by days, and clocks run up
- * to 1.5% fast. */
+/* Returns the real time in which log entry timestamps advance by RECORD_KEEP_US, the lifetime of an
+ * idempotency record. Leaders change at random intervals of up to span_max_us, most entries request
+ * a timestamp a day ahead, and clocks run fast by fast_ppm parts per million. */
 static uint64_t real_us_of_keep(struct prng *prng, uint64_t span_max_us, uint64_t fast_ppm)
 {
     uint64_t last_us = START_US;

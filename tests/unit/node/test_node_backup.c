@@ -99,8 +99,9 @@ static enum tl_err read_state(uint64_t id, struct group_state *out_state)
     return first.err;
 }
 
-/* Slow flushes block writes during a backup only when the tablet cannot freeze another memtable.
- * The snapshot thread starts late, after the table has moved past the states to be backed up. */
+/* Each backup must contain the state at its checkpoint, even if its snapshot is created after later
+ * writes were flushed. While flushes are stalled, writes continue until the tablet reaches its
+ * limit of unflushed memtables. */
 Test(node_backup_checkpoint, a_snapshot_has_the_state_at_the_release_despite_slow_flushes)
 {
     struct effort effort;

@@ -214,8 +214,8 @@ Test(node_bootstrap, follower_that_dies_before_it_wrote_the_genesis_takes_it_aga
     cluster_destroy(cluster);
 }
 
-/* If the cluster's founding record lists this store under another address, the data directory is a
- * copy. */
+/* A node must not adopt a cluster whose initial members include its store id under another address,
+ * because its data directory is then a copy of another node's. */
 Test(node_bootstrap, genesis_under_another_address_is_not_taken)
 {
     struct cluster *cluster = cluster_create(2);

@@ -1,4 +1,4 @@
-/* test_node_defrag.c - the automatic rewrite of tables that are mostly free pages. */
+/* Tests of the automatic defragmentation of tables that consist mostly of free pages. */
 
 #include <criterion/criterion.h>
 
@@ -22,7 +22,8 @@ static uint64_t count_begun(const struct cluster *cluster)
     return count;
 }
 
-/* Returns a cluster whose tables have just come to consist mostly of free pages. */
+/* Returns a cluster whose tables consist mostly of free pages, before any defragmentation
+ * starts. */
 static struct cluster *create_sparse(uint64_t after_ns)
 {
     static char large[VALUE_BYTES];

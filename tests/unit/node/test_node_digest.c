@@ -257,8 +257,8 @@ Test(node_digest, a_restart_does_not_make_it_serve_again)
     cluster_destroy(cluster);
 }
 
-/* A crash may truncate the file that names a diverged group, so the node must not lead any
- * group. */
+/* A crash may truncate the marker file that names the diverged Raft group. The node then cannot
+ * tell which group is affected, and must not lead any group. */
 Test(node_digest, a_mark_that_was_cut_short_keeps_it_from_leading)
 {
     struct cluster *cluster = diverged_cluster(1);
@@ -369,7 +369,7 @@ Test(node_digest, garbage_is_refused_and_strangers_groups_are_ignored)
     cr_assert_eq(node_on_frame(node, peer, FRAME_DIGESTS, bytes_of("x")), TL_ERR_INVALID);
     struct digest_report report = {.group = 77, .points_count = 2};
     report.points[0].index = INTERVAL;
-    /* Digests are only taken at multiples of the interval. */
+    /* No node computes a digest at this index, which is not a multiple of INTERVAL. */
     report.points[1].index = INTERVAL + 1;
     struct buf *buf = buf_create(1024);
     digest_report_encode(&report, buf);

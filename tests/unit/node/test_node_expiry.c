@@ -1,4 +1,5 @@
-/* Tests of the rules for the lease clock and for expiry that the simulator cannot observe. */
+/* Tests of key expiry and of the clock that measures TTLs, for cases that the simulator (tests/sim)
+ * cannot observe. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>

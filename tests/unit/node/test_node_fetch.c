@@ -648,7 +648,7 @@ static struct site *form_cold_site(void)
     struct site *site = &cluster->sites[0];
     struct kv_result result;
     cluster_form(cluster);
-    /* Prefetches can be blocked here, because a node with a warm cache needs none. */
+    /* While its data is cached, the node must complete a write without any prefetch job. */
     site->holds_prefetches = true;
     cr_assert_eq(site_put(site, "key", "old", &result), TL_OK);
     cr_assert_eq(count_prefetch_jobs(site), 0);

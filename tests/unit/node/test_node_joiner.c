@@ -1,4 +1,4 @@
-/* node: the cluster connects back to a joining store before it admits the store. */
+/* Tests that a cluster admits a joining node only after it has connected to that node's address. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -454,8 +454,8 @@ static bool has_failed(void *context)
     return ((const struct site *)context)->failures_count > 0;
 }
 
-/* The leader's memory is damaged, and a follower detects it by the hash chain. The leader checks
- * its disk before the follower decides that its own log is wrong. */
+/* A log entry is corrupted in the leader's memory, so a follower finds a hash chain mismatch. The
+ * leader must detect the damage by reading its disk, and exit. The follower must keep running. */
 Test(node_log, leader_whose_memory_is_not_its_disk_ends_and_no_follower_does)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

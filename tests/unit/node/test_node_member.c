@@ -324,8 +324,8 @@ Test(node_member, adding_a_member_of_another_cluster_is_refused)
     cluster_destroy(cluster);
 }
 
-/* A removed store cannot be added again even if the cluster has forgotten its id, because the store
- * still has the cluster's id. */
+/* A removed node cannot be added again with its old data directory, even if it has not learned of
+ * its removal. */
 Test(node_member, adding_a_store_of_this_cluster_that_is_no_member_is_refused)
 {
     struct cluster *cluster = formed();
@@ -402,7 +402,7 @@ Test(node_member, a_removal_that_would_lose_the_quorum_is_refused)
     cluster_destroy(cluster);
 }
 
-/* Added members that never started are not voters, so the original node alone can commit their
+/* Added members that never caught up are not voters, so the original node alone can commit their
  * removal. */
 Test(node_member, those_that_were_added_and_never_came_can_be_removed)
 {
@@ -842,8 +842,8 @@ Test(node_member, an_old_copy_of_a_disk_that_has_forgotten_a_term_is_refused)
     cluster_destroy(cluster);
 }
 
-/* A process may acknowledge more than its disk held at startup. That must not be taken for data
- * loss, even when messages are lost or late. */
+/* Restarts and broken connections must never make peers conclude that an intact disk has lost
+ * acknowledged entries. */
 Test(node_member, a_disk_that_lost_nothing_is_never_refused)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

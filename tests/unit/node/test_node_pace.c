@@ -1,4 +1,5 @@
-/* node: the rates of reports, heartbeats and bootstrap requests in a large cluster. */
+/* Tests of how often the nodes of a large cluster send status reports, heartbeats and bootstrap
+ * requests. */
 
 #include <criterion/criterion.h>
 

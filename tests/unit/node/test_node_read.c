@@ -197,8 +197,9 @@ Test(node_read, causal_one_waits_for_its_token)
     cluster_destroy(cluster);
 }
 
-/* A causal token from another Raft group may be ahead of this group's log. The read is then served
- * once a read index round has confirmed that the replica is up to date. */
+/* A causal token (the timestamp that a client has last seen) from another Raft group may be later
+ * than all entries of this group. The read is then served once a read index round has confirmed
+ * that the replica is up to date. */
 Test(node_read, causal_one_beyond_the_log_is_ready_after_one_round)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

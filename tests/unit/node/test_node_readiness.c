@@ -184,7 +184,7 @@ Test(node_readiness, an_emptied_founder_that_forms_a_new_cluster_is_never_ready)
     cr_assert_not(cluster_run(cluster, 30 * CLUSTER_S, is_ready, founder));
     cr_assert_not_null(strstr(readiness_of(founder).reason, "belongs to another cluster"));
     cr_assert_eq(node_admit_request(founder->node), TL_ERR_OTHER_CLUSTER);
-    site_kill(founder); /* Empty the node's disk, as its error message advises. */
+    site_kill(founder); /* Recover by emptying the node's disk and joining the original cluster. */
     site_empty_disk(founder);
     site_join(founder, &cluster->sites[1]);
     site_start(founder);

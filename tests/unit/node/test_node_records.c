@@ -1,4 +1,5 @@
-/* node: the limit of idempotency records when the members have different options. */
+/* Tests of the cluster's limit on idempotency records when the members configure different
+ * limits. */
 
 #include <criterion/criterion.h>
 

@@ -384,12 +384,13 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     static char large[100000];
     memset(large, 'x', sizeof large - 1);
     struct cluster *cluster = cluster_create(1);
-    /* Make the table's history smaller than the large value, so that the history drops it. */
+    /* Shrink the stored history of changes, so that it cannot keep the large value in the table. */
     cluster->sites[0].options.limits_divisor = 128;
     struct site *site = &cluster->sites[cluster_form(cluster)];
     put(site, "k", large);
     cluster_pass(cluster, 6 * CLUSTER_S);
-    put(site, "k", "u"); /* The event of this write contains the large value too. */
+    /* The history records this write together with the large previous value. */
+    put(site, "k", "u");
     cluster_pass(cluster, 6 * CLUSTER_S);
     put(site, "k", "v");
     cr_assert_eq(node_defrag(site->node, NODE_DATA_GROUP), TL_OK);

@@ -452,7 +452,7 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
 
 /* ---- votes and acknowledgements of replicas ---- */
 
-#define PROMISED 3u /* the `joined` number that identifies the peer's replica that has voted */
+#define PROMISED 3u /* the placement epoch in which the peer's voting replica was added */
 #define VOTE_TERM 900u
 
 /* Delivers a vote request from the peer, from which the node learns the peer's term. */

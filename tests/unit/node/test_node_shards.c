@@ -1,4 +1,4 @@
-/* node: changes of the shards and members of a sharded cluster. */
+/* Tests of changing the shards and members of a sharded cluster. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -511,7 +511,8 @@ static bool has_all_replicas(void *context)
     return ((struct site *)context)->node->groups_count == 1 + TABLETS_COUNT;
 }
 
-/* With two shards, each of four nodes lacks a quarter of the tablets. */
+/* While reads are paused, the node loses replicas in a change to two shards, and gets new replicas
+ * in the change back. The reads must still return the correct values. */
 Test(node_shards, a_paused_read_does_not_continue_on_a_new_replica)
 {
     struct cluster *cluster = form(4, 1, 0);
@@ -636,9 +637,10 @@ Test(node_shards, the_rates_of_a_tablet_are_the_sums_of_the_members_that_report_
     cluster_destroy(cluster);
 }
 
-/* ---- tentative writes of tablets that have moved ---- */
+/* ---- writes accepted without a quorum for tablets that then move ---- */
 
-/* Isolates the fourth node, which then accepts a tentative write for each key of its shard. */
+/* Isolates the fourth node, which then accepts a write without a quorum for each key of its
+ * shard. */
 static uint32_t isolate_and_keep(struct cluster *cluster)
 {
     cluster_isolate(cluster, 3);
@@ -674,13 +676,13 @@ static bool is_at_stage(void *context)
 static bool has_no_tablets(void *context)
 {
     struct site *site = context;
-    /* Keep the node from sending its tentative writes until its replicas are gone. */
+    /* Keep the node from forwarding the accepted writes until its replicas are gone. */
     site->node->outbox.check_ns = site->cluster->now_ns + CLUSTER_S;
     return site->node->groups_count == 1;
 }
 
-/* Interrupts a node at the given stage of sending a tentative write, after the node has lost its
- * replicas. */
+/* Isolates, and optionally kills, a node that has lost its replicas and is forwarding the writes
+ * that it accepted without a quorum. No write may be lost. */
 static void interrupt_sending(enum outbox_stage stage, bool is_killed)
 {
     struct cluster *cluster = keep_and_move_away();
@@ -728,8 +730,9 @@ Test(node_shards, a_row_that_was_fetched_before_a_tentative_write_left_is_fetche
     cluster_destroy(cluster);
 }
 
-/* The second shard has only two members, so each of its tablets has a third replica in the first
- * shard. */
+/* The second shard has two members, so each of its tablets has a third replica on one of the first
+ * shard's nodes. Killing one node of each shard thus leaves only some of those tablets without a
+ * quorum. Queued writes for the other tablets must still be sent. */
 Test(node_shards, a_tablet_without_a_quorum_does_not_block_the_outbox)
 {
     struct cluster *cluster = form(4, 2, 0);

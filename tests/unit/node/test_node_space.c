@@ -230,7 +230,8 @@ Test(node_space, a_table_at_its_limit_takes_deletions_and_opens_again)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cluster->sites[i].options.table_map_bytes = 2 * MIB;
-        cluster->sites[i].options.history_bytes = 1; /* a history would fill the table */
+        /* Keep the stored history of changes from filling the small table. */
+        cluster->sites[i].options.history_bytes = 1;
         cluster->sites[i].options.memtable_age_ns = 10 * CLUSTER_MS;
     }
     uint32_t leader = cluster_form(cluster);

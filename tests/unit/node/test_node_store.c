@@ -292,8 +292,8 @@ Test(node_store, process_that_was_stopped_for_long_hears_what_became_of_its_log_
     cluster_destroy(cluster);
 }
 
-/* Each pause of the process restarts the timeout of a log commit. The timeout is fatal only if it
- * expires while the process runs. */
+/* A node exits if a log commit hangs. After each pause of the process, however, the node must give
+ * the commit more time, because the disk may not be the cause of the delay. */
 Test(node_store, process_that_is_stopped_again_and_again_waits_anew_for_its_log_commit)
 {
     struct cluster *cluster = cluster_create(1);

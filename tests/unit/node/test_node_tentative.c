@@ -326,7 +326,7 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
         for (uint32_t i = 0; i < steps; i++) cluster_step(cluster);
         site_kill(site);
         cluster_pass(cluster, CLUSTER_S);
-        /* Stored tentative writes are sent even after the option is turned off. */
+        /* Writes that are already queued must be sent even if tentative writes are now disabled. */
         site->options.has_tentative_writes = false;
         site_start(site);
         heal(site);

@@ -1,4 +1,5 @@
-/* Tests of log entry timestamps under wrong clocks, and of the validation of causal tokens. */
+/* Tests of log entry timestamps under wrong clocks, and of the validation of causal tokens, with
+ * which a client passes on the latest timestamp that it has seen. */
 
 #include <criterion/criterion.h>
 
@@ -38,8 +39,8 @@ static void expect_steady(struct cluster *cluster)
     }
 }
 
-/* The leader's clock is an hour slow. Log time does not stop, and does not jump when another node
- * becomes leader. */
+/* The leader's clock is an hour slow. Log entry timestamps must keep advancing, and must not jump
+ * when another node becomes leader. */
 Test(node_time, a_leader_that_is_slow_neither_stops_log_time_nor_makes_it_jump)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -140,8 +141,8 @@ static enum tl_err read_with_token(struct cluster *cluster, struct site *site,
     return glance.err;
 }
 
-/* A write's timestamp must not be below its causal token, so the write waits until log time has
- * gradually reached the token. */
+/* A write's timestamp must not be below its causal token. Timestamps advance at a limited rate, so
+ * a write with a token in the future has to wait. */
 Test(node_time, a_write_waits_until_log_time_has_reached_its_token)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -156,7 +157,8 @@ Test(node_time, a_write_waits_until_log_time_has_reached_its_token)
         cr_assert_geq(result.time_us, before_us + 7 * S_US);
         uint64_t waited_us = (cluster->now_ns - began_ns) / 1000;
         cr_assert_leq(result.time_us - before_us, 2 * waited_us + S_US / 10);
-        cluster_pass(cluster, 10 * CLUSTER_S); /* Let the nodes' clocks catch up with log time. */
+        /* Let the nodes' clocks catch up with the last entry's timestamp. */
+        cluster_pass(cluster, 10 * CLUSTER_S);
     }
     cluster_destroy(cluster);
 }
@@ -173,8 +175,8 @@ Test(node_time, a_write_whose_token_is_not_reached_in_time_is_not_executed)
     cluster_destroy(cluster);
 }
 
-/* Every node refuses causal tokens from far in the future, and such tokens do not advance log
- * time. */
+/* Every node refuses causal tokens from far in the future, and such tokens do not affect the
+ * timestamps of log entries. */
 Test(node_time, tokens_far_ahead_are_refused_and_leave_log_time_alone)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

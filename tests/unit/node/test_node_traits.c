@@ -1,4 +1,4 @@
-/* node: clusters are formed and joined with zones, and with members that do not vote. */
+/* Tests of forming and joining clusters that have zones and non-voting members. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

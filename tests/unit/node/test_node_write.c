@@ -1,4 +1,4 @@
-/* node: every write has exactly one outcome, and the outcome is correct. */
+/* Tests that every write completes exactly once, and with the correct outcome. */
 
 #include <criterion/criterion.h>
 #include <signal.h>
@@ -541,8 +541,7 @@ Test(node_write, queue_is_bounded_in_bytes)
     cluster_destroy(cluster);
 }
 
-/* A node applies entries for about a millisecond at a time, and leaves the rest for later
- * passes. */
+/* A node applies only a few large entries at a time, so that it does not stall its event loop. */
 Test(node_write, large_ones_are_applied_a_few_at_a_time)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -608,8 +607,8 @@ Test(node_write, a_turn_forwards_its_share_of_bytes)
     expect_share_of_a_turn(false);
 }
 
-/* The test corrupts a write while it waits for its causal token, so that decoding the write again
- * would be fatal. */
+/* A write that waits because its causal token is in the future must not be decoded again and again.
+ * The test corrupts the waiting write, so that any decoding would be fatal. */
 Test(node_write, one_that_waits_for_its_token_is_not_decoded_in_each_pass)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

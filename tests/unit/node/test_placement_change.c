@@ -367,8 +367,8 @@ Test(placement_follow, no_store_leaves_before_its_successor_votes)
     cr_assert_eq(target.voters_count, 3);
 }
 
-/* A leaving store cannot be dropped just because no configuration contains it: a leader that has
- * not yet learned of the removal could still add the store. */
+/* A removed member must stay listed until every Raft group has a configuration from after the
+ * removal. Until then, a leader that has not learned of the removal could still add the member. */
 Test(placement_follow, no_store_is_gone_before_every_group_knows_that_it_leaves)
 {
     struct world world;
@@ -626,7 +626,6 @@ Test(placement_follow, a_voter_is_demoted_only_together_with_the_promotion_of_an
     cr_assert_not(step_group_0(&conf, true));
 }
 
-/* While 15 voters are exchanged for 7 others, the group has 22 members. */
 Test(placement_follow, fifteen_voters_are_exchanged_for_seven_others)
 {
     struct raft_conf conf = start_sharded(22, 15);

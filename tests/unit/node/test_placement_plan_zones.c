@@ -490,7 +490,7 @@ Test(placement_zones, limits_are_refused_or_leave_members_without_a_shard)
     cr_assert_eq(reshard(TABLETS_COUNT + 1), PLAN_MANY_SHARDS);
     placement.genesis.shards_count = TABLETS_COUNT + 1;
     cr_assert(!genesis_is_valid(&placement.genesis));
-    /* Removed replicas accumulate in a tablet's list while no move completes. */
+    /* A replaced replica stays listed until its move completes, so these moves fill the list. */
     form("------------------------", 1, 0);
     uint32_t moves_count = RAFT_MEMBERS_MAX - TABLET_REPLICAS_MAX;
     for (uint32_t number = 1; number <= moves_count; number++) {

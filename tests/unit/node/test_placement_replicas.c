@@ -1,8 +1,9 @@
-/* placement_change: all orders of plans, steps of stores and leaders, and crashes.
+/* An exhaustive breadth-first search over the moves of one tablet's replicas among three nodes.
  *
- * One tablet and three stores, breadth first. The steps are those of the node, by its functions.
- * Raft is taken as given: a committed configuration is a fact, and any voter may lead, with any
- * placement that it has applied. A restarted store has an earlier placement. */
+ * The search tries every order of replica assignments, node actions, leader actions and crashes,
+ * using the production functions for the decisions. Raft is assumed to be correct: a committed
+ * configuration is never lost. Any voter may lead, even with an outdated placement (the assignment
+ * of replicas to nodes), and a restart may return a node to an earlier placement. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -48,8 +49,8 @@ struct state {
     uint8_t conf_epoch;
     struct listed rows[EPOCHS_MAX][STORES_COUNT];
     struct store stores[STORES_COUNT];
-    /* For each store and join epoch, 1 + the epoch of the newest configuration that is known to
-     * exclude that replica. */
+    /* 1 + the epoch of the newest configuration that is known to exclude a replica, indexed by the
+     * replica's store and the epoch in which the replica was added. */
     uint8_t without[STORES_COUNT][EPOCHS_MAX];
 };
 

@@ -456,7 +456,7 @@ static void check_conf(struct cluster *cluster, struct cluster_node *node)
         return;
     }
     struct raft_status status = cluster_status(cluster, node->id);
-    /* Decoding a large configuration is slow, so that is only repeated after a change. */
+    /* Skip the check if nothing has changed, because decoding a large configuration is slow. */
     if (node->is_conf_checked && memcmp(&status.conf, &node->checked_conf, sizeof status.conf) == 0)
         return;
     struct raft_conf conf = disk_conf_at(node, node->base.index + node->entries_count);

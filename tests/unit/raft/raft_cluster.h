@@ -1,10 +1,10 @@
-/* raft_cluster.h - cores with their disks and network, controlled by a test.
+/* raft_cluster.h - Raft instances with simulated disks and a simulated network.
  *
- * Role:       Executes the outputs of the cores like a host, but delivers a message or finishes a
+ * Role:       Processes Raft's output as a real node does, but delivers a message or finishes a
  *             write only when the test asks for it. Checks election safety and state machine safety
  *             after each step.
  * Thread:     pure.
- * Ownership:  per call; the cluster owns cores, entries and queued messages.
+ * Ownership:  per call; the cluster owns Raft instances, entries and queued messages.
  */
 
 #ifndef RAFT_CLUSTER_H

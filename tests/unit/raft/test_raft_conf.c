@@ -1,4 +1,4 @@
-/* raft_conf: quorums of simple and joint configurations, compared with the definition. */
+/* Tests that compare the quorums of simple and joint Raft configurations with plain counting. */
 
 #include <criterion/criterion.h>
 #include <string.h>

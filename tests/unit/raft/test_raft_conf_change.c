@@ -1,5 +1,5 @@
-/* raft: the results of configuration changes, compared with the definition, and their effect on
- * elections and commits that are under way. */
+/* Tests of the results of Raft configuration changes, and of their effect on running elections and
+ * pending commits. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>

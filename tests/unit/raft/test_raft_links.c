@@ -1,5 +1,5 @@
-/* raft: slow links. Messages that are being sent are neither lost nor sent twice, arriving bytes
- * count as a heartbeat, and entries of a failed leader are kept. */
+/* Tests of Raft over slow links: messages in transit are neither lost nor sent twice, a partly
+ * received message counts as a heartbeat, and late entries from a failed leader are kept. */
 
 #include <criterion/criterion.h>
 #include <stdlib.h>

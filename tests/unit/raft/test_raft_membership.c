@@ -347,7 +347,8 @@ Test(raft_membership, old_report_of_a_disk_counts_for_nothing)
     cr_assert_eq(cluster_status(c, 1).transfers_count, 0);
 }
 
-/* A voter that is marked as unfit must not be chosen as the next leader, even with a full log. */
+/* A leader must not choose a successor that raft_set_peer_unfit() has excluded, even if that
+ * voter's log is up to date. */
 Test(raft_membership, no_automatic_transfer_goes_to_an_unfit_member)
 {
     for (raft_id unfit = 2; unfit <= 3; unfit++) {
@@ -464,8 +465,8 @@ Test(raft_membership, entries_after_the_snapshot_may_leave_memory_while_it_is_in
     cr_assert_eq(cluster_status(c, 3).conf.voters_count, 3);
 }
 
-/* A new term also stores the commit index. The stored index must not pass a snapshot that is about
- * to be installed. */
+/* The commit index is written to disk together with a new term. The written index must stay below
+ * that of a snapshot that is about to be installed. */
 Test(raft_membership, commit_that_passes_a_wanted_snapshot_is_not_written_before_the_switch)
 {
     leave_entry_2_uncommitted_at_3();
@@ -515,8 +516,8 @@ Test(raft_membership, term_heard_during_the_switch_is_durable_before_it_is_ackno
     cr_assert_eq(reply->index, 2);
 }
 
-/* A node must not acknowledge a snapshot to a leader of another term than the snapshot's last
- * entry, because that leader's log may differ at the snapshot's index. */
+/* A node acknowledges a snapshot only if its last entry is from the current leader's term. The log
+ * of any other leader may differ at the snapshot's index. */
 Test(raft_membership, leader_of_a_later_term_than_the_snapshots_last_entry_has_to_ask_for_it)
 {
     leave_entry_2_uncommitted_at_3();

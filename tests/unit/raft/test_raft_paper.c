@@ -1,5 +1,5 @@
-/* raft: one test for each rule of the paper "In Search of an Understandable Consensus Algorithm
- * (Extended Version)", with its section numbers. */
+/* Tests of the rules in the Raft paper, "In Search of an Understandable Consensus Algorithm
+ * (Extended Version)". */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>

@@ -1,6 +1,8 @@
-/* raft: random deliveries, losses, duplicates, slow disks and crashes violate no safety property,
- * and after the last fault a leader commits again. This is a small version of tests/sim for the
- * core alone. It detects a bug of the core within seconds. */
+/* Tests that Raft stays safe under random message order, losses, duplicates, slow disks and
+ * crashes, and that a leader commits again after the last fault.
+ *
+ * Unlike the simulator in tests/sim, these tests run only the Raft code, so they take only
+ * seconds. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>

@@ -1,4 +1,4 @@
-/* raft: exchanges of messages, as text.
+/* Tests that compare exchanges of Raft messages with transcripts in text files.
  *
  * A scenario is a file in tests/unit/raft/scenarios. Lines that begin with ">" are commands,
  * followed by the reactions of the cores; "#" begins a comment. A test runs the commands and

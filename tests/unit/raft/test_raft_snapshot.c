@@ -107,7 +107,7 @@ static void isolate_and_compact(uint32_t voters_count, uint32_t learners_count, 
 Test(raft_snapshot, is_not_cut_for_a_silent_member)
 {
     isolate_and_compact(3, 0, 3);
-    /* Any requested snapshot would be delivered despite the partition. */
+    /* The harness delivers snapshots even to an isolated node, so any request would be noticed. */
     c->sends_snapshots = true;
     cluster_run(c, 1000 * MS);
     cr_assert_eq(cluster_status(c, 3).installs_count, 0);

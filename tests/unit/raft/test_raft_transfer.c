@@ -1,4 +1,5 @@
-/* raft: transfers during configuration changes, and TIMEOUT_NOW for nodes that may not lead. */
+/* Tests of leadership transfers during configuration changes, and of TIMEOUT_NOW messages to nodes
+ * that may not lead. */
 
 #include <criterion/criterion.h>
 #include <inttypes.h>

@@ -146,7 +146,8 @@ Test(data_dir, a_start_that_fails_leaves_no_files)
     make_log();
     struct store_id id = close_dir();
     open_dir();
-    data_dir_discard(dir); /* An identity from an earlier start must not be discarded. */
+    /* This call must keep the identity file, which an earlier start has created. */
+    data_dir_discard(dir);
     cr_assert(store_id_equal(data_dir_store_id(dir), &id));
     (void)close_dir();
     cr_assert_eq(entries_count(), 3, "lock, identity, log");
@@ -676,7 +677,8 @@ Test(data_dir, a_failed_start_can_be_done_again)
 
 Test(data_dir, a_full_disk_is_reported_as_such)
 {
-    sys_fault_arm_short_write(); /* The short write hits the process id in the lock file. */
+    /* The first write, which stores the process id in the lock file, is cut short. */
+    sys_fault_arm_short_write();
     enum tl_err err = try_open(ADDRESS);
     cr_assert(sys_fault_disarm());
     cr_assert_eq(err, TL_ERR_NO_SPACE);

@@ -1,5 +1,5 @@
-/* file_check: the structure of a table's file, and lookups in a table whose structure is damaged.
- * tests/system/disk_damage.py tests the comparison with the disk. */
+/* Tests of the structural check of a table's LMDB file, and of lookups in a damaged file. Comparing
+ * cached pages with the disk is tested in tests/system/disk_damage.py. */
 
 #include <criterion/criterion.h>
 #include <fcntl.h>

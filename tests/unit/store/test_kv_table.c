@@ -234,7 +234,8 @@ Test(kv_table, a_table_that_is_ahead_is_refused)
     memtable_publish(memtable, 9);
     struct group_state final = rows_final(9);
     memtable_freeze(memtable, &final, bytes_make(NULL, 0));
-    /* Flush directly, so that the table gets ahead of the state that readers know. */
+    /* Flush without notifying the readers, so that the table's log index is higher than
+     * expected. */
     cr_assert_eq(table_flush(table, memtable, &fault), TL_OK);
     memtable_destroy(memtable);
     cr_assert_eq(kv_table_begin(rows), TL_ERR_CORRUPT);

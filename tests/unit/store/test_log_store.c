@@ -1,4 +1,4 @@
-/* log_store: the contract of log_store.h for commits, recovery, reads and retention. */
+/* Tests of the guarantees of log_store.h for commits, recovery, reads and retention. */
 
 #include <criterion/criterion.h>
 #include <dirent.h>

@@ -1,8 +1,7 @@
-/* log_store: every call into LMDB and the file system fails once, and the promises still hold.
+/* Tests that the guarantees of log_store.h hold when any one LMDB or system call fails.
  *
- * Method: round n makes the n-th call fail; the sweep ends with the round in which none did. So no
- *         call has to be named here, and new calls are covered automatically.
- */
+ * Round n of a test makes the n-th call fail, until a round has fewer than n calls. New calls are
+ * therefore covered automatically. */
 
 #include <criterion/criterion.h>
 #include <errno.h>
@@ -134,8 +133,8 @@ static uint32_t sweep_commit(enum lmdb_fault_when when, int rc, enum tl_err expe
 Test(log_store_fault, a_failed_commit_is_latched_and_leaves_all_or_nothing)
 {
     uint32_t faults_count;
-    /* Two failures leave the new state, because the queries for the file's descriptor and size come
-     * after the commit. */
+    /* The commit takes effect despite two of the failures: those of the queries for the file's
+     * descriptor and size, which follow the LMDB commit. */
     cr_assert_eq(sweep_commit(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_IO, &faults_count), 2);
     cr_assert_geq(faults_count, 45, "%u", faults_count);
 }

@@ -1,5 +1,5 @@
-/* log_store: the switch to an installed snapshot, entries kept for a running transfer, creation and
- * destruction of replicas, and inspection of a log without writing. */
+/* Tests of the log store: installing a snapshot, keeping entries during a snapshot transfer,
+ * creating and destroying replicas, and read-only inspection. */
 
 #include <criterion/criterion.h>
 #include <errno.h>

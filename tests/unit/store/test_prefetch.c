@@ -1,5 +1,5 @@
-/* prefetch and read-ahead: each page is requested before it is read. madvise() is replaced by a
- * function that records the pages, so the tests need no disk. */
+/* Tests that prefetching and read-ahead request each page before it is read. madvise() is replaced
+ * by a function that records the requested pages. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,4 +1,5 @@
-/* A scan at a revision returns the rows of that revision, while writes and flushes go on. */
+/* Tests that a scan at a past revision returns the rows of that revision, while writes and flushes
+ * continue. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -95,7 +96,8 @@ static void publish(void)
     views_publish(views, index);
 }
 
-/* Applies a random revision. Returns the state after its first `events_count` events. */
+/* Applies a log entry with random changes. Returns the state after the first `events_count`
+ * changes. */
 static struct state apply_random(uint32_t events_count)
 {
     struct state state = present;

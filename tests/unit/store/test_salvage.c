@@ -1,5 +1,5 @@
-/* salvage: sets of key ranges, and a walk over unreadable pages. tests/system/salvage.py tests the
- * salvage of damaged directories. */
+/* Tests of the building blocks for salvaging damaged data: sets of key ranges, and a B-tree walk
+ * over unreadable pages. tests/system/salvage.py tests whole data directories. */
 
 #include <criterion/criterion.h>
 #include <sys/mman.h>

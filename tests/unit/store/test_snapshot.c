@@ -369,7 +369,7 @@ Test(snapshot, chunks_stay_the_same_while_the_table_changes_and_when_they_are_sp
     assert_same_chunks();
     cr_assert_eq(snapshot_spool(snapshot, cut_options(), &fault), TL_OK, "%s", fault.reason);
     cr_assert(snapshot_is_spooled(snapshot));
-    /* Closing the table asserts that the snapshot no longer reads it. */
+    /* table_close() would abort if the snapshot were still reading the table. */
     table_close(TL_TAKE(&table));
     assert_same_chunks();
 }
@@ -741,7 +741,7 @@ static enum tl_err stage_all(void)
 static uint32_t sweep_stage(void (*arm)(uint32_t n), bool (*disarm)(void),
                             const char *(*call)(void))
 {
-    /* The distance between failed calls; a sample of the many similar puts suffices. */
+    /* After the 60th call, fail only every 37th call, because most are similar puts. */
     uint32_t step = 1;
     for (uint32_t n = 1;; n += step) {
         if (n == 60) step = 37;

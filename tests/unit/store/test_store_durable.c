@@ -1,6 +1,5 @@
-/* store: the data that would survive a power cut, according to the model of sync_trace.h. After a
- * successful call all contents and names are on the disk. Data found by an open are made durable
- * before the open returns them. */
+/* Tests of which stored data would survive a power cut, using the disk model of sync_trace.h.
+ * Everything that a successful call has written or opened must be durable when the call returns. */
 
 #include <criterion/criterion.h>
 #include <fcntl.h>

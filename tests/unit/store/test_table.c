@@ -579,8 +579,8 @@ static uint32_t sweep_flush(enum lmdb_fault_when when, int rc, enum tl_err expec
 Test(table, a_failed_flush_leaves_the_old_state_and_latches)
 {
     uint32_t faults_count;
-    /* Two failures leave the new state, because the queries for the file's descriptor and size come
-     * after the commit. */
+    /* The flush takes effect despite two of the failures: those of the queries for the file's
+     * descriptor and size, which follow the LMDB commit. */
     cr_assert_eq(sweep_flush(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_IO, &faults_count), 2);
     /* A flush makes 15 LMDB calls: begin, cursor open, five cursor moves, three row changes, the
      * state row, stat, commit, and the queries for size and descriptor. */
@@ -652,7 +652,7 @@ static uint32_t sweep_open(void (*arm)(uint32_t n), bool (*disarm)(void))
         enum tl_err err = try_open(MAP_BYTES);
         has_fired = disarm();
         faults_count += has_fired;
-        /* LMDB's lock file of the new table may stay, because nothing depends on it. */
+        /* Opening may ignore a failure to delete LMDB's lock file, on which nothing depends. */
         bool is_harmless = err == TL_OK && strcmp(lmdb_fault_call(), "unlink") == 0;
         cr_assert_eq(err, has_fired && !is_harmless ? TL_ERR_IO : TL_OK, "fault %u in %s",
                      faults_count, lmdb_fault_call());

@@ -1,4 +1,4 @@
-/* table: verification, inspection and deletion of a whole table. */
+/* Tests of verifying, inspecting and deleting a whole table. */
 
 #include <criterion/criterion.h>
 #include <lmdb.h>

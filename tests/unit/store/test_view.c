@@ -1,4 +1,4 @@
-/* view: the contract of view.h, one test for each statement.
+/* Tests of each guarantee that view.h documents.
  *
  * Each entry of the workload is a transaction: entry i puts i into "ra" and "rb", puts "rd<i>" and
  * deletes "rd<i-1>", and puts i into "rk<i mod 16>". So the expected state of a reader depends
@@ -360,7 +360,8 @@ Test(view, a_table_that_is_ahead_of_what_was_applied_is_an_error_and_not_a_loop)
     memtable_publish(memtable, 9);
     struct group_state final = rows_final(9);
     memtable_freeze(memtable, &final, bytes_make(NULL, 0));
-    /* Flush directly, so that the table gets ahead of the state that readers know. */
+    /* Flush without notifying the readers, so that the table's log index is higher than
+     * expected. */
     cr_assert_eq(table_flush(table, memtable, &fault), TL_OK);
     memtable_destroy(memtable);
     raft_index applied = 77;

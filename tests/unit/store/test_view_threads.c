@@ -1,14 +1,11 @@
-/* view: one writer that also installs tables, a flusher and two readers at the same time.
+/* A stress test of view.h with a writer thread, a flusher thread and two reader threads.
  *
- * Goal:   a reader at index R sees every entry up to R and none above, whole entries only, while
- *         memtables are frozen, flushed, dropped and freed under it, and the table is replaced,
- *         closed and deleted. Under TSan: no data race.
- * Method: entry i puts i under "rs" and under "rk<i mod 64>", and puts or deletes "rt" by turns: so
- *         all 66 keys follow from R.
+ * A reader at log index R must see all of every entry up to R and nothing later, while memtables
+ * are frozen, flushed and freed, and the table is replaced. Entry i stores i under "rs" and "rk<i
+ * mod 64>", and alternately puts and deletes "rt", so R determines all 66 keys.
  *
- * A program of its own without Criterion, whose memory arena and TSan's shadow memory want the same
- * addresses: most of the time a Criterion program built with TSan does not start.
- */
+ * The test also runs under ThreadSanitizer. It does not use Criterion, whose memory arena usually
+ * collides with ThreadSanitizer's shadow memory. */
 
 #include <inttypes.h>
 #include <pthread.h>

@@ -1,4 +1,4 @@
-/* These tests check that the reader of a backup refuses every file that the writer did not make. */
+/* Tests that the backup reader refuses damaged and modified files. */
 
 #include <criterion/criterion.h>
 #include <openssl/evp.h>

@@ -280,6 +280,6 @@ Test(literal, arguments_may_have_the_names_of_json)
 {
     expect_argument("true", "True", 4);
     expect_argument("{\"a\": [false, null, None]}", "{'a': [False, None, None]}", 26);
-    /* Only arguments may use JSON's names; stored literals must use Python's. */
+    /* JSON's true, false and null are accepted only in command arguments. */
     expect_error("true", 0);
 }

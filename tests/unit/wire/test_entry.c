@@ -59,7 +59,7 @@ Test(entry, seal_returns_type_length_and_hash)
 
 Test(entry, sealing_again_moves_it_to_another_place)
 {
-    /* A new leader may give a proposal that never reached a log a new index, term and hash. */
+    /* A proposed entry that was never stored can be reused with a new index, term and hash. */
     struct buf *entry = sample_entry();
     struct entry_header header = {.group = 1, .index = 9, .term = 5, .time_us = 1};
     entry_seal(entry, zero_hash, &header);

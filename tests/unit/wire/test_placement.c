@@ -357,7 +357,7 @@ Test(placement_extended, invalid_extensions_are_refused)
     buf_release(plain);
 }
 
-/* The plain encoding has at most 16 stores, of which 15 are active. */
+/* The plain encoding holds at most 16 members, at most 15 of them with the role MEMBER_ACTIVE. */
 Test(placement_extended, is_needed_exactly_for_what_the_plain_encoding_lacks)
 {
     (void)start_sharded();

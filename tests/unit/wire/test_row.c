@@ -1,4 +1,5 @@
-/* row: rows, records, queue items and group states are decoded, and damage is detected. */
+/* Tests of decoding rows, idempotency records, eviction queue items and Raft group states, and of
+ * detecting their damage. */
 
 #include <criterion/criterion.h>
 #include <signal.h>

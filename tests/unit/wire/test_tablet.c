@@ -1,4 +1,5 @@
-/* tablet: a key is in the same tablet on every node and in every version. */
+/* Tests that a key maps to the same tablet (a partition with its own Raft group) on every node and
+ * in every version. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>

@@ -1,5 +1,5 @@
-/* wire_samples.h - one valid value of every kind, which are also the examples of
- * src/wire/FORMAT.md, and the checks that all decoders have in common.
+/* wire_samples.h - a valid sample of each encoded message and record, and checks for all decoders.
+ * The samples are also the examples in src/wire/FORMAT.md.
  *
  * Thread:     pure.
  */
