@@ -346,7 +346,7 @@ static enum tl_err expire_due(struct kv_apply *apply, struct tick *tick,
     apply->first_deadline_us = tick->next_us;
     for (uint32_t i = 0; i < tick->due_count; i++) {
         const struct deadline *deadline = &tick->due[i];
-        bool is_done;
+        bool is_done = false;
         enum tl_err err = deadline->lease != 0
                               ? expire_lease(tick, deletion, deadline->lease, &is_done)
                               : kv_deletion_add(apply, deletion, deadline->key, true, &is_done);

@@ -83,6 +83,7 @@ static void visit_txn(const struct txn *txn, on_use visit, void *context)
 static void visit_command(const struct command *command, on_use visit, void *context)
 {
     struct txn *txn = txn_of_command(command);
+    TL_ASSERT(txn != NULL || command->type != COMMAND_TXN);
     const struct txn_op op = {.type = txn != NULL ? COMMAND_TXN : command->type,
                               .key = command->key,
                               .value = command->value,

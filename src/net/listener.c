@@ -31,7 +31,7 @@ static void set_port(union socket_address *address, uint16_t port)
 
 static uint16_t bound_port(int fd)
 {
-    union socket_address address;
+    union socket_address address = {.any.sa_family = AF_UNSPEC};
     socklen_t bytes = sizeof address;
     if (getsockname(fd, &address.any, &bytes) != 0) return 0;
     return ntohs(address.any.sa_family == AF_INET6 ? address.v6.sin6_port : address.v4.sin_port);
@@ -156,7 +156,7 @@ void listen_sockets_describe(const struct listen_sockets *sockets, char out_text
     size_t at = 0;
     out_text[0] = '\0';
     for (uint32_t i = 0; i < sockets->count; i++) {
-        union socket_address address;
+        union socket_address address = {.any.sa_family = AF_UNSPEC};
         socklen_t bytes = sizeof address;
         char text[LISTEN_ADDRESS_TEXT_BYTES];
         if (getsockname(sockets->fds[i], &address.any, &bytes) != 0) continue;

@@ -175,9 +175,9 @@ char *secret_text_read(const char *path, size_t bytes_max, size_t *out_bytes, mo
     *out_bytes = 0;
     int fd = open(path, O_RDONLY | O_NONBLOCK | O_NOCTTY | O_CLOEXEC);
     char *text = fd >= 0 ? malloc(bytes_max + 1) : NULL;
-    bool is_read = text != NULL
-                       ? read_regular(fd, text, bytes_max, out_bytes, out_mode, out_message)
-                       : refuse(out_message, "the file cannot be read: %s", strerror(errno));
+    if (text == NULL) (void)refuse(out_message, "the file cannot be read: %s", strerror(errno));
+    bool is_read =
+        text != NULL && read_regular(fd, text, bytes_max, out_bytes, out_mode, out_message);
     if (fd >= 0) (void)close(fd); /* opened for reading: no write can be lost */
     if (is_read) {
         text[*out_bytes] = '\0';

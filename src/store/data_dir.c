@@ -307,7 +307,7 @@ static enum tl_err read_contents(const char *path, struct contents *out_contents
 
 static enum tl_err check_ours(const char *path, struct tl_fault *fault)
 {
-    struct contents contents;
+    struct contents contents = {.has_identity = false};
     enum tl_err err = read_contents(path, &contents, fault);
     if (err != TL_OK) {
         return err;
@@ -600,7 +600,7 @@ static enum tl_err log_exists(const struct data_dir *dir, bool *out_exists, stru
 static enum tl_err identity_open(struct data_dir *dir, const char *address, struct tl_fault *fault)
 {
     char path[PATH_MAX];
-    struct contents contents;
+    struct contents contents = {.has_identity = false};
     bool has_log = false;
     enum tl_err err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
     if (err == TL_OK) err = read_contents(dir->path, &contents, fault);
@@ -731,7 +731,7 @@ static enum tl_err lock_to_read(struct data_dir *dir, struct tl_fault *fault)
 static enum tl_err inspect_locked(struct data_dir *dir, bool is_read_only,
                                   struct tl_fault *identity_fault, struct tl_fault *fault)
 {
-    struct contents contents;
+    struct contents contents = {.has_identity = false};
     char path[PATH_MAX];
     enum tl_err err = read_contents(dir->path, &contents, fault);
     if (err != TL_OK) return err;

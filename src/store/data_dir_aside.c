@@ -31,6 +31,14 @@ bool data_dir_is_store_file(const char *name)
     return true;
 }
 
+/* Returns the file descriptor of an open directory stream. */
+static int fd_of(DIR *stream)
+{
+    int fd = dirfd(stream);
+    TL_ASSERT(fd >= 0);
+    return fd;
+}
+
 /* Moves the store's files from the directory `stream` into the directory part_fd. Returns 0 or an
  * errno. */
 static int move_files(DIR *stream, int part_fd)
@@ -40,7 +48,7 @@ static int move_files(DIR *stream, int part_fd)
         const struct dirent *entry = readdir(stream);
         if (entry == NULL) return errno;
         if (!data_dir_is_store_file(entry->d_name)) continue;
-        if (renameat(dirfd(stream), entry->d_name, part_fd, entry->d_name) != 0) return errno;
+        if (renameat(fd_of(stream), entry->d_name, part_fd, entry->d_name) != 0) return errno;
     }
 }
 
@@ -48,7 +56,7 @@ static int move_files(DIR *stream, int part_fd)
  * or an errno. */
 static int finish(DIR *stream)
 {
-    int fd = dirfd(stream);
+    int fd = fd_of(stream);
     int part_fd = openat(fd, NAME_ASIDE_PART, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (part_fd < 0) return errno == ENOENT ? 0 : errno;
     int error = fsync(fd) == 0 ? move_files(stream, part_fd) : errno;
@@ -63,7 +71,7 @@ static enum tl_err move(const struct data_dir *dir, bool is_new, struct tl_fault
     const char *path = data_dir_path(dir);
     DIR *stream = opendir(path);
     if (stream == NULL) return lmdb_env_fail(errno, "opendir", path, UINT32_MAX, out_fault);
-    bool is_begun = !is_new || mkdirat(dirfd(stream), NAME_ASIDE_PART, DIRECTORY_MODE) == 0;
+    bool is_begun = !is_new || mkdirat(fd_of(stream), NAME_ASIDE_PART, DIRECTORY_MODE) == 0;
     int error = is_begun ? finish(stream) : errno;
     (void)closedir(stream); /* opened for reading: no write can be lost */
     if (error == 0) return TL_OK;

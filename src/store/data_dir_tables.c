@@ -119,7 +119,7 @@ enum tl_err data_dir_keep_tables(const struct data_dir *dir, const struct data_d
 {
     TL_ASSERT(tables != NULL || tables_count == 0);
     struct data_dir_table found[TABLES_MAX];
-    uint32_t found_count;
+    uint32_t found_count = 0;
     uint32_t deleted_count = 0;
     enum tl_err err = data_dir_tables(dir, found, TABLES_MAX, &found_count, out_fault);
     for (uint32_t i = 0; err == TL_OK && i < TL_MIN(found_count, TABLES_MAX); i++) {

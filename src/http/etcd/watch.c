@@ -97,8 +97,10 @@ static void on_stop(struct etcd_call *call)
     struct watches *watches = call->state;
     if (watches->is_reading) node_read_cancel(node_of(watches), &watches->read);
     if (watches->created != NULL) destroy_watch(TL_TAKE(&watches->created));
-    while (!h2o_linklist_is_empty(&watches->all)) {
-        destroy_watch(TL_CONTAINER_OF(watches->all.next, struct etcd_watch, link));
+    for (h2o_linklist_t *link = watches->all.next; link != &watches->all;) {
+        struct etcd_watch *watch = TL_CONTAINER_OF(link, struct etcd_watch, link);
+        link = link->next;
+        destroy_watch(watch);
     }
 }
 

@@ -266,6 +266,7 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
     }
     if (err != TL_OK) {
         fetching_cancel(exchange->fetching, exchange->server->node);
+        TL_ASSERT(!fetch_has_result(err)); /* node_fetch() only submits the fetch */
         on_fetched(exchange, err, 0, NULL);
         return;
     }

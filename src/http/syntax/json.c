@@ -125,6 +125,7 @@ static bool push(struct scan *scan, bool is_object)
     if (scan->depth == scan->depth_max) return false;
     uint8_t bit = (uint8_t)(1u << (scan->depth % 8));
     uint8_t *at = &scan->is_object[scan->depth / 8];
+    if (scan->depth % 8 == 0) *at = 0; /* no open level uses this byte yet */
     *at = is_object ? (uint8_t)(*at | bit) : (uint8_t)(*at & ~bit);
     scan->depth++;
     return true;

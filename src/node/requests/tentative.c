@@ -167,7 +167,7 @@ bool node_group_keep_write(struct node_group *group, struct node_write *write)
     enum tl_err err = command_decode(entry_payload(write->entry), &command);
     TL_ASSERT(err == TL_OK); /* this node encoded the command itself */
     TL_ASSERT(command.type == COMMAND_PUT || command.type == COMMAND_DELETE);
-    struct row_header row;
+    struct row_header row = {.revision = 0};
     bool is_found = find_row(group, command.key, &row);
     if (node->is_failed || group->repair.is_damaged) return false;
     const struct outbox_entry *newest =

@@ -165,7 +165,7 @@ static enum tl_err load_active(const struct log_access *load, struct log_state *
 {
     TL_ASSERT(state->table_number == 0);
     if (!load->store->has_active) return TL_OK;
-    struct bytes record;
+    struct bytes record = {.data = NULL};
     enum tl_err err =
         load_record(load, load->store->dbi_active, "reading the name of the table", &record);
     if (err != TL_OK || record.data == NULL) return err;
@@ -180,7 +180,7 @@ static enum tl_err load_active(const struct log_access *load, struct log_state *
 static enum tl_err load_replica(const struct log_access *load, struct log_state *state)
 {
     if (!load->store->has_replica) return TL_OK;
-    struct bytes record;
+    struct bytes record = {.data = NULL};
     enum tl_err err =
         load_record(load, load->store->dbi_replica, "reading the record of the replica", &record);
     if (err != TL_OK || record.data == NULL) return err;
@@ -651,7 +651,7 @@ static enum tl_err recover_group(struct log_access *load, struct log_group_info 
     if (rc != MDB_SUCCESS) {
         return load_fail(load, rc, "mdb_txn_begin", 0);
     }
-    struct log_state state;
+    struct log_state state = {.last_index = 0};
     struct bytes conf;
     enum tl_err err = load_group(load, &state, &conf);
     if (err == TL_OK) {

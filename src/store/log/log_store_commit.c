@@ -249,7 +249,7 @@ static enum tl_err truncate_confs(const struct log_commit *commit, MDB_cursor *c
     TL_ASSERT(truncate_from > 0); /* seek_conf() returns 0 for none, which ends the loop */
     struct log_state *state = &commit->group->pending;
     for (;;) {
-        raft_index index;
+        raft_index index = 0;
         enum tl_err err = seek_conf(commit, cursor, UINT64_MAX, &index);
         if (err == TL_OK && index >= truncate_from) err = delete_conf(commit, cursor, index);
         if (err != TL_OK) {
@@ -268,10 +268,10 @@ static enum tl_err truncate_confs(const struct log_commit *commit, MDB_cursor *c
 static enum tl_err delete_old_confs(const struct log_commit *commit, MDB_cursor *cursor,
                                     raft_index base_index)
 {
-    raft_index kept;
+    raft_index kept = 0;
     enum tl_err err = seek_conf(commit, cursor, base_index, &kept);
     while (err == TL_OK && kept > 0) {
-        raft_index index;
+        raft_index index = 0;
         err = seek_conf(commit, cursor, kept - 1, &index);
         if (err != TL_OK || index == 0) {
             return err;
@@ -673,6 +673,7 @@ static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
 /* Returns whether a configuration is among the entries of the op, which has just been applied. */
 static bool has_new_conf(const struct log_group *group, const struct log_op *op)
 {
+    if (group == NULL) return false; /* an operation on the outbox */
     return op->entries_count > 0 && group->pending.conf_index >= entry_index(op->entries[0]);
 }
 

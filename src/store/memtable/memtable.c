@@ -207,6 +207,7 @@ static struct node *search(const struct memtable *memtable, struct bytes key, st
     struct node *node = memtable->head;
     struct node *not_before = NULL; /* a node known to be >= key from the level above */
     uint32_t level = atomic_load_explicit(&memtable->height, memory_order_relaxed);
+    TL_ASSERT(level >= 1);          /* invariant 4 */
     TL_ASSERT(level <= HEIGHT_MAX); /* invariant 4 */
     while (level > 0) {
         level--;

@@ -92,7 +92,9 @@ static enum tl_err table_fail(const struct table *table, int rc, const char *cal
                               struct tl_fault *fault)
 {
     TL_ASSERT(rc != MDB_SUCCESS);
-    return lmdb_env_fail(rc, call, table->dir, table->group, fault);
+    enum tl_err err = lmdb_env_fail(rc, call, table->dir, table->group, fault);
+    TL_ASSERT(err != TL_OK);
+    return err;
 }
 
 enum tl_err table_corrupt(const struct table *table, raft_index index, const char *reason,
@@ -945,7 +947,7 @@ static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key
     TL_ASSERT(reader->is_begun); /* invariant 3 */
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
-    struct bytes value;
+    struct bytes value = {.data = NULL};
     enum tl_err err = reader_seek(reader, env_key, &value, out_fault);
     if (err == TL_OK && is_whole) lmdb_request_value(value);
     if (err == TL_OK) err = check_row(reader, env_key, value, is_whole, out_fault);

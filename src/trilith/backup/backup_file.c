@@ -441,8 +441,10 @@ static enum tl_err read_number(struct stream *stream, uint32_t least, uint32_t m
 {
     uint8_t at[LENGTH_BYTES] = {0};
     enum tl_err err = read_hashed(stream, at, sizeof at);
-    *out_number = get_u32(at);
-    if (err != TL_OK || (*out_number >= least && *out_number <= most)) return err;
+    uint32_t number = get_u32(at);
+    bool is_valid = number >= least && number <= most;
+    *out_number = is_valid ? number : least;
+    if (err != TL_OK || is_valid) return err;
     return fail(stream, TL_ERR_INVALID, "the list of skipped ranges is damaged");
 }
 
@@ -587,7 +589,7 @@ static enum tl_err read_run(struct backup_reader *reader, struct run *run)
     if (run->chunk == NULL) run->chunk = buf_create(SNAPSHOT_CHUNK_BYTES_MAX);
     uint64_t bytes_before = stream->summary.bytes;
     stream->position = run->position;
-    struct snapshot_chunk chunk;
+    struct snapshot_chunk chunk = {.id.low = 0};
     enum tl_err err = read_chunk(stream, run->chunk, &chunk);
     if (err == TL_ERR_IO) return err;
     if (err != TL_OK || !hash_equal(chunk.id, run->id)) {

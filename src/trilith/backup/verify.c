@@ -1,9 +1,11 @@
 /* verify.c - the input of verify and restore, and the verb verify. */
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <jansson.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include "backup.h"
 
@@ -15,12 +17,22 @@ static bool fail(const struct backup_input *input, const char *reason)
     return false;
 }
 
+/* Returns a new stream for standard input, which the caller closes, or NULL with errno set. */
+static FILE *duplicate_stdin(void)
+{
+    int fd = fcntl(STDIN_FILENO, F_DUPFD_CLOEXEC, 0);
+    if (fd < 0) return NULL;
+    FILE *in = fdopen(fd, "rb");
+    if (in == NULL) (void)close(fd); /* nothing was written */
+    return in;
+}
+
 bool backup_input_open(struct backup_input *out_input, const char *verb, const char *path)
 {
     bool is_stdin = strcmp(path, "-") == 0;
     *out_input = (struct backup_input){.verb = verb,
                                        .name = is_stdin ? "standard input" : path,
-                                       .in = is_stdin ? stdin : fopen(path, "rbe")};
+                                       .in = is_stdin ? duplicate_stdin() : fopen(path, "rbe")};
     struct stat status;
     if (out_input->in == NULL || fstat(fileno(out_input->in), &status) != 0) {
         return fail(out_input, strerror(errno));
@@ -38,7 +50,7 @@ bool backup_input_open(struct backup_input *out_input, const char *verb, const c
 void backup_input_close(struct backup_input *input)
 {
     backup_reader_destroy(input->reader);
-    if (input->in != NULL && input->in != stdin) (void)fclose(input->in);
+    if (input->in != NULL) (void)fclose(input->in);
     *input = (struct backup_input){.in = NULL};
 }
 

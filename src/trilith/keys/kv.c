@@ -82,6 +82,7 @@ static json_t *add_expiry(const struct trilith_response *response, json_t *objec
 static int print_value(const struct cli *cli, const char *key,
                        const struct trilith_response *response)
 {
+    TL_ASSERT(response->body != NULL || response->body_bytes == 0);
     const uint8_t *body = response->body != NULL ? response->body : (const uint8_t *)"";
     bool is_plain = is_text(body, response->body_bytes);
     if (cli->format == CLI_FORMAT_RAW) {

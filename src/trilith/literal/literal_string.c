@@ -239,7 +239,8 @@ bool literal_read_string(struct literal_reader *reader)
     struct prefix next;
     size_t at = reader->at;
     text_cut(&reader->chars, 0);
-    (void)find_prefix(reader, &prefix); /* the caller has checked that a string begins */
+    bool is_string = find_prefix(reader, &prefix);
+    TL_ASSERT(is_string); /* the caller has checked that a string begins */
     if (!read_quoted(reader, &prefix)) return false;
     /* Within brackets, adjacent strings are concatenated. */
     while (reader->depth > 1) {

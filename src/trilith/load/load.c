@@ -242,6 +242,7 @@ static void begin_routing(void)
 /* Returns the target that follows the connection's own by `steps`, or any target for a leader. */
 static struct target *target_after(const struct connection *c, uint32_t steps)
 {
+    TL_ASSERT(bench.targets_count > 0);
     for (uint32_t i = 0; i < bench.targets_count; i++) {
         if (c->target == &bench.targets[i])
             return &bench.targets[(i + steps) % bench.targets_count];
