@@ -15,7 +15,9 @@ analyze() { # file compiler-option...
     checksum=$({ echo "$setup" && clang-19 -E -P "$@" "$source"; } | sha256sum) || return 1
     [[ -f $stamp && $(<"$stamp") == "$checksum" ]] && return
     # The findings of a file are printed at once, because several files are analyzed concurrently.
-    if ! findings=$(clang-19 --analyze --analyzer-output text -Xclang -analyzer-werror -fno-caret-diagnostics "$@" "$source" 2>&1); then
+    # The default of 225,000 explored states for each function would take too long for scripts/test.
+    if ! findings=$(clang-19 --analyze --analyzer-output text -Xclang -analyzer-werror -fno-caret-diagnostics \
+        -Xclang -analyzer-config -Xclang max-nodes=10000 "$@" "$source" 2>&1); then
         printf '%s\n' "$findings"
         return 1
     fi
