@@ -275,6 +275,8 @@ static enum tl_err on_raft(struct node *node, struct node_peer *peer, struct byt
     peer->space.free_bytes = head.free_bytes;
     peer->space.map_free_bytes = head.map_free_bytes;
     peer->log_commit_age_ms = head.log_commit_age_ms;
+    if (head.log_commit_age_ms >= NODE_LOG_COMMIT_SLOW_NS / 1000000)
+        peer->leadership.slow_ns = node->now_ns;
     bool is_unfit = node_differs(node, peer->id);
     for (uint32_t i = 0; i < head.messages_count && !node->is_failed; i++) {
         err = step_message(node, peer, head.incarnation, is_unfit, &reader);

@@ -9,7 +9,8 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/host/prefetch.c src/node/leadership/leader.c src/node/leadership/transfer.c \
     src/node/open.c src/node/outbox/outbox.c src/node/peers/clocks.c src/node/peers/digests.c \
     src/node/peers/disk_state.c src/node/peers/formats.c src/node/peers/pace.c \
-    src/node/peers/reports.c \
+    src/node/peers/faults.c src/node/peers/reports.c src/node/rules/health.c \
+    src/node/rules/placement_heal.c \
     src/node/peers/space.c src/node/replica/apply.c src/node/replica/flush.c \
     src/node/replica/lifecycle.c src/node/requests/expiry.c src/node/requests/forward.c \
     src/node/fetch/checkpoint.c src/node/requests/coordinator.c src/node/requests/log_damage.c src/node/requests/recovery.c \
@@ -25,11 +26,11 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     include/trilith/node/placement_change.h include/trilith/node/placement_plan.h \
     include/trilith/node/requests.h include/trilith/node/status.h src/node/cluster/cluster.h \
     src/node/fetch/fetch.h src/node/host/host.h src/node/host/list.h src/node/host/report_state.h \
-    src/node/host/state.h \
+    src/node/host/health_state.h src/node/host/state.h include/trilith/node/placement_heal.h \
     src/node/leadership/leadership.h src/node/outbox/outbox.h src/node/peers/peers.h \
     src/node/replica/replica.h src/node/requests/requests.h src/node/rules/interval_tree.h \
     src/node/rules/lease_clock.h src/node/rules/log_time.h src/node/rules/send_rate.h \
-    src/node/rules/zones.h \
+    src/node/rules/health.h src/node/rules/plan.h src/node/rules/zones.h \
     src/node/snapshot/snapshot.h
 
 if HAVE_CRITERION
@@ -55,13 +56,20 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_time.c tests/unit/node/test_node_traits.c \
     tests/unit/node/test_node_write.c \
     tests/unit/node/test_placement_change.c tests/unit/node/test_placement_plan.c \
+    tests/unit/node/test_health.c tests/unit/node/test_placement_heal.c \
     tests/unit/node/test_placement_plan_zones.c \
     tests/unit/node/test_placement_replicas.c tests/unit/node/test_send_rate.c \
     tests/lib/lmdb_fault.h tests/lib/tmpdir.h tests/unit/node/node_cluster.h
 tests_unit_test_node_LDFLAGS = $(AM_LDFLAGS) $(LMDB_FAULT_WRAPS) -Wl,--wrap=data_dir_free_bytes \
-    -Wl,--wrap=node_find_group -Wl,--wrap=kv_state_apply
+    -Wl,--wrap=data_dir_total_bytes -Wl,--wrap=node_find_group -Wl,--wrap=kv_state_apply
 tests_unit_test_node_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(CRITERION_CFLAGS)
 tests_unit_test_node_LDADD = libnode.a libkv.a libstore.a libraft.a libwire.a libbase.a \
     $(LMDB_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
+
+# All sequences of six failures, returns, joins and restarts, and of four that overlap.
+check-healing: tests/unit/test_node
+	HEAL_EVENTS=6 tests/unit/test_node --filter 'placement_heal/*'
+	HEAL_EVENTS=4 HEAL_OVERLAPS=1 tests/unit/test_node --filter 'placement_heal/*'
 endif
+.PHONY: check-healing

@@ -136,6 +136,8 @@ static void describe_members(const struct node *node, const struct node_space *o
         out_status->member_shards[i] = shard_of(node, peer->id);
         out_status->member_is_connected[i] = peer->id == node->self || peer->is_up[PEER_CLASS_RAFT];
         out_status->member_is_up[i] = node_peer_is_up(node, peer);
+        out_status->member_faults[i] = node_peer_fault(node, peer);
+        out_status->member_is_replaced[i] = node_member_newest(node)->members[i].is_replaced;
         out_status->member_log_commit_age_ms[i] =
             peer->id == node->self ? out_status->log_commit_age_ms : peer->log_commit_age_ms;
     }

@@ -39,6 +39,7 @@ static void update_leader(struct node_group *group)
     TL_ASSERT(!node->is_failed);
     raft_id leader = leader_of(group);
     if (leader == group->leader.id) return;
+    node_group_leader_ends(group);
     group->leader.id = leader;
     group->leader.since_ns = node->now_ns;
     const struct member *member = node_member(node, leader);

@@ -872,3 +872,10 @@ uint64_t data_dir_free_bytes(const struct data_dir *dir)
     }
     return (uint64_t)status.f_bavail * status.f_frsize;
 }
+
+uint64_t data_dir_total_bytes(const struct data_dir *dir)
+{
+    TL_ASSERT(dir->lock_fd >= 0); /* invariant 1 */
+    struct statvfs status;
+    return fstatvfs(dir->lock_fd, &status) == 0 ? (uint64_t)status.f_blocks * status.f_frsize : 0;
+}

@@ -31,6 +31,8 @@ _Static_assert(AT_CHECKSUM + 8 == FRAME_HEADER_BYTES, "the layout fills the head
 #define REPORT_NODE_BYTES 48u  /* size of the fields between the entries and the rates */
 #define REPORT_TABLES_BYTES 8u
 #define REPORT_RATES_BYTES (8u * TABLETS_COUNT)
+#define REPORT_HEALTH_BYTES 12u
+#define REPORT_LAGGING_SHIFT 16u /* the position of `lagging` in the flags of an entry */
 #define REPORT_FLAG_JOINT 1u
 #define REPORT_FLAG_REVISION 2u /* set in every entry */
 
@@ -387,7 +389,8 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
     size_t end = frame->count + group_bytes;
     uint32_t replicas_count = group->voters_count + group->learners_count;
     write_u32(frame, group->group);
-    write_u32(frame, (group->is_joint ? REPORT_FLAG_JOINT : 0) | REPORT_FLAG_REVISION);
+    write_u32(frame, (group->is_joint ? REPORT_FLAG_JOINT : 0) | REPORT_FLAG_REVISION |
+                         (uint32_t)group->lagging << REPORT_LAGGING_SHIFT);
     write_u64(frame, group->term);
     write_u64(frame, group->epoch);
     write_u64(frame, group->rows_count);
@@ -402,6 +405,29 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 
 #define REPORT_FLAG_SLOW 1u
 #define REPORT_FLAG_ASKING 2u
+#define REPORT_FLAG_HEALTH 4u
+
+#define HEALTH_FLAG_SLOW_DISK 1u
+#define HEALTH_FLAG_DIVERGED 2u
+#define HEALTH_FLAG_COPYING 4u
+
+static void write_report_health(struct buf *frame, const struct report_health *health)
+{
+    write_u64(frame, health->reserve_bytes);
+    write_u32(frame, (health->has_slow_disk ? HEALTH_FLAG_SLOW_DISK : 0) |
+                         (health->is_diverged ? HEALTH_FLAG_DIVERGED : 0) |
+                         (health->is_copying ? HEALTH_FLAG_COPYING : 0));
+}
+
+static bool read_report_health(struct reader *reader, struct report_health *out_health)
+{
+    out_health->reserve_bytes = read_u64(reader);
+    uint32_t flags = read_u32(reader);
+    out_health->has_slow_disk = (flags & HEALTH_FLAG_SLOW_DISK) != 0;
+    out_health->is_diverged = (flags & HEALTH_FLAG_DIVERGED) != 0;
+    out_health->is_copying = (flags & HEALTH_FLAG_COPYING) != 0;
+    return flags <= (HEALTH_FLAG_SLOW_DISK | HEALTH_FLAG_DIVERGED | HEALTH_FLAG_COPYING);
+}
 
 static bool report_has_rates(const struct report *report)
 {
@@ -416,13 +442,15 @@ struct buf *report_encode(const struct report *report)
     TL_ASSERT(report->groups_count <= TABLETS_COUNT);
     TL_ASSERT(report->down_count <= CLUSTER_MEMBERS_MAX);
     uint32_t group_bytes = report_group_bytes(report);
-    struct buf *frame = frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
-                                    report->down_count * sizeof report->down[0] +
-                                    REPORT_NODE_BYTES + REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
+    struct buf *frame =
+        frame_begin(REPORT_HEAD_BYTES + (size_t)report->groups_count * group_bytes +
+                    report->down_count * sizeof report->down[0] + REPORT_NODE_BYTES +
+                    REPORT_HEALTH_BYTES + REPORT_RATES_BYTES + REPORT_TABLES_BYTES);
     write_u64(frame, report->placement_epoch);
     write_u8(frame, (uint8_t)report->groups_count);
     write_u8(frame, (uint8_t)((report->is_slow ? REPORT_FLAG_SLOW : 0) |
-                              (report->is_asking ? REPORT_FLAG_ASKING : 0)));
+                              (report->is_asking ? REPORT_FLAG_ASKING : 0) |
+                              (report->has_health ? REPORT_FLAG_HEALTH : 0)));
     write_u16(frame, (uint16_t)report->down_count);
     write_u32(frame, group_bytes);
     write_u64(frame, report->tentative_count);
@@ -436,6 +464,7 @@ struct buf *report_encode(const struct report *report)
     write_u64(frame, report->group_0_revision);
     write_u64(frame, report->free_bytes);
     write_u64(frame, report->map_free_bytes);
+    if (report->has_health) write_report_health(frame, &report->health);
     bool has_rates = report_has_rates(report);
     for (uint32_t i = 0; i < TABLETS_COUNT && has_rates; i++) {
         write_u32(frame, report->rates[i].reads_per_s);
@@ -457,6 +486,7 @@ static bool report_group_decode(struct reader *reader, uint32_t group_bytes,
     *out_group = (struct report_group){.group = read_u32(&entry)};
     uint32_t flags = read_u32(&entry);
     out_group->is_joint = (flags & REPORT_FLAG_JOINT) != 0;
+    out_group->lagging = (uint16_t)(flags >> REPORT_LAGGING_SHIFT);
     out_group->term = read_u64(&entry);
     out_group->epoch = read_u64(&entry);
     out_group->rows_count = read_u64(&entry);
@@ -485,8 +515,9 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     uint32_t flags = read_u8(&reader);
     report.is_slow = (flags & REPORT_FLAG_SLOW) != 0;
     report.is_asking = (flags & REPORT_FLAG_ASKING) != 0;
+    report.has_health = (flags & REPORT_FLAG_HEALTH) != 0;
     report.down_count = read_u16(&reader);
-    if (flags > (REPORT_FLAG_SLOW | REPORT_FLAG_ASKING) ||
+    if (flags > (REPORT_FLAG_SLOW | REPORT_FLAG_ASKING | REPORT_FLAG_HEALTH) ||
         report.down_count > CLUSTER_MEMBERS_MAX) {
         return TL_ERR_INVALID;
     }
@@ -506,6 +537,7 @@ enum tl_err report_decode(struct bytes payload, struct report *out_report)
     report.group_0_revision = read_u64(&reader);
     report.free_bytes = read_u64(&reader);
     report.map_free_bytes = read_u64(&reader);
+    if (report.has_health && !read_report_health(&reader, &report.health)) return TL_ERR_INVALID;
     if (reader_left(&reader) > REPORT_TABLES_BYTES) {
         for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
             report.rates[i].reads_per_s = read_u32(&reader);

@@ -269,3 +269,8 @@ uint64_t data_dir_free_bytes(const struct data_dir *dir)
 {
     return mem_disk_free_bytes(dir->disk);
 }
+
+uint64_t data_dir_total_bytes(const struct data_dir *dir)
+{
+    return dir->disk->size_bytes;
+}

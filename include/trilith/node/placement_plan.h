@@ -15,7 +15,8 @@
  *   Space      Where a plan has a choice, it picks members that have space for the replicas. It
  *              does not refuse for lack of space; the caller asks placement_missing_bytes().
  *   Zones      come before all of the above; see below.
- *   Voters     of group 0 are chosen by every plan, as by placement_plan_voters().
+ *   Voters     of group 0 are the largest set of at most GROUP_0_VOTERS_MAX members that survives
+ *              the loss of any zone, or else as many as possible, spread evenly.
  *
  * A group survives the loss of any zone if each zone has fewer than half of its voters. Such a
  * group exists exactly if there are members in three zones. So if the members that are up are in at
@@ -50,8 +51,6 @@ struct plan_outlook {
      * data. */
     bool (*is_filled)(const void *context, raft_group tablet, const struct tablet_replica *replica);
     uint64_t (*free_bytes)(const void *context, raft_id store); /* UINT64_MAX if unknown */
-    /* Returns whether a majority has seen the member down for a minute. May be NULL. */
-    bool (*is_lost)(const void *context, raft_id store);
     const void *context;
     uint64_t tablet_bytes[TABLETS_COUNT]; /* the size of each tablet; group n is at index n - 1 */
     uint64_t free_bytes_min;              /* the free space that each member has to keep */
@@ -72,16 +71,11 @@ enum plan_verdict {
     PLAN_MANY_SHARDS, /* there would be more shards than tablets */
     /* a tablet's list has no place for new replicas until earlier moves are complete */
     PLAN_MOVES_PENDING,
-    /* every member that is up already has a replica of the dead member's tablet */
-    PLAN_NO_SUBSTITUTE,
-    PLAN_NO_SPACE, /* no member that could take over a dead member's replica has the free space */
 };
 
 struct plan_result {
     enum plan_verdict verdict;
-    /* The shard that a refusal refers to, or that placement_plan_replace() or
-     * placement_plan_refill() has changed; otherwise 0. */
-    uint32_t shard;
+    uint32_t shard; /* the shard that a refusal refers to, or 0 */
 };
 
 static inline bool plan_is_accepted(struct plan_result result)
@@ -116,31 +110,6 @@ struct plan_result placement_plan_assign(struct placement *placement, const char
  * placement. */
 struct plan_result placement_plan_members(struct placement *placement,
                                           const struct plan_outlook *outlook);
-
-/* Chooses the voters of group 0 in a sharded cluster, with as few changes as possible. They are the
- * largest set of at most GROUP_0_VOTERS_MAX members that survives the loss of any zone; if there is
- * no such set, they are as many as possible, spread evenly. Only a member that is up becomes a
- * voter, and the spread is not improved while the new voters would lack a quorum. A lost voter is
- * exchanged for a member of its own zone, or of a zone that then has fewer than half of the voters.
- * Uses only is_up and is_lost of the outlook. The epoch rises by one. */
-struct plan_result placement_plan_voters(struct placement *placement,
-                                         const struct plan_outlook *outlook);
-
-/* Takes a dead member out of its shard, and gives each of its wanted replicas to another member
- * that is up and has the free space. That member is chosen for the best spread over the zones. A
- * spare, which is a member without a shard, joins the shard if it is such a choice for all of the
- * shard's tablets; a spare in the dead member's zone is preferred. Otherwise guests take over, and
- * the shard gets a vacancy. No other replica changes. Returns PLAN_SAME if the member has neither a
- * shard nor a wanted replica. The epoch rises by one. */
-struct plan_result placement_plan_replace(struct placement *placement, raft_id dead,
-                                          const struct plan_outlook *outlook);
-
-/* Fills one vacancy with a spare, which takes over the replicas of guests. The spare is up, has the
- * free space, has no replica that is being removed, and worsens no tablet's spread over the zones.
- * Returns PLAN_SAME if there is no such spare, or no vacancy in a shard whose tablets have a
- * quorum. The epoch rises by one. */
-struct plan_result placement_plan_refill(struct placement *placement,
-                                         const struct plan_outlook *outlook);
 
 /* Returns whether an active member has a zone. */
 bool placement_has_zones(const struct placement *placement);

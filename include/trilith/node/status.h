@@ -69,7 +69,21 @@ struct node_group_status {
     bool is_filled;
 };
 
-#define NODE_REPLACEMENT_TEXT_BYTES (2u * ADDRESS_BYTES_MAX + 128u)
+/* The reason why a member is not healthy. */
+enum member_fault {
+    MEMBER_FAULT_NONE,
+    MEMBER_FAULT_DOWN,       /* the member sends nothing */
+    MEMBER_FAULT_RESTARTING, /* the member's process restarts repeatedly */
+    MEMBER_FAULT_DIVERGED,   /* the member's state differs from the other replicas' */
+    MEMBER_FAULT_DAMAGED,    /* the member has a damaged table, and receives no new copy */
+    MEMBER_FAULT_SLOW_DISK,  /* the member's log commits stall */
+    MEMBER_FAULT_LAGGING,    /* a replica on the member makes no progress */
+};
+
+/* Returns the static name of the fault in the API, or NULL for MEMBER_FAULT_NONE. */
+const char *member_fault_name(enum member_fault fault);
+
+#define NODE_REPLACEMENT_TEXT_BYTES (2u * ADDRESS_BYTES_MAX + 256u)
 
 /* The automatic changes of the placement (src/node/cluster/replace.c). */
 struct node_replacement_status {
@@ -77,10 +91,16 @@ struct node_replacement_status {
     /* The changes that this process has decided and written, and a sentence about the last one. */
     uint64_t decisions_count;
     char decision[NODE_REPLACEMENT_TEXT_BYTES];
-    /* Why a dead member is not replaced, as a static code and as a sentence. They are NULL and ""
-     * if no replacement is overdue, or if this node does not lead group 0. */
+    /* Why the cluster does not heal, as a static code and as a sentence. They are NULL and ""
+     * if no step is overdue, or if this node does not lead group 0. */
     const char *obstacle;
     char reason[NODE_REPLACEMENT_TEXT_BYTES];
+    /* The next step if the members continue to behave as they do, or "", and the time until then.
+     * Only the leader of group 0 has these fields and the next. */
+    char next[NODE_REPLACEMENT_TEXT_BYTES];
+    uint64_t next_in_ms;
+    /* A static sentence on what an operator must do because waiting will not help, or NULL. */
+    const char *advice;
 };
 
 struct node_status {
@@ -95,6 +115,9 @@ struct node_status {
     /* True if the member sent a message within 5 s, or within 1 s if it refuses connections; always
      * true for this node. */
     bool member_is_up[CLUSTER_MEMBERS_MAX];
+    /* The member's fault. Only the leader of group 0 knows of restarts and lagging replicas. */
+    enum member_fault member_faults[CLUSTER_MEMBERS_MAX];
+    bool member_is_replaced[CLUSTER_MEMBERS_MAX]; /* see placement_member.is_replaced */
     /* The age of the member's oldest unfinished log commit, from its last message; the current age
      * for this node. */
     uint32_t member_log_commit_age_ms[CLUSTER_MEMBERS_MAX];

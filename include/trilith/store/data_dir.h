@@ -191,5 +191,7 @@ TL_MUST_CHECK enum tl_err data_dir_keep_tables(const struct data_dir *dir,
 
 /* Returns the free bytes of the file system, even if the directory was deleted. */
 uint64_t data_dir_free_bytes(const struct data_dir *dir);
+/* Returns the size of the file system in bytes, or 0 if the size is unknown. */
+uint64_t data_dir_total_bytes(const struct data_dir *dir);
 
 #endif

@@ -180,6 +180,7 @@ struct report_group {
     uint32_t voters_count;
     uint32_t learners_count;
     raft_id replicas[RAFT_MEMBERS_MAX]; /* the voters, then the learners */
+    uint16_t lagging; /* the replicas that do not follow the log; bit n is for replicas[n] */
 };
 
 /* The rates of client requests for the keys of a tablet. */
@@ -188,8 +189,19 @@ struct request_rate {
     uint32_t writes_per_s;
 };
 
+/* The health of a member, as far as the member itself can tell. */
+struct report_health {
+    uint64_t reserve_bytes; /* the free space that automatic moves must leave on the member */
+    bool has_slow_disk;     /* true if a log commit has recently stalled */
+    bool is_diverged;       /* true if the member's state differs from the other replicas' */
+    bool is_copying;        /* true if an incoming snapshot has recently made progress */
+};
+
 /* The status that every member sends to all others. */
 struct report {
+    /* True if `health` is encoded, which needs a receiver with HELLO_FEATURE_FORMAT_6. */
+    bool has_health;
+    struct report_health health;
     bool is_slow;   /* true if the next report may take two seconds */
     bool is_asking; /* true if the sender asks for reports at the full rate */
     uint32_t down_count;

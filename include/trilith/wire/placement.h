@@ -27,6 +27,9 @@ struct placement_member {
     struct member member;
     enum member_role role;
     uint32_t shard; /* the member's shard; 0 if none, or if the cluster has no shards */
+    /* True from the automatic replacement of the member until the member is healthy or has a shard
+     * again. The flag only informs operators, and is false below FORMATS_REPLACED. */
+    bool is_replaced;
 };
 
 static inline bool placement_member_votes(const struct placement_member *member)

@@ -306,8 +306,6 @@ static void refuse_by_plan(struct node_change *change, struct plan_result result
                               "a cluster has at most 24 shards, one for each tablet"},
         [PLAN_MOVES_PENDING] = {"moves_pending", "too many replicas of a tablet are still moving; "
                                                  "wait for the earlier changes, or undo them"},
-        [PLAN_NO_SUBSTITUTE] = {"too_few_members", "no member can take over the replicas"},
-        [PLAN_NO_SPACE] = {"disk_full", "no member has the free space to take over the replicas"},
     };
     TL_ASSERT(result.verdict < TL_COUNT_OF(refusals));
     if (refusals[result.verdict].code == NULL) return;

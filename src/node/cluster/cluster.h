@@ -97,16 +97,13 @@ void node_joiner_replied(struct node *node, const char *peer_address,
                          const struct bootstrap_message *message);
 
 /* ---- replace.c ---- */
-/* Replaces dead members and exchanges the voters of group 0. This node must lead group 0. */
+/* Moves the cluster one step towards its best placement. This node must lead group 0. */
 void node_replacement_step(struct node *node);
-/* Forgets since when members have been down. Called when the leader of group 0 changes. */
+/* Forgets the health of the members. Called when the leader of group 0 changes. */
 void node_replacement_reset(struct node *node);
 /* Handles the end of a write that node_member_write_next() has begun. */
 void node_replacement_written(struct node *node, bool is_written);
 bool node_replacement_is_paused(const struct node *node);
-/* Returns true if the member has been down for so long that it should lose its vote in group 0.
- * Only the leader of group 0 knows that. */
-bool node_member_is_lost(const struct node *node, raft_id id);
 /* Writes --zone to the placement if the placement has another zone for this node. */
 void node_record_zone(struct node *node);
 

@@ -51,8 +51,11 @@ static void refresh_peers(struct node *node)
         const struct placement_member *member = &placement->members[i];
         raft_id id = store_id_raft(&member->member.store_id);
         const struct node_peer *known = node_find_peer(node, id);
-        peers[i] = (struct node_peer){
-            .id = id, .heard_ns = node->now_ns, .space = {UINT64_MAX, UINT64_MAX, 0}};
+        peers[i] =
+            (struct node_peer){.id = id,
+                               .heard_ns = node->now_ns,
+                               .space = {.free_bytes = UINT64_MAX, .map_free_bytes = UINT64_MAX}};
+        node_faults_reset(node, &peers[i]);
         if (known != NULL) peers[i] = *known;
         peers[i].member = member->member;
         peers[i].role = member->role;
@@ -294,11 +297,6 @@ static bool is_filled(const void *context, raft_group tablet, const struct table
            node_tablet_is_filled(node, tablet, replica);
 }
 
-static bool is_lost(const void *context, raft_id store)
-{
-    return node_member_is_lost(((const struct member_outlook *)context)->node, store);
-}
-
 static uint64_t free_bytes_of(const void *context, raft_id store)
 {
     const struct member_outlook *outlook = context;
@@ -313,7 +311,6 @@ void node_member_get_outlook(const struct node *node, raft_id joiner,
                  .has_quorum = has_quorum,
                  .is_filled = is_filled,
                  .free_bytes = free_bytes_of,
-                 .is_lost = is_lost,
                  .context = out_outlook,
                  .free_bytes_min = node->options.free_bytes_min},
         .node = node,

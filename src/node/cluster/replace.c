@@ -1,18 +1,15 @@
-/* replace.c - the changes of the placement that no operator has requested: a dead member is
- * replaced, a returned member fills a vacancy, the voters of group 0 are exchanged, and a member
- * records its zone.
+/* replace.c - the changes of the placement that no operator has requested: the steps of
+ * placement_heal(), and the recording of a member's zone.
  *
  * The leader of group 0 checks the members once a second. It keeps no durable state: each decision
  * is one conditional write of the placement, and a new leader counts all times from its election.
  * The decisions affect only where replicas are, so a wrong one costs copying, but never data.
  *
- * A member is replaced only if all of these hold:
- *   1. a majority of group 0's voters has reported it as down for --replace-after;
- *   2. for the same time, fewer than a quarter of the members have been down. More suggest a
- *      failure of the network or of a zone, whose members may then return one by one;
- *   3. no operator has paused replacements;
- *   4. no new replica is being filled, so one replacement runs at a time;
- *   5. the plan finds members with free space, and the changed tablets have a quorum.
+ * A member is lost when it has not been healthy for --replace-after. Two things delay its
+ * replacement: an operator's pause, and an outage, in which a quarter of the members is down. An
+ * outage suggests a failure of the network or of a zone, whose members may return one by one.
+ *
+ * The status predicts the next step by running the same planner for future times.
  */
 
 #include "cluster.h"
@@ -20,26 +17,19 @@
 #include <stdlib.h>
 
 #define CHECK_INTERVAL_NS 1000000000ull
-/* How long a voter of group 0 must be down before another member gets its vote. A shorter
- * --replace-after applies instead. */
-#define VOTER_LOST_NS 60000000000ull
+/* The longest delay of a replacement by an outage, as a multiple of --replace-after. */
+#define OUTAGE_DELAY_FACTOR 12u
+/* A time after which all delays have ended: more than 30 years. */
+#define HORIZON_NS (CHECK_INTERVAL_NS << 30)
 /* The range of the random delay before a member records its zone, for each member of the cluster.
  * The delay keeps the conditional writes of many restarted members from conflicting. */
 #define ZONE_SPREAD_NS 50000000ull
 
-/* ---- which members are down ---- */
+/* ---- delays ---- */
 
-static bool is_down_for(const struct node *node, const struct node_peer *peer, uint64_t span_ns)
+bool node_replacement_is_paused(const struct node *node)
 {
-    return peer->down_since_ns != 0 && node->now_ns >= peer->down_since_ns + span_ns;
-}
-
-bool node_member_is_lost(const struct node *node, raft_id id)
-{
-    const struct node_peer *peer = node_find_peer((struct node *)node, id);
-    uint64_t after_ns = node->options.replace_after_ns;
-    uint64_t span_ns = after_ns > 0 ? TL_MIN(after_ns, VOTER_LOST_NS) : VOTER_LOST_NS;
-    return peer != NULL && is_down_for(node, peer, span_ns);
+    return node->placement != NULL && node_clock_us(node) < node->placement->paused_until_us;
 }
 
 static bool has_wanted_replica(const struct placement *placement, raft_id store)
@@ -51,71 +41,254 @@ static bool has_wanted_replica(const struct placement *placement, raft_id store)
     return false;
 }
 
-/* Updates the times since which the members have been down. */
-static void observe(struct node *node)
+static bool is_zone_down(const struct node *node, const char *zone, struct member_set up)
 {
-    for (uint32_t i = 0; i < node->peers_count; i++) {
-        struct node_peer *peer = &node->peers[i];
-        bool is_down = !node_peer_is_up(node, peer) && node_is_reported_down(node, peer->id);
-        /* The member may have been up between two checks. */
-        if (!is_down || peer->heard_ns > peer->down_since_ns) peer->down_since_ns = 0;
-        if (is_down && peer->down_since_ns == 0) peer->down_since_ns = node->now_ns;
+    MEMBER_SET_FOR_EACH (i, up) {
+        if (strcmp(node->peers[i].member.zone, zone) == 0) return false;
     }
+    return zone[0] != '\0';
 }
 
-static bool may_be_down(const struct node *node, const struct node_peer *peer)
-{
-    return !node_peer_is_up(node, peer) || node_is_reported_down(node, peer->id);
-}
-
-/* Returns true if several members, and at least a quarter of all, are down. Members without
- * replicas that had failed long before the last member with replicas, such as replaced ones, do not
- * count. */
+/* Returns true if several members, and at least a quarter of all, are down. A member without
+ * replicas counts only if its whole zone is down. */
 static bool is_outage(const struct node *node)
 {
-    uint64_t failed_ns = 0;
+    struct member_set up = {0};
+    struct member_set down = {0};
     for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
-        if (may_be_down(node, peer) && has_wanted_replica(node->placement, peer->id)) {
-            failed_ns = TL_MAX(failed_ns, peer->heard_ns);
-        }
+        bool is_down = !node_peer_is_up(node, peer) || node_is_reported_down(node, peer->id);
+        if (peer->role == MEMBER_ACTIVE) member_set_add(is_down ? &down : &up, i);
     }
-    uint32_t members_count = 0;
     uint32_t down_count = 0;
-    for (uint32_t i = 0; i < node->peers_count; i++) {
+    MEMBER_SET_FOR_EACH (i, down) {
         const struct node_peer *peer = &node->peers[i];
-        bool is_down = may_be_down(node, peer);
-        bool is_earlier = is_down && peer->heard_ns + node->options.replace_after_ns < failed_ns &&
-                          !has_wanted_replica(node->placement, peer->id);
-        if (peer->role != MEMBER_ACTIVE || is_earlier) continue;
-        members_count++;
-        down_count += is_down;
+        down_count += has_wanted_replica(node->placement, peer->id) ||
+                      is_zone_down(node, peer->member.zone, up);
     }
-    return down_count >= 2 && 4 * down_count >= members_count;
+    return down_count >= 2 && 4 * down_count >= down_count + member_set_count(up);
 }
 
-/* ---- decisions and obstacles ---- */
+/* Returns whether an outage will still delay the member's replacement after ahead_ns. */
+static bool waits_for_outage(const struct node *node, const struct health *health,
+                             uint64_t ahead_ns)
+{
+    uint64_t after_ns = node->options.replace_after_ns;
+    uint64_t outage_ns = node->replacement.outage_ns;
+    uint64_t at_ns = node->now_ns + ahead_ns;
+    if (outage_ns == 0 || at_ns >= health->since_ns + OUTAGE_DELAY_FACTOR * after_ns) return false;
+    return outage_ns == node->now_ns || at_ns < outage_ns + after_ns;
+}
 
-/* Publishes why a dead member is not replaced, and logs each new reason. */
-static void set_obstacle(struct node *node, const struct node_peer *peer, const char *code,
-                         const char *reason)
+/* ---- planning ---- */
+
+static bool replaces_members(const struct node *node)
+{
+    return node->placement->genesis.shards_count > 0 && node->options.replace_after_ns > 0;
+}
+
+/* Returns whether the replica is known to have its data. While a tablet changes its configuration,
+ * that is unknown, and so the space for its new replicas stays reserved. */
+static bool is_surely_filled(const void *context, raft_group tablet,
+                             const struct tablet_replica *replica)
+{
+    const struct node *node = ((const struct member_outlook *)context)->node;
+    struct report_group report;
+    (void)node_tablet_report(node, tablet, &report); /* an outdated report is good enough */
+    if (report.voters_count == 0) return replica->joined == 0;
+    return node_tablet_is_filled(node, tablet, replica);
+}
+
+/* Fills *out_outlook with the states that the members are expected to have after ahead_ns. */
+static void predict(const struct member_outlook *present, uint64_t ahead_ns,
+                    struct heal_outlook *out_outlook)
+{
+    const struct node *node = present->node;
+    bool is_paused = node_clock_us(node) + ahead_ns / 1000 < node->placement->paused_until_us;
+    *out_outlook = (struct heal_outlook){
+        .plan = &present->plan,
+        .moves_replicas = replaces_members(node) && !is_paused,
+        .marks_replaced = node_formats(node) >= FORMATS_REPLACED,
+    };
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        const struct health *health = &peer->observation.health;
+        enum heal_state state =
+            health_state(health, node->now_ns, ahead_ns, node->options.replace_after_ns);
+        if (state == HEAL_LOST && waits_for_outage(node, health, ahead_ns)) state = HEAL_ABSENT;
+        if (state > HEAL_FAULTY && !present->plan.is_up(present, peer->id)) state = HEAL_FAULTY;
+        out_outlook->states[i] = state;
+        out_outlook->losses_counts[i] = health->losses_count;
+        out_outlook->reserve_bytes[i] = peer->reported.reserve_bytes;
+    }
+}
+
+static bool is_same_outlook(const struct heal_outlook *a, const struct heal_outlook *b)
+{
+    return a->moves_replicas == b->moves_replicas &&
+           memcmp(a->states, b->states, sizeof a->states) == 0;
+}
+
+/* Plans a step without taking it. Returns whether the step would change replicas or voters. */
+static bool try_step(const struct node *node, const struct heal_outlook *outlook,
+                     struct heal_step *out_step)
+{
+    struct placement *next = node_placement_copy(node);
+    (void)placement_heal(next, outlook, out_step);
+    free(next);
+    return !member_set_is_empty(member_set_union(out_step->sources, out_step->targets)) ||
+           !member_set_is_empty(member_set_union(out_step->promoted, out_step->demoted));
+}
+
+/* ---- descriptions ---- */
+
+/* Appends `before`, the members and `after` to the text, unless the set is empty. */
+static void append_members(const struct node *node, const char *before, struct member_set set,
+                           const char *after, char text[NODE_REPLACEMENT_TEXT_BYTES])
+{
+    uint32_t count = member_set_count(set);
+    if (count == 0) return;
+    char others[32] = "";
+    if (count > 1) (void)text_format(others, sizeof others, " and %u more", count - 1);
+    size_t at = strlen(text);
+    (void)text_format(text + at, NODE_REPLACEMENT_TEXT_BYTES - at, "%s%s %s%s%s", at > 0 ? " " : "",
+                      before, node->peers[member_set_next(&set, 0)].member.address, others, after);
+}
+
+/* Describes the step in sentences, and returns the name of its event in the log. */
+static const char *describe_step(const struct node *node, const struct heal_step *step,
+                                 char text[NODE_REPLACEMENT_TEXT_BYTES])
+{
+    text[0] = '\0';
+    bool has_replaced = !member_set_is_empty(step->replaced);
+    bool has_targets = !member_set_is_empty(step->targets);
+    if (has_replaced && has_targets) {
+        append_members(node, "The cluster replaces", step->replaced, "", text);
+        append_members(node, "by", step->targets, ".", text);
+    } else {
+        append_members(node, "Replicas are added on", step->targets, ".", text);
+        append_members(node, "Replicas are removed from", step->sources, ".", text);
+    }
+    bool has_moves = text[0] != '\0';
+    if (!has_replaced) append_members(node, "A vacancy is filled by", step->recruited, ".", text);
+    append_members(node, "The membership group promotes", step->promoted, ".", text);
+    append_members(node, "The membership group demotes", step->demoted, ".", text);
+    if (has_replaced) return "member_replaced";
+    if (!member_set_is_empty(step->recruited)) return "shard_refilled";
+    if (text[0] != '\0') return has_moves ? "replicas_moved" : "voters_changed";
+    append_members(node, "The cluster keeps", step->recovered, " as a healthy spare.", text);
+    return "member_recovered";
+}
+
+struct obstacle {
+    const char *code;
+    const char *reason;
+    const char *advice; /* NULL if the obstacle ends by itself */
+};
+
+static const struct obstacle obstacles[] = {
+    [HEAL_MOVING] = {"moving", "other replicas of the same tablets are still moving", NULL},
+    [HEAL_NOT_HEALTHY] = {"not_healthy", "other members have not been healthy for long enough",
+                          NULL},
+    [HEAL_NO_MEMBER] = {"no_member", "no other member can take its replicas",
+                        "Repair the failed node, or add a node."},
+    [HEAL_NO_SPACE] = {"disk_full", "no suitable member would keep 15 % of its disk free",
+                       "Add a node, or provide more disk space."},
+    [HEAL_NO_QUORUM] =
+        {"no_quorum", "one of its tablets has no quorum",
+         "Restart the failed nodes, or see \"When a shard is lost\" in sharding.md."},
+};
+static const struct obstacle pause_obstacle = {"paused", "replacements are paused", NULL};
+static const struct obstacle outage_obstacle = {
+    "many_down",
+    "a quarter of the members is down or was down recently, which suggests a "
+    "failure of the network",
+    NULL};
+
+/* ---- the status ---- */
+
+/* Publishes why the member, or the shard if `member` is MEMBER_NONE, is not healed. Logs each new
+ * reason. */
+static void set_obstacle(struct node *node, const struct obstacle *obstacle, uint32_t member,
+                         uint32_t shard)
 {
     struct node_replacement_status *status = &node->replacement.status;
-    char text[sizeof status->reason];
-    (void)text_format(text, sizeof text, "%s is down and is not being replaced, because %s.",
-                      peer->member.address, reason);
-    status->obstacle = code;
-    if (strcmp(text, status->reason) == 0) return;
+    char text[sizeof status->reason] = "";
+    status->obstacle = obstacle->code;
+    if (member != MEMBER_NONE) {
+        const struct node_peer *peer = &node->peers[member];
+        const struct health *health = &peer->observation.health;
+        bool is_down = health->fault == MEMBER_FAULT_DOWN && health->relapses_count == 0;
+        (void)text_format(text, sizeof text, "%s is %s and is not being replaced, because %s.",
+                          peer->member.address, is_down ? "down" : "unhealthy", obstacle->reason);
+    } else if (obstacle->code != NULL) {
+        (void)text_format(text, sizeof text, "Shard %u gets no better replicas, because %s.", shard,
+                          obstacle->reason);
+    }
+    if (text[0] != '\0' && strcmp(text, status->reason) != 0) {
+        node_log(node, LOG_LEVEL_WARN, "replacement_waits", "member=%s reason=\"%s\"",
+                 member != MEMBER_NONE ? node->peers[member].member.address : "-",
+                 obstacle->reason);
+    }
     memcpy(status->reason, text, sizeof text);
-    node_log(node, LOG_LEVEL_WARN, "replacement_waits", "member=%s reason=\"%s\"",
-             peer->member.address, reason);
 }
 
-static void clear_obstacle(struct node *node)
+/* Publishes the delay of an overdue replacement, or else the obstacle that the planner has met. */
+static void publish_obstacle(struct node *node, const struct heal_outlook *outlook,
+                             const struct heal_step *step)
 {
-    node->replacement.status.obstacle = NULL;
-    node->replacement.status.reason[0] = '\0';
+    for (uint32_t i = 0; i < node->peers_count && replaces_members(node); i++) {
+        const struct node_peer *peer = &node->peers[i];
+        if (outlook->moves_replicas && outlook->states[i] == HEAL_LOST) continue;
+        enum heal_state state = health_state(&peer->observation.health, node->now_ns, 0,
+                                             node->options.replace_after_ns);
+        if (state != HEAL_LOST || !has_wanted_replica(node->placement, peer->id)) continue;
+        set_obstacle(node, outlook->moves_replicas ? &outage_obstacle : &pause_obstacle, i, 0);
+        return;
+    }
+    set_obstacle(node, &obstacles[step->obstacle], step->blocked_member, step->blocked_shard);
 }
+
+/* Publishes the next step, whose time is found by bisection, and the advice for an obstacle that
+ * will not end. `early` is the present outlook, and `step` its result, which changes nothing. */
+static void publish_forecast(struct node *node, const struct member_outlook *present,
+                             struct heal_outlook early, struct heal_step step)
+{
+    struct node_replacement_status *status = &node->replacement.status;
+    uint64_t early_ns = 0;
+    uint64_t late_ns = HORIZON_NS;
+    struct heal_outlook late;
+    predict(present, late_ns, &late);
+    bool has_next = !is_same_outlook(&early, &late) && try_step(node, &late, &step);
+    status->advice = obstacles[step.obstacle].advice;
+    if (!has_next) return;
+    while (late_ns - early_ns > CHECK_INTERVAL_NS) {
+        uint64_t middle_ns = (early_ns + late_ns) / 2;
+        struct heal_outlook middle;
+        struct heal_step middle_step = step;
+        predict(present, middle_ns, &middle);
+        if (is_same_outlook(&middle, &late) ||
+            (!is_same_outlook(&middle, &early) && try_step(node, &middle, &middle_step))) {
+            late_ns = middle_ns;
+            late = middle;
+            step = middle_step;
+        } else {
+            early_ns = middle_ns;
+            early = middle;
+        }
+    }
+    (void)describe_step(node, &step, status->next);
+    status->next_in_ms = late_ns / 1000000;
+}
+
+static void clear_forecast(struct node_replacement_status *status)
+{
+    status->next[0] = '\0';
+    status->next_in_ms = 0;
+    status->advice = NULL;
+}
+
+/* ---- decisions ---- */
 
 /* Writes `next`, and takes ownership of it. replacement.proposal describes the change, and is
  * logged as `event` if the write succeeds. */
@@ -135,177 +308,72 @@ void node_replacement_written(struct node *node, bool is_written)
     node_log(node, LOG_LEVEL_INFO, event, "change=\"%s\"", replacement->proposal);
 }
 
-/* Returns a member that has another shard in `next` than now, and is in a shard there, or NULL. */
-static const struct placement_member *find_assigned(const struct node *node,
-                                                    const struct placement *next)
+static void heal(struct node *node)
 {
-    TL_ASSERT(next->members_count == node->placement->members_count);
-    for (uint32_t i = 0; i < next->members_count; i++) {
-        uint32_t shard = next->members[i].shard;
-        if (shard != 0 && shard != node->placement->members[i].shard) return &next->members[i];
-    }
-    return NULL;
-}
-
-/* ---- replacing a dead member ---- */
-
-bool node_replacement_is_paused(const struct node *node)
-{
-    return node->placement != NULL && node_clock_us(node) < node->placement->paused_until_us;
-}
-
-/* Returns whether a tablet with a leader is changing its configuration, or has a new replica that
- * is not filled yet on a member that is up. */
-static bool is_moving(const struct node *node)
-{
-    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        struct report_group report;
-        bool is_led = node_tablet_report(node, tablet, &report) && report.can_lose >= 0;
-        if (is_led && (report.is_joint || report.voters_count == 0)) return true;
-        if (is_led && node_tablet_count_filling(node, tablet) > 0) return true;
-    }
-    return false;
-}
-
-static bool is_due(const struct node *node, const struct node_peer *peer)
-{
-    return peer->role == MEMBER_ACTIVE && is_down_for(node, peer, node->options.replace_after_ns) &&
-           has_wanted_replica(node->placement, peer->id);
-}
-
-static void propose_replacement(struct node *node, const struct node_peer *dead,
-                                struct placement *next)
-{
-    const struct placement_member *spare = find_assigned(node, next);
-    (void)text_format(node->replacement.proposal, sizeof node->replacement.proposal,
-                      "%s was down for %llu s, and is replaced by %s.", dead->member.address,
-                      (unsigned long long)((node->now_ns - dead->down_since_ns) / 1000000000),
-                      spare != NULL ? spare->member.address : "guests");
-    node->metrics.replacements_count++;
-    clear_obstacle(node);
-    propose(node, next, "member_replaced");
-}
-
-/* Replaces the first dead member from position `first` on for which there is a plan. If there is
- * none, publishes the obstacle of the member at `first`. */
-static void replace_any(struct node *node, uint32_t first, const struct plan_outlook *outlook)
-{
+    TL_ASSERT(node->peers_count == node->placement->members_count);
+    struct member_outlook present;
+    node_member_get_outlook(node, RAFT_ID_NONE, &present);
+    present.plan.is_filled = is_surely_filled;
+    struct heal_outlook outlook;
+    predict(&present, 0, &outlook);
+    struct heal_step step;
     struct placement *next = node_placement_copy(node);
-    enum plan_verdict first_verdict = PLAN_SAME;
-    for (uint32_t i = first; i < node->peers_count; i++) {
+    bool is_changed = placement_heal(next, &outlook, &step);
+    publish_obstacle(node, &outlook, &step);
+    clear_forecast(&node->replacement.status);
+    if (is_changed) {
+        node->metrics.replacements_count += member_set_count(step.replaced);
+        propose(node, next, describe_step(node, &step, node->replacement.proposal));
+    } else {
+        free(next);
+        publish_forecast(node, &present, outlook, step);
+    }
+}
+
+/* Transfers the leadership of group 0 to a voter that hears more members, if a link of this node
+ * stays broken. A leader can neither use a member that it does not hear, nor heal the tablets that
+ * such a member leads. */
+static void maybe_hand_over(struct node *node)
+{
+    uint64_t wait_ns = 2 * health_probation_ns(node->options.replace_after_ns);
+    bool is_due = false;
+    uint32_t down_count = 0;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        uint64_t *hidden_ns = &node->peers[i].observation.hidden_ns;
+        down_count += !node_peer_is_up(node, &node->peers[i]);
+        if (*hidden_ns == 0 || node->now_ns < *hidden_ns + wait_ns) continue;
+        *hidden_ns = node->now_ns;
+        is_due = true;
+    }
+    struct raft *raft = is_due ? node_group_input(node->groups[0]) : NULL;
+    if (raft == NULL || raft_role_of(raft) != RAFT_LEADER) return;
+    struct raft_status status;
+    raft_get_status(raft, &status);
+    const struct node_peer *best = NULL;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
         const struct node_peer *peer = &node->peers[i];
-        if (!is_due(node, peer)) continue;
-        enum plan_verdict verdict = placement_plan_replace(next, peer->id, outlook).verdict;
-        if (verdict == PLAN_CHANGED) {
-            propose_replacement(node, peer, next);
-            return;
+        if (peer->id == node->self || !node_peer_votes(peer) || peer->down_count >= down_count ||
+            peer->observation.health.fault != MEMBER_FAULT_NONE ||
+            node_check_successor(&status, peer->id) != TRANSFER_DONE) {
+            continue;
         }
-        if (i == first) first_verdict = verdict;
+        best = peer;
+        down_count = peer->down_count;
     }
-    free(next);
-    const struct node_peer *peer = &node->peers[first];
-    if (first_verdict == PLAN_NO_QUORUM) {
-        set_obstacle(node, peer, "no_quorum", "one of its tablets has no quorum");
-    } else if (first_verdict == PLAN_NO_SPACE) {
-        set_obstacle(node, peer, "disk_full", "no member has the free space for its replicas");
-    } else if (first_verdict == PLAN_NO_SUBSTITUTE) {
-        set_obstacle(node, peer, "no_member", "no other member can take its replicas");
-    } else {
-        set_obstacle(node, peer, "moving", "other replicas are still moving");
-    }
-}
-
-static void maybe_replace(struct node *node, const struct plan_outlook *outlook)
-{
-    uint32_t first = 0;
-    while (first < node->peers_count && !is_due(node, &node->peers[first])) first++;
-    if (first == node->peers_count) {
-        clear_obstacle(node);
-        return;
-    }
-    const struct node_peer *peer = &node->peers[first];
-    if (node_replacement_is_paused(node)) {
-        set_obstacle(node, peer, "paused", "replacements are paused");
-    } else if (node->now_ns < node->replacement.outage_ns + node->options.replace_after_ns) {
-        set_obstacle(node, peer, "many_down",
-                     "a quarter of the members is down or was down recently, which suggests a "
-                     "failure of the network");
-    } else if (is_moving(node)) {
-        set_obstacle(node, peer, "moving", "other replicas are still moving");
-    } else {
-        replace_any(node, first, outlook);
-    }
-}
-
-/* ---- vacancies and voters ---- */
-
-static bool has_vacancy(const struct placement *placement)
-{
-    for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
-        if (placement->vacancies[shard] > 0) return true;
-    }
-    return false;
-}
-
-static void maybe_refill(struct node *node, const struct plan_outlook *outlook)
-{
-    if (!has_vacancy(node->placement) || node_replacement_is_paused(node) || is_moving(node))
-        return;
-    struct placement *next = node_placement_copy(node);
-    if (placement_plan_refill(next, outlook).verdict != PLAN_CHANGED) {
-        free(next);
-        return;
-    }
-    const struct placement_member *spare = find_assigned(node, next);
-    TL_ASSERT(spare != NULL);
-    (void)text_format(node->replacement.proposal, sizeof node->replacement.proposal,
-                      "%s joins shard %u, which had lost a member.", spare->member.address,
-                      spare->shard);
-    propose(node, next, "shard_refilled");
-}
-
-/* Appends to `text` the members that gain or lose their vote in `next`, or their number if there
- * are several. Returns the length of the appended text. */
-static size_t name_voters(const struct node *node, const struct placement *next, bool gains,
-                          char *text, size_t text_bytes)
-{
-    uint32_t count = 0;
-    const char *address = NULL;
-    for (uint32_t i = 0; i < next->members_count; i++) {
-        if (placement_member_votes(&next->members[i]) != gains) continue;
-        if (placement_member_votes(&node->placement->members[i]) == gains) continue;
-        count++;
-        address = next->members[i].member.address;
-    }
-    if (count == 0) return 0;
-    const char *verb = gains ? "promoted" : "demoted";
-    if (count == 1) return text_format(text, text_bytes, " %s is %s.", address, verb);
-    return text_format(text, text_bytes, " %u members are %s.", count, verb);
-}
-
-static void maybe_exchange_voters(struct node *node, const struct plan_outlook *outlook)
-{
-    struct placement *next = node_placement_copy(node);
-    if (placement_plan_voters(next, outlook).verdict != PLAN_CHANGED) {
-        free(next);
-        return;
-    }
-    char *text = node->replacement.proposal;
-    size_t text_bytes = sizeof node->replacement.proposal;
-    size_t at = text_format(text, text_bytes, "The voters of the membership group change.");
-    at += name_voters(node, next, true, text + at, text_bytes - at);
-    (void)name_voters(node, next, false, text + at, text_bytes - at);
-    propose(node, next, "voters_changed");
+    if (best == NULL || raft_transfer(raft, best->id) != TL_OK) return;
+    node_log(node, LOG_LEVEL_WARN, "leadership_handover",
+             "group=0 to=%s reason=\"the other node reaches more members\"", best->member.address);
 }
 
 /* ---- entry points ---- */
 
 void node_replacement_reset(struct node *node)
 {
-    for (uint32_t i = 0; i < node->peers_count; i++) node->peers[i].down_since_ns = 0;
+    for (uint32_t i = 0; i < node->peers_count; i++) node_faults_reset(node, &node->peers[i]);
     node->replacement.outage_ns = 0;
     node->replacement.check_ns = node->now_ns + CHECK_INTERVAL_NS;
-    clear_obstacle(node);
+    set_obstacle(node, &obstacles[HEAL_NO_OBSTACLE], MEMBER_NONE, 0);
+    clear_forecast(&node->replacement.status);
 }
 
 void node_replacement_step(struct node *node)
@@ -316,15 +384,11 @@ void node_replacement_step(struct node *node)
     if (is_check_due) replacement->check_ns = node->now_ns + CHECK_INTERVAL_NS;
     node_member_wake_in(node, replacement->check_ns - node->now_ns);
     if (!is_check_due) return;
-    observe(node);
+    node_faults_observe(node);
     if (is_outage(node)) replacement->outage_ns = node->now_ns;
     if (node->membership.is_writing || node->membership.hint != NULL || node->is_draining) return;
-    struct member_outlook outlook;
-    node_member_get_outlook(node, RAFT_ID_NONE, &outlook);
-    maybe_exchange_voters(node, &outlook.plan);
-    if (node->placement->genesis.shards_count == 0 || node->options.replace_after_ns == 0) return;
-    if (!node->membership.is_writing) maybe_replace(node, &outlook.plan);
-    if (!node->membership.is_writing) maybe_refill(node, &outlook.plan);
+    heal(node);
+    if (!node->membership.is_writing && replaces_members(node)) maybe_hand_over(node);
 }
 
 void node_record_zone(struct node *node)

@@ -481,6 +481,8 @@ void node_free_job(struct node *node, struct node_job *job)
 #define LAST_RESERVE_SHARE 4u
 /* the log's file may exceed its retention limit by that limit divided by this */
 #define LOG_SLACK_SHARE 8u
+/* The part of a disk that automatic moves of replicas leave free. */
+#define MOVES_RESERVE_PERCENT 15u
 
 static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
 {
@@ -508,6 +510,14 @@ uint64_t node_last_reserve_bytes(const struct node *node)
     return node->options.free_bytes_min / LAST_RESERVE_SHARE;
 }
 
+/* Returns by how much the log's file will still grow until the retained entries fill it. */
+static uint64_t log_growth_bytes(const struct node *node)
+{
+    uint64_t retain_bytes = node->options.log_retain_bytes;
+    return left_of(retain_bytes + retain_bytes / LOG_SLACK_SHARE,
+                   log_store_file_bytes(node->store.log));
+}
+
 /* Returns the bit set of the groups that can accept new data although free disk space is below the
  * configured minimum. A group qualifies if the free pages inside its LMDB file, which LMDB reuses,
  * make up the shortfall. The Raft log cannot use those pages, so no group qualifies unless the file
@@ -515,10 +525,8 @@ uint64_t node_last_reserve_bytes(const struct node *node)
 static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
 {
     const struct node_options *options = &node->options;
-    uint64_t log_bytes = options->log_retain_bytes + options->log_retain_bytes / LOG_SLACK_SHARE;
-    uint64_t log_growth = left_of(log_bytes, log_store_file_bytes(node->store.log));
     if (free_bytes >= options->free_bytes_min) return 0;
-    if (free_bytes < node_last_reserve_bytes(node) + log_growth) return 0;
+    if (free_bytes < node_last_reserve_bytes(node) + log_growth_bytes(node)) return 0;
     uint64_t groups = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct table *table = node->groups[i]->storage.table;
@@ -540,6 +548,9 @@ void node_space_check(const struct node *node, struct node_space *out_space)
         left = TL_MIN(left, left_of(options->table_map_bytes, used_bytes));
     }
     out_space->map_free_bytes = left;
+    out_space->reserve_bytes =
+        data_dir_total_bytes(node->store.data_dir) / 100 * MOVES_RESERVE_PERCENT +
+        log_growth_bytes(node);
     out_space->reusing = find_reusing(node, out_space->free_bytes);
 }
 

@@ -25,6 +25,7 @@
 #ifndef TL_NODE_STATE_H
 #define TL_NODE_STATE_H
 
+#include "health_state.h"
 #include "report_state.h"
 #include "../rules/interval_tree.h"
 #include "../rules/lease_clock.h"
@@ -249,6 +250,7 @@ struct node_space {
     /* The set of groups that can still accept data on a nearly full disk, by reusing free pages of
      * their tables. */
     uint64_t reusing;
+    uint64_t reserve_bytes; /* the free space that automatic moves must leave; 0 for a peer */
 };
 
 enum snapshot_job_kind {
@@ -487,9 +489,9 @@ struct node_replica_job {
 
 /* This node's knowledge of a member of the cluster, which may be this node itself. */
 struct node_peer {
-    /* On the leader of group 0, the time since which a majority of the voters has reported the
-     * member as down, or 0. */
-    uint64_t down_since_ns;
+    struct report_health reported;
+    struct peer_observation observation;
+    struct peer_leadership leadership;
     struct member member;
     raft_id id;
     enum member_role role;
@@ -679,6 +681,7 @@ struct group_snapshot {
     /* the estimated table size of the snapshot that was last offered to this replica, or 0 */
     uint64_t offered_bytes;
     uint32_t overruns_count; /* incoming snapshots that ran out of space since the last install */
+    uint32_t stored_max;     /* the most chunks that an incoming snapshot has reached since then */
 };
 
 /* When a leader may next try to transfer its leadership (leadership/leader.c). */
@@ -1003,17 +1006,6 @@ struct node_membership {
     uint64_t leads_since_ns;
 };
 
-/* The changes of the placement that this node makes by itself (cluster/replace.c). */
-struct node_replacement {
-    struct node_replacement_status status;
-    uint64_t check_ns;  /* when this leader of group 0 next checks the members */
-    uint64_t outage_ns; /* when a quarter of the members was last down, or 0 */
-    uint64_t zone_ns;   /* when this node next tries to record its zone, or 0 */
-    /* The log event and the description of the change that is being written; NULL if none is. */
-    const char *proposed_event;
-    char proposal[NODE_REPLACEMENT_TEXT_BYTES];
-};
-
 /* The progress of the node's startup, and whether another cluster lists this node's address as a
  * member (cluster/readiness.c). Each time is 0 until its event has happened. */
 struct node_readiness_state {
@@ -1147,6 +1139,7 @@ struct node {
     struct node_membership membership;
     struct node_readiness_state readiness;
     struct node_changes changes;
+    struct node_health health;
     struct node_replacement replacement;
     struct node_leadership leadership;
     struct node_replica_job replica_job;

@@ -15,10 +15,11 @@
  *
  * 4. Another replica is preferred. If the keys are split over 24 Raft groups (tablets), all
  *    tablets on the same set of nodes have the same preferred leader. That node gets the
- *    leadership once it has been connected for a while. A node hands over one tablet at a time,
- *    because a group accepts no proposals during a transfer. Different versions of this program
- *    may prefer different leaders, and could pass a tablet back and forth forever. So this kind
- *    of transfer never goes to a node that runs an older version.
+ *    leadership once it has worked for a while. That time doubles whenever a crash or a stalled
+ *    disk ends its leadership. A node hands over one tablet at a time, because a group accepts no
+ *    proposals during a transfer. Different versions of this program may prefer different leaders,
+ *    and could pass a tablet back and forth forever. So this kind of transfer never goes to a node
+ *    that runs an older version.
  *
  * 5. The leader has too little disk space for new data, but a quorum has enough. The new leader
  *    must have the minimum free space plus a margin. The margin, and a pause after each attempt,
@@ -303,15 +304,44 @@ void node_group_yield(struct node_group *group)
 
 /* ---- preferred leaders ---- */
 
+void node_group_leader_ends(struct node_group *group)
+{
+    struct node *node = group->node;
+    struct node_peer *peer = node_find_peer(node, group->leader.id);
+    if (group->id == 0 || peer == NULL || peer->id == node->self) return;
+    bool is_silent = node->now_ns >= peer->heard_ns + node->options.election_timeout_ns / 2;
+    bool is_stalled = peer->log_commit_age_ms >= NODE_LOG_COMMIT_SLOW_NS / 2 / 1000000;
+    if (peer->is_up[PEER_CLASS_RAFT] && !is_silent && !is_stalled) return;
+    struct peer_leadership *past = &peer->leadership;
+    if (node->now_ns >= past->failed_ns + HEALTH_FORGET_NS) past->failures_count = 0;
+    /* A fault counts once, although it ends the leadership of several tablets. */
+    if (!past->is_on_probation || past->failures_count == 0)
+        past->failures_count = TL_MIN(past->failures_count, HEALTH_DOUBLINGS_MAX) + 1;
+    past->is_on_probation = true;
+    past->failed_ns = node->now_ns;
+}
+
+/* Returns whether the member has worked for long enough to get the leadership back. */
+static bool has_proved_itself(const struct node *node, const struct node_peer *peer)
+{
+    const struct peer_leadership *past = &peer->leadership;
+    uint64_t wait_ns = PREFER_UP_NS;
+    if (past->is_on_probation) {
+        wait_ns = TL_MAX(2 * wait_ns, health_probation_ns(node->options.replace_after_ns));
+        wait_ns <<= past->failures_count - 1;
+    }
+    uint64_t faulty_ns = TL_MAX(past->slow_ns, past->failed_ns);
+    return peer->up_since_ns != 0 && node->now_ns >= TL_MAX(peer->up_since_ns, faulty_ns) + wait_ns;
+}
+
 static bool is_preferable(struct node *node, const struct raft_status *status, raft_id replica)
 {
     raft_id id = node_store_of(node, replica);
     const struct node_peer *peer = node_find_peer(node, id);
-    if (peer == NULL || peer->up_since_ns == 0) return false;
+    if (peer == NULL || !has_proved_itself(node, peer)) return false;
     if (peer->features[PEER_CLASS_RAFT] != HELLO_FEATURES) return false; /* an older version */
-    return node->now_ns >= peer->up_since_ns + PREFER_UP_NS && has_healthy_disk(node, id) &&
-           node_space_lack(node, id) == TL_OK && !node_differs(node, id) &&
-           node_check_successor(status, replica) == TRANSFER_DONE;
+    return has_healthy_disk(node, id) && node_space_lack(node, id) == TL_OK &&
+           !node_differs(node, id) && node_check_successor(status, replica) == TRANSFER_DONE;
 }
 
 /* Transfers the group's leadership to the replica that the cluster layout prefers, if possible.
@@ -341,6 +371,10 @@ void node_prefer_leaders(struct node *node)
     if (!node_is_sharded(node) || node->leadership.is_leaving || node->digests.is_diverged) return;
     if (node->now_ns < node->leadership.prefer_ns) return;
     node->leadership.prefer_ns = node->now_ns + PREFER_CHECK_NS;
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        struct node_peer *peer = &node->peers[i];
+        if (has_proved_itself(node, peer)) peer->leadership.is_on_probation = false;
+    }
     for (uint32_t i = 1; i < node->groups_count; i++) {
         if (hand_to_preferred(node->groups[i])) return;
     }

@@ -15,6 +15,8 @@ void node_group_yield(struct node_group *group);
 /* Transfers the leadership of one data group to the replica that the cluster layout prefers as its
  * leader, if there is such a group. Does nothing unless the keys are split over several groups. */
 void node_prefer_leaders(struct node *node);
+/* Records whether a fault has ended the leadership of the group's last known leader. */
+void node_group_leader_ends(struct node_group *group);
 /* Transfers the group's leadership if this leader is being removed. Returns true if a leadership
  * transfer is in progress. */
 bool node_group_leave(struct node_group *group, const struct raft_status *status);

@@ -73,6 +73,17 @@ void node_stamp_records(const struct node *node, struct buf *entry, const struct
 TL_MUST_CHECK enum tl_err node_on_disk_state(struct node *node, struct node_peer *peer,
                                              struct bytes payload, bool *out_is_refused);
 
+/* ---- faults.c ---- */
+/* Fills in the health of this node's next report. */
+void node_report_health(struct node *node, struct report *report);
+/* Returns the member's present or recurring fault. Only the leader of group 0 in a sharded cluster
+ * knows of restarts and of lagging replicas. */
+enum member_fault node_peer_fault(const struct node *node, const struct node_peer *peer);
+/* Updates the health of all members. The leader of group 0 calls this function once a second. */
+void node_faults_observe(struct node *node);
+/* Begins the observation of a member, which is then neither faulty nor healthy yet. */
+void node_faults_reset(const struct node *node, struct node_peer *peer);
+
 /* ---- pace.c ---- */
 #define NODE_REPORT_SLOW_NS 2000000000ull /* the longest interval between reports */
 /* Returns true if this node may report to some peers at the slow rate. */

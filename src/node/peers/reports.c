@@ -119,6 +119,18 @@ static void name_replicas(const struct raft_conf *conf, struct report_group *rep
            report->learners_count * sizeof conf->learners[0]);
 }
 
+static void find_lagging(const struct raft_status *status, struct report_group *report)
+{
+    for (uint32_t i = 0; i < status->peers_count; i++) {
+        const struct raft_peer_status *peer = &status->peers[i];
+        if (peer->state == RAFT_REPLICATE && peer->is_recently_active) continue;
+        for (uint32_t k = 0; k < report->voters_count + report->learners_count; k++) {
+            if (report->replicas[k] == peer->id && peer->id != status->leader)
+                report->lagging |= (uint16_t)(1u << k);
+        }
+    }
+}
+
 void node_group_report(const struct node_group *group, struct report_group *out_report)
 {
     TL_ASSERT(group->raft != NULL);
@@ -135,6 +147,7 @@ void node_group_report(const struct node_group *group, struct report_group *out_
         .bytes = table_data_bytes(group->storage.table),
     };
     if (status.is_conf_committed) name_replicas(&status.conf, out_report);
+    find_lagging(&status, out_report);
 }
 
 bool node_tablet_report(const struct node *node, raft_group tablet, struct report_group *out_report)
@@ -459,6 +472,7 @@ static void send_reports(struct node *node, struct report *report, bool is_round
         deadline_ns =
             TL_MIN(deadline_ns, stays_slow ? node->reports.slow_ns : node->now_ns + REPORT_LATE_NS);
         if (!is_for_all && !peer->pace.is_due && (stays_slow || !is_round)) continue;
+        report->has_health = (peer->features[PEER_CLASS_RAFT] & HELLO_FEATURE_FORMAT_6) != 0;
         report->is_asking = node->now_ns < peer->pace.needed_until_ns;
         /* The leader of group 0 may be a voter that is yet to be demoted. */
         bool may_decide = node_peer_votes(peer) || peer->id == node->groups[0]->leader.id;
@@ -499,6 +513,7 @@ void node_reports_step(struct node *node)
                             .free_bytes = node_space_now(node)->free_bytes,
                             .map_free_bytes = node_space_now(node)->map_free_bytes};
     check_presence(node, &report);
+    node_report_health(node, &report);
     report_tablets(node, &report);
     memcpy(report.rates, reports->rates, sizeof report.rates);
     if (is_round) reports->sent_ns = node->now_ns;
@@ -516,6 +531,7 @@ enum tl_err node_on_report(struct node *node, struct node_peer *peer, struct byt
     peer->tentative_count = report.tentative_count;
     peer->group_0_revision = report.group_0_revision;
     peer->reached = report.reached;
+    peer->reported = report.health;
     node_digests_forget(node, peer->id, report.damaged);
     peer->damaged = report.damaged;
     peer->unchecked = report.unchecked;

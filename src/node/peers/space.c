@@ -35,7 +35,8 @@ static enum tl_err lack_of(const struct node *node, const struct node_space *spa
 
 const struct node_space *node_space_of(struct node *node, raft_id id)
 {
-    static const struct node_space unknown = {UINT64_MAX, UINT64_MAX, 0};
+    static const struct node_space unknown = {.free_bytes = UINT64_MAX,
+                                              .map_free_bytes = UINT64_MAX};
     if (id == node->self) return node_space_now(node);
     const struct node_peer *peer = node_find_peer(node, id);
     return peer != NULL ? &peer->space : &unknown;

@@ -3,6 +3,8 @@
 
 #include "trilith/node/placement_change.h"
 
+#include "zones.h"
+
 static raft_id id_of(const struct placement_member *member)
 {
     return store_id_raft(&member->member.store_id);
@@ -424,6 +426,53 @@ static bool needs_fence(const struct placement *placement, const struct raft_con
     return false;
 }
 
+/* Returns the members that have a voter in the configuration of a sharded cluster's group. */
+static struct member_set find_voters(const struct placement *placement, raft_group group,
+                                     const struct raft_conf *conf)
+{
+    struct member_set voters = {0};
+    for (uint32_t i = 0; i < placement->members_count; i++) {
+        raft_id id = id_of(&placement->members[i]);
+        const struct tablet_replica *replica =
+            group > 0 ? placement_replica(placement, group, id) : NULL;
+        if (replica != NULL) id = raft_id_of_replica(id, replica->joined);
+        if (is_voter(conf, id)) member_set_add(&voters, i);
+    }
+    return voters;
+}
+
+/* Withdraws the promotions of `target` if they would leave half of the voters in one zone until
+ * further learners have caught up. For example, a group in three zones grows from three voters to
+ * five in one change. */
+static void keep_spread(const struct placement *placement, const struct placement_outlook *outlook,
+                        struct raft_conf *target)
+{
+    const struct raft_conf *conf = outlook->conf;
+    if (target->voters_count <= conf->voters_count || !genesis_is_sharded(&placement->genesis))
+        return;
+    struct zones zones;
+    zones_init(&zones, placement);
+    struct member_set present = find_voters(placement, outlook->group, conf);
+    struct member_set next = find_voters(placement, outlook->group, target);
+    struct member_set wanted = zones_voters_of(placement, outlook->group);
+    if (!member_set_is_empty(member_set_minus(present, member_set_both(next, wanted)))) return;
+    if (zones_spread(&zones, next) == SPREAD_QUORUM ||
+        zones_spread(&zones, present) != SPREAD_QUORUM ||
+        zones_spread(&zones, wanted) != SPREAD_QUORUM) {
+        return;
+    }
+    uint32_t kept_count = 0;
+    for (uint32_t i = 0; i < target->voters_count; i++) {
+        raft_id id = target->voters[i];
+        if (is_voter(conf, id)) {
+            target->voters[kept_count++] = id;
+        } else {
+            target->learners[target->learners_count++] = id;
+        }
+    }
+    target->voters_count = kept_count;
+}
+
 bool placement_follow(const struct placement *placement, const struct placement_outlook *outlook,
                       struct raft_conf *out_target)
 {
@@ -444,6 +493,7 @@ bool placement_follow(const struct placement *placement, const struct placement_
         }
     }
     if (!keep_voters(placement, outlook, &target)) return false;
+    keep_spread(placement, outlook, &target);
     bool is_same =
         has_same_ids(conf->voters, conf->voters_count, target.voters, target.voters_count) &&
         has_same_ids(conf->learners, conf->learners_count, target.learners, target.learners_count);
@@ -540,6 +590,7 @@ bool placement_follow_tablet(const struct placement *placement,
         return false;
     }
     keep_replicas(tablet, conf, &target);
+    keep_spread(placement, outlook, &target);
     bool is_same =
         has_same_ids(conf->voters, conf->voters_count, target.voters, target.voters_count) &&
         has_same_ids(conf->learners, conf->learners_count, target.learners, target.learners_count);

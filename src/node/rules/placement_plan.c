@@ -12,37 +12,10 @@
 #include "trilith/node/placement_plan.h"
 
 #include "trilith/node/placement_change.h"
-#include "zones.h"
+#include "plan.h"
 
 /* The minimum number of running members in a shard. */
 #define SHARD_MEMBERS_MIN 2u
-/* The wanted number of running replicas of a tablet, including guests. */
-#define REPLICAS_UP_MIN 3u
-
-/* The sets contain positions in placement->members. Arrays of shards are indexed by the shard's
- * number, which starts at 1. Arrays and bit masks of tablets are indexed by the group minus 1. */
-struct plan {
-    struct member_set members; /* the active members */
-    struct member_set up;      /* the active members that are up */
-    struct zones zones;
-    bool has_zones;  /* true if two active members share a zone */
-    uint32_t shards; /* a bit set of the numbers of the existing shards */
-    uint32_t replicas_count;
-    struct member_set own[TABLETS_COUNT + 1];   /* the members of each shard */
-    struct member_set homes[TABLETS_COUNT + 1]; /* the members of each shard before the plan */
-    uint8_t vacancies[TABLETS_COUNT + 1];
-    uint32_t tablets[TABLETS_COUNT];           /* the shard of each tablet */
-    struct member_set replicas[TABLETS_COUNT]; /* the members that are to hold each tablet */
-    struct member_set held[TABLETS_COUNT];     /* the members that held it before the plan */
-    struct member_set guests[TABLETS_COUNT];   /* those of `held` that were guests */
-    struct member_set filled[TABLETS_COUNT];   /* the members that already have its data */
-    /* For each tablet, true if it has no quorum, so that its replicas cannot change. */
-    bool is_stuck[TABLETS_COUNT];
-    uint64_t tablet_bytes[TABLETS_COUNT];
-    /* Each member's free disk space above the required minimum. */
-    uint64_t spare_bytes[CLUSTER_MEMBERS_MAX];
-    uint32_t loads[CLUSTER_MEMBERS_MAX]; /* each member's number of replicas in `replicas` */
-};
 
 /* ---- sets ---- */
 
@@ -106,9 +79,7 @@ static uint64_t bytes_to_receive(const uint64_t tablet_bytes[TABLETS_COUNT], uin
     return sum + (SNAPSHOT_SPACE_FACTOR - 1) * largest;
 }
 
-/* Returns the active members that have disk space for those tablets in the bit mask whose data they
- * lack. If counts_planned is true, the space must also suffice for their planned replicas. */
-static struct member_set find_space(const struct plan *plan, uint32_t tablets, bool counts_planned)
+struct member_set plan_find_space(const struct plan *plan, uint32_t tablets, bool counts_planned)
 {
     uint32_t lacking[CLUSTER_MEMBERS_MAX] = {0};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
@@ -160,8 +131,7 @@ static uint32_t size_of(const struct plan *plan, uint32_t shard)
     return member_set_count(plan->own[shard]);
 }
 
-/* Returns the bit mask of the shard's tablets. */
-static uint32_t tablets_of(const struct plan *plan, uint32_t shard)
+uint32_t plan_tablets_of(const struct plan *plan, uint32_t shard)
 {
     uint32_t tablets = 0;
     for (uint32_t i = 0; i < TABLETS_COUNT; i++)
@@ -169,7 +139,13 @@ static uint32_t tablets_of(const struct plan *plan, uint32_t shard)
     return tablets;
 }
 
-static bool has_stuck_tablet(const struct plan *plan, uint32_t shard)
+uint32_t plan_replicas_max(const struct plan *plan, uint32_t shard)
+{
+    uint32_t size = size_of(plan, shard) + plan->vacancies[shard];
+    return TL_MIN(TL_MAX(size, REPLICAS_UP_MIN), TABLET_REPLICAS_MAX);
+}
+
+bool plan_has_stuck_tablet(const struct plan *plan, uint32_t shard)
 {
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         if (plan->tablets[i] == shard && plan->is_stuck[i]) return true;
@@ -189,8 +165,7 @@ static uint32_t smallest_shard(const struct plan *plan)
     return smallest;
 }
 
-/* Returns the members that belong to no shard. */
-static struct member_set unassigned(const struct plan *plan)
+struct member_set plan_unassigned(const struct plan *plan)
 {
     struct member_set rest = plan->members;
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
@@ -238,9 +213,10 @@ static void mix_shards(struct plan *plan)
     if (!plan->has_zones) return;
     struct member_set movable = plan->up;
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
-        if (has_stuck_tablet(plan, shard)) movable = member_set_minus(movable, plan->own[shard]);
+        if (plan_has_stuck_tablet(plan, shard))
+            movable = member_set_minus(movable, plan->own[shard]);
     }
-    plan->own[0] = unassigned(plan);
+    plan->own[0] = plan_unassigned(plan);
     zones_mix_shards(&plan->zones, plan->own, plan->homes, movable);
 }
 
@@ -267,7 +243,7 @@ static void divide_members(struct plan *plan, uint32_t shards_count)
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         plan->own[shard] = set_first(plan->own[shard], sizes[shard]);
     }
-    struct member_set spare = member_set_both(unassigned(plan), plan->up);
+    struct member_set spare = member_set_both(plan_unassigned(plan), plan->up);
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         grow_shard(plan, shard, sizes[shard], &spare);
     }
@@ -286,7 +262,7 @@ static void pack_members(struct plan *plan)
     uint32_t shards_count = TL_MIN((members_count + capacity - 1) / capacity, TABLETS_COUNT);
     while (count_shards(plan) > shards_count) remove_shard(plan, smallest_shard(plan));
     while (count_shards(plan) < shards_count) add_shard(plan);
-    struct member_set spare = unassigned(plan);
+    struct member_set spare = plan_unassigned(plan);
     /* Members that are down are the first to be left without a shard. */
     uint32_t surplus_count = members_count - TL_MIN(members_count, shards_count * capacity);
     spare = member_set_minus(spare, set_first(member_set_minus(spare, plan->up), surplus_count));
@@ -301,7 +277,7 @@ static void pack_members(struct plan *plan)
  * is preferred, and then a member of the shard that has the most running members. */
 static struct member_set find_spare(const struct plan *plan, struct member_set candidates)
 {
-    struct member_set spare = member_set_both(unassigned(plan), candidates);
+    struct member_set spare = member_set_both(plan_unassigned(plan), candidates);
     if (!member_set_is_empty(spare)) return set_first(spare, 1);
     struct member_set largest = {0};
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
@@ -319,7 +295,7 @@ static void fill_empty_shards(struct plan *plan)
 {
     for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
         if (!has_shard(plan, shard) || size_of(plan, shard) > 0) continue;
-        struct member_set with_space = find_space(plan, tablets_of(plan, shard), false);
+        struct member_set with_space = plan_find_space(plan, plan_tablets_of(plan, shard), false);
         struct member_set spare = find_spare(plan, member_set_both(plan->up, with_space));
         if (member_set_is_empty(spare)) spare = find_spare(plan, plan->up);
         for (uint32_t other = 1; other <= TABLETS_COUNT; other++) {
@@ -372,7 +348,7 @@ static void spread_tablets(struct plan *plan)
     }
 }
 
-static void set_replicas(struct plan *plan, uint32_t tablet, struct member_set replicas)
+void plan_set_replicas(struct plan *plan, uint32_t tablet, struct member_set replicas)
 {
     MEMBER_SET_FOR_EACH (member, plan->replicas[tablet]) plan->loads[member]--;
     plan->replicas[tablet] = replicas;
@@ -414,11 +390,11 @@ static void place_plainly(struct plan *plan, uint32_t tablet)
     wanted_count = TL_MIN(wanted_count, TABLET_REPLICAS_MAX - member_set_count(own));
     if (plan->replicas_count == 1) wanted_count = 0;
     struct member_set with_space = {0};
-    if (wanted_count > 0) with_space = find_space(plan, 1u << tablet, true);
+    if (wanted_count > 0) with_space = plan_find_space(plan, 1u << tablet, true);
     /* Remove guests while there are too many, or while a guest lacks the space for the data and
      * another member has it. Then add guests while there are too few. */
     for (bool is_adding = false;;) {
-        set_replicas(plan, tablet, member_set_union(own, guests));
+        plan_set_replicas(plan, tablet, member_set_union(own, guests));
         struct member_set others = member_set_minus(plan->up, plan->replicas[tablet]);
         bool has_better = !member_set_is_empty(member_set_minus(guests, with_space)) &&
                           !member_set_is_empty(member_set_both(others, with_space));
@@ -455,7 +431,7 @@ static void select_guests(const struct plan *plan, uint32_t tablet, struct membe
                           uint32_t size, uint32_t limit, struct member_set *group)
 {
     if (member_set_count(*group) >= size) return;
-    struct member_set able = member_set_both(plan->up, find_space(plan, 1u << tablet, true));
+    struct member_set able = member_set_both(plan->up, plan_find_space(plan, 1u << tablet, true));
     struct member_set guests = member_set_both(able, plan->guests[tablet]);
     struct member_set own = member_set_both(able, plan->own[plan->tablets[tablet]]);
     const struct member_set choices[] = {
@@ -509,18 +485,18 @@ static bool place_in_zones(struct plan *plan, uint32_t tablet, enum spread sprea
 {
     TL_ASSERT(!plan->is_stuck[tablet]);
     struct member_set before = plan->replicas[tablet];
-    set_replicas(plan, tablet, (struct member_set){0});
+    plan_set_replicas(plan, tablet, (struct member_set){0});
     struct member_set pool = member_set_union(plan->up, plan->held[tablet]);
     struct member_set group = select_replicas(plan, tablet, pool, spread);
     if (!member_set_is_empty(group) && !member_set_is_majority(plan->up, group)) {
         if (may_stay(plan, tablet, group, spread)) {
-            set_replicas(plan, tablet, plan->held[tablet]);
+            plan_set_replicas(plan, tablet, plan->held[tablet]);
             return true;
         }
         group = select_replicas(plan, tablet, plan->up, spread);
     }
     if (member_set_is_empty(group)) {
-        set_replicas(plan, tablet, before);
+        plan_set_replicas(plan, tablet, before);
         return false;
     }
     /* Add guests for the replicas that are down, unless that would worsen the spread. */
@@ -530,7 +506,7 @@ static bool place_in_zones(struct plan *plan, uint32_t tablet, enum spread sprea
         select_guests(plan, tablet, plan->up, size, zones_limit(spread, size), &larger);
         if (zones_spread(&plan->zones, larger) >= spread) group = larger;
     }
-    set_replicas(plan, tablet, group);
+    plan_set_replicas(plan, tablet, group);
     return true;
 }
 
@@ -550,17 +526,34 @@ static struct member_set first_replicas(const struct plan *plan, uint32_t tablet
     return member_set_union(own, remaining_guests(plan, tablet));
 }
 
+/* Keeps the present replicas of a tablet whose shard is unchanged, if their tolerance exceeds that
+ * of the planned replicas. Otherwise a plan would undo the work of placement_heal(). */
+static void keep_better(struct plan *plan, uint32_t tablet, uint32_t old_shard)
+{
+    uint32_t shard = plan->tablets[tablet];
+    uint32_t size_max = plan_replicas_max(plan, shard);
+    struct member_set held = plan->held[tablet];
+    if (shard != old_shard || !member_set_equal(plan->own[shard], plan->homes[shard])) return;
+    if (member_set_count(held) < REPLICAS_UP_MIN || member_set_count(held) > size_max) return;
+    if (zones_tolerance(&plan->zones, held, plan->members, size_max) >
+        zones_tolerance(&plan->zones, plan->replicas[tablet], plan->members, size_max)) {
+        plan_set_replicas(plan, tablet, held);
+    }
+}
+
 static void place_replicas(struct plan *plan, const struct placement *placement)
 {
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        set_replicas(plan, i, first_replicas(plan, i, placement->tablets[i].shard));
+        plan_set_replicas(plan, i, first_replicas(plan, i, placement->tablets[i].shard));
     }
     bool uses_zones = plan->has_zones && plan->replicas_count != 1;
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         if (plan->is_stuck[i]) continue;
-        if (uses_zones && place_in_zones(plan, i, SPREAD_QUORUM)) continue;
-        if (uses_zones && place_in_zones(plan, i, SPREAD_COPY)) continue;
-        place_plainly(plan, i);
+        if (uses_zones && place_in_zones(plan, i, SPREAD_QUORUM)) {
+            keep_better(plan, i, placement->tablets[i].shard);
+        } else if (!uses_zones || !place_in_zones(plan, i, SPREAD_COPY)) {
+            place_plainly(plan, i);
+        }
     }
 }
 
@@ -625,10 +618,8 @@ static void record_space(struct plan *plan, const struct placement *placement,
     }
 }
 
-/* Fills the plan with the present assignment of members, tablets and replicas. `outlook` is NULL
- * for a new cluster, in which all members are up and no tablet exists yet. */
-static void plan_init(struct plan *plan, const struct placement *placement,
-                      const struct plan_outlook *outlook)
+void plan_init(struct plan *plan, const struct placement *placement,
+               const struct plan_outlook *outlook)
 {
     TL_ASSERT(genesis_is_sharded(&placement->genesis));
     *plan = (struct plan){
@@ -650,7 +641,7 @@ static void plan_init(struct plan *plan, const struct placement *placement,
         plan->tablets[i] = placement->tablets[i].shard;
         struct member_set holders = holders_of(placement, &placement->tablets[i]);
         MEMBER_SET_FOR_EACH (member, holders) add_seat(&plan->held[i], placement, member);
-        set_replicas(plan, i, plan->held[i]);
+        plan_set_replicas(plan, i, plan->held[i]);
         struct member_set own =
             plan->has_zones ? plan->own[plan->tablets[i]] : own_replicas(plan, i);
         plan->guests[i] = member_set_minus(plan->held[i], own);
@@ -659,9 +650,8 @@ static void plan_init(struct plan *plan, const struct placement *placement,
     if (outlook != NULL) record_space(plan, placement, outlook);
 }
 
-/* Returns why the tablet cannot get its planned replicas, or PLAN_CHANGED if it can. */
-static enum plan_verdict check_tablet(const struct plan *plan, const struct placement *placement,
-                                      uint32_t i)
+enum plan_verdict plan_check_tablet(const struct plan *plan, const struct placement *placement,
+                                    uint32_t i)
 {
     const struct tablet *tablet = &placement->tablets[i];
     if (member_set_is_empty(plan->replicas[i])) return PLAN_NO_QUORUM;
@@ -734,44 +724,47 @@ static struct plan_result refuse(enum plan_verdict verdict)
     return (struct plan_result){.verdict = verdict};
 }
 
-/* Writes a complete plan into the placement, and chooses the voters of group 0. If anything
- * changes, the placement gets `epoch` as its version number. */
-static struct plan_result plan_write(const struct plan *plan, struct placement *placement,
-                                     uint64_t epoch, const struct plan_outlook *outlook)
+bool plan_write(const struct plan *plan, struct placement *placement, uint64_t epoch)
 {
     TL_ASSERT(epoch >= placement->epoch);
     plan_check(plan);
-    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        enum plan_verdict verdict = check_tablet(plan, placement, i);
-        if (verdict != PLAN_CHANGED)
-            return (struct plan_result){verdict, placement->tablets[i].shard};
-    }
     bool is_changed = set_number(&placement->shards, plan->shards);
     is_changed |= memcmp(placement->vacancies, plan->vacancies, sizeof plan->vacancies) != 0;
     memcpy(placement->vacancies, plan->vacancies, sizeof plan->vacancies);
     for (uint32_t i = 0; i < placement->members_count; i++) {
         is_changed |= set_number(&placement->members[i].shard, shard_of(plan, i));
+        if (placement->members[i].shard != 0) placement->members[i].is_replaced = false;
     }
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         struct tablet *tablet = &placement->tablets[i];
         is_changed |= set_number(&tablet->shard, plan->tablets[i]);
         is_changed |= set_holders(placement, tablet, plan->replicas[i], epoch);
     }
-    if (outlook != NULL) is_changed |= placement_choose_voters(placement, &plan->zones, outlook);
     if (is_changed) placement->epoch = epoch;
-    TL_ASSERT(placement_is_valid(placement));
-    return (struct plan_result){.verdict = is_changed ? PLAN_CHANGED : PLAN_SAME};
+    return is_changed;
 }
 
 /* Assigns the tablets to the plan's shards, which must already have their members, chooses their
- * replicas, and calls plan_write(). */
+ * replicas and the voters of group 0, and writes the plan into the placement. */
 static struct plan_result plan_finish(struct plan *plan, struct placement *placement,
                                       uint64_t epoch, const struct plan_outlook *outlook)
 {
     close_vacancies(plan);
     spread_tablets(plan);
     place_replicas(plan, placement);
-    return plan_write(plan, placement, epoch, outlook);
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        enum plan_verdict verdict = plan_check_tablet(plan, placement, i);
+        if (verdict != PLAN_CHANGED)
+            return (struct plan_result){verdict, placement->tablets[i].shard};
+    }
+    bool is_changed = plan_write(plan, placement, epoch);
+    if (outlook != NULL) {
+        struct member_set voters = zones_voters_of(placement, 0);
+        is_changed |= voters_write(placement, voters_choose(&plan->zones, voters, plan->up));
+    }
+    if (is_changed) placement->epoch = epoch;
+    TL_ASSERT(placement_is_valid(placement));
+    return (struct plan_result){.verdict = is_changed ? PLAN_CHANGED : PLAN_SAME};
 }
 
 /* ---- plans ---- */
@@ -853,167 +846,6 @@ struct plan_result placement_plan_members(struct placement *placement,
         }
     }
     return plan_finish(&plan, placement, placement->epoch, outlook);
-}
-
-/* ---- replacement of dead members ---- */
-
-/* Returns the members that could take over the dead member's replica of the tablet, and that give
- * the tablet the best spread over the zones. */
-static struct member_set find_substitutes(const struct plan *plan, uint32_t tablet, uint32_t dead)
-{
-    struct member_set group = plan->replicas[tablet];
-    struct member_set able =
-        member_set_both(member_set_minus(plan->up, group), find_space(plan, 1u << tablet, true));
-    member_set_remove(&group, dead);
-    return zones_best_additions(&plan->zones, group, able);
-}
-
-/* Returns the spare that takes the dead member's place in the shard, or MEMBER_NONE. `tablets` is
- * the bit mask of the shard's tablets that the dead member holds. */
-static uint32_t find_spare_for(const struct plan *plan, uint32_t dead, uint32_t tablets)
-{
-    struct member_set spares = member_set_both(unassigned(plan), plan->up);
-    spares = member_set_both(spares, find_space(plan, tablets, true));
-    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        if ((tablets >> i & 1) == 0) continue;
-        spares = member_set_both(
-            spares, member_set_union(find_substitutes(plan, i, dead), plan->replicas[i]));
-    }
-    return pick_by_load(plan, set_prefer(spares, zones_neighbors(&plan->zones, spares, dead)),
-                        false);
-}
-
-/* Gives the dead member's replica of the tablet to another member, preferably to a member of the
- * tablet's shard. Returns PLAN_CHANGED, or the reason why there is no such member. */
-static enum plan_verdict take_over(struct plan *plan, uint32_t tablet, uint32_t dead)
-{
-    if (plan->is_stuck[tablet]) return PLAN_NO_QUORUM;
-    struct member_set group = plan->replicas[tablet];
-    if (member_set_is_empty(member_set_minus(plan->up, group))) return PLAN_NO_SUBSTITUTE;
-    struct member_set able = find_substitutes(plan, tablet, dead);
-    if (member_set_is_empty(able)) return PLAN_NO_SPACE;
-    uint32_t shard = plan->tablets[tablet];
-    struct member_set own = member_set_both(able, plan->own[shard]);
-    /* With zones the spare comes first. Without them, own_replicas() decides, as in later plans. */
-    if (plan->has_zones) own = set_avoid(own, plan->homes[shard]);
-    uint32_t member =
-        member_set_is_empty(own) ? pick_by_load(plan, able, false) : member_set_next(&own, 0);
-    set_replicas(plan, tablet, member_set_exchange(group, dead, member));
-    return PLAN_CHANGED;
-}
-
-struct plan_result placement_plan_replace(struct placement *placement, raft_id dead,
-                                          const struct plan_outlook *outlook)
-{
-    if (!genesis_is_sharded(&placement->genesis)) return refuse(PLAN_NOT_SHARDED);
-    if (placement->genesis.replicas_count > 0) return refuse(PLAN_BY_REPLICAS);
-    const struct placement_member *found = placement_find(placement, dead);
-    if (found == NULL || found->role != MEMBER_ACTIVE) return refuse(PLAN_UNKNOWN_MEMBER);
-    uint32_t member = (uint32_t)(found - placement->members);
-    uint32_t shard = found->shard;
-    struct plan plan;
-    plan_init(&plan, placement, outlook);
-    member_set_remove(&plan.up, member);
-    member_set_remove(&plan.own[shard], member);
-    uint32_t held = 0;
-    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        held |= (uint32_t)member_set_has(plan.held[i], member) << i;
-    }
-    if (shard == 0 && held == 0) return refuse(PLAN_SAME);
-    uint32_t own_tablets = held & tablets_of(&plan, shard);
-    uint32_t spare = own_tablets != 0 ? find_spare_for(&plan, member, own_tablets) : MEMBER_NONE;
-    if (spare != MEMBER_NONE) {
-        member_set_add(&plan.own[shard], spare);
-    } else if (own_tablets != 0) {
-        plan.vacancies[shard] = (uint8_t)TL_MIN(plan.vacancies[shard] + 1u, TABLET_REPLICAS_MAX);
-    }
-    /* The shard's tablets come first, so that no other tablet uses up the spare's free space. */
-    const uint32_t rounds[] = {own_tablets, held & ~own_tablets};
-    for (uint32_t round = 0; round < TL_COUNT_OF(rounds); round++) {
-        for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-            if ((rounds[round] >> i & 1) == 0) continue;
-            enum plan_verdict verdict = take_over(&plan, i, member);
-            if (verdict != PLAN_CHANGED) return (struct plan_result){verdict, plan.tablets[i]};
-        }
-    }
-    struct plan_result result = plan_write(&plan, placement, placement->epoch + 1, outlook);
-    if (result.verdict == PLAN_CHANGED) result.shard = shard;
-    return result;
-}
-
-/* Stores the tablet's replicas after the spare has joined its shard in *out_replicas: the spare
- * takes the place of a guest, if there is a guest. Returns false if that would worsen the spread
- * over the zones. */
-static bool relieve_guest(const struct plan *plan, uint32_t tablet, uint32_t spare,
-                          struct member_set *out_replicas)
-{
-    struct member_set group = plan->replicas[tablet];
-    struct member_set guests = member_set_minus(group, plan->own[plan->tablets[tablet]]);
-    *out_replicas = group;
-    if (member_set_is_empty(guests) || member_set_has(group, spare)) return true;
-    struct member_set dispensable = {0};
-    MEMBER_SET_FOR_EACH (guest, guests) {
-        enum spread spread = zones_spread(&plan->zones, member_set_exchange(group, guest, spare));
-        if (spread >= zones_spread(&plan->zones, group)) member_set_add(&dispensable, guest);
-    }
-    if (member_set_is_empty(dispensable)) return false;
-    dispensable = set_avoid(set_avoid(dispensable, plan->up), plan->filled[tablet]);
-    *out_replicas = member_set_exchange(group, pick_by_load(plan, dispensable, true), spare);
-    return true;
-}
-
-/* Lets the spare join the shard. Returns false, and changes nothing, if a tablet's spread over the
- * zones would suffer. */
-static bool fill_vacancy(struct plan *plan, uint32_t shard, uint32_t spare)
-{
-    struct member_set replicas[TABLETS_COUNT];
-    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        if (plan->tablets[i] == shard && !relieve_guest(plan, i, spare, &replicas[i])) return false;
-    }
-    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        if (plan->tablets[i] == shard) set_replicas(plan, i, replicas[i]);
-    }
-    member_set_add(&plan->own[shard], spare);
-    plan->vacancies[shard]--;
-    return true;
-}
-
-static bool has_removed_replica(const struct placement *placement, raft_id store)
-{
-    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        const struct tablet_replica *replica = placement_replica(placement, tablet, store);
-        if (replica != NULL && replica->left != 0) return true;
-    }
-    return false;
-}
-
-struct plan_result placement_plan_refill(struct placement *placement,
-                                         const struct plan_outlook *outlook)
-{
-    static const uint8_t none[sizeof placement->vacancies] = {0};
-    if (!genesis_is_sharded(&placement->genesis) ||
-        memcmp(placement->vacancies, none, sizeof none) == 0) {
-        return refuse(PLAN_SAME);
-    }
-    struct plan plan;
-    plan_init(&plan, placement, outlook);
-    struct member_set spares = member_set_both(unassigned(&plan), plan.up);
-    MEMBER_SET_FOR_EACH (spare, spares) {
-        if (has_removed_replica(placement, store_at(placement, spare)))
-            member_set_remove(&spares, spare);
-    }
-    for (uint32_t shard = 1; shard <= TABLETS_COUNT; shard++) {
-        if (!has_shard(&plan, shard) || plan.vacancies[shard] == 0) continue;
-        if (has_stuck_tablet(&plan, shard)) continue;
-        struct member_set able =
-            member_set_both(spares, find_space(&plan, tablets_of(&plan, shard), true));
-        MEMBER_SET_FOR_EACH (spare, able) {
-            if (!fill_vacancy(&plan, shard, spare)) continue;
-            struct plan_result result = plan_write(&plan, placement, placement->epoch + 1, outlook);
-            return (struct plan_result){result.verdict, shard};
-        }
-    }
-    return refuse(PLAN_SAME);
 }
 
 /* ---- other functions of the placement ---- */

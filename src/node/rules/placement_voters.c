@@ -1,14 +1,13 @@
 /* placement_voters.c - chooses the members of a sharded cluster that vote in group 0. */
 
 #include "trilith/node/placement_change.h"
-#include "zones.h"
+#include "plan.h"
 
 /* The active members that a choice of voters depends on. */
 struct electorate {
     const struct zones *zones;
     struct member_set voters; /* the present voters */
     struct member_set up;
-    struct member_set lost; /* the members that have been down for long; none of them is in `up` */
 };
 
 /* Returns at most `size` members, at most `limit` of them from one zone. The present voters are
@@ -18,7 +17,6 @@ static struct member_set select_voters(const struct electorate *electorate, uint
 {
     const struct member_set choices[] = {
         member_set_both(electorate->voters, electorate->up),
-        member_set_minus(electorate->voters, electorate->lost),
         electorate->voters,
         electorate->up,
     };
@@ -56,24 +54,6 @@ static struct member_set spread_voters(const struct electorate *electorate)
     return select_voters(electorate, most, most);
 }
 
-/* Exchanges each lost voter for a member that is up, and is either in the same zone or in a zone
- * that then has fewer than half of the voters. */
-static struct member_set exchange_lost(const struct electorate *electorate,
-                                       struct member_set voters)
-{
-    const struct zones *zones = electorate->zones;
-    uint32_t size = member_set_count(voters);
-    struct member_set lost = member_set_both(voters, electorate->lost);
-    MEMBER_SET_FOR_EACH (member, lost) {
-        struct member_set next = voters;
-        member_set_remove(&next, member);
-        zones_fill(zones, &next, zones_neighbors(zones, electorate->up, member), size, size, NULL);
-        zones_fill(zones, &next, electorate->up, size, zones_limit(SPREAD_QUORUM, size), NULL);
-        if (member_set_count(next) == size) voters = next;
-    }
-    return voters;
-}
-
 void placement_plan_genesis(struct genesis *genesis)
 {
     if (!genesis_is_sharded(genesis)) return;
@@ -89,23 +69,15 @@ void placement_plan_genesis(struct genesis *genesis)
     }
 }
 
-bool placement_choose_voters(struct placement *placement, const struct zones *zones,
-                             const struct plan_outlook *outlook)
+struct member_set voters_choose(const struct zones *zones, struct member_set voters,
+                                struct member_set up)
 {
-    struct electorate electorate = {.zones = zones};
-    for (uint32_t i = 0; i < placement->members_count; i++) {
-        const struct placement_member *member = &placement->members[i];
-        if (member->role != MEMBER_ACTIVE) continue;
-        raft_id store = store_id_raft(&member->member.store_id);
-        if (placement_member_votes(member)) member_set_add(&electorate.voters, i);
-        if (outlook->is_lost != NULL && outlook->is_lost(outlook->context, store)) {
-            member_set_add(&electorate.lost, i);
-        } else if (outlook->is_up(outlook->context, store)) {
-            member_set_add(&electorate.up, i);
-        }
-    }
-    struct member_set voters = exchange_lost(&electorate, spread_voters(&electorate));
-    if (member_set_is_empty(voters)) return false;
+    return spread_voters(&(struct electorate){.zones = zones, .voters = voters, .up = up});
+}
+
+bool voters_write(struct placement *placement, struct member_set voters)
+{
+    TL_ASSERT(!member_set_is_empty(voters));
     bool is_changed = false;
     for (uint32_t i = 0; i < placement->members_count; i++) {
         struct placement_member *member = &placement->members[i];
@@ -119,18 +91,4 @@ bool placement_choose_voters(struct placement *placement, const struct zones *zo
         member->member.is_non_voting = is_non_voting;
     }
     return is_changed;
-}
-
-struct plan_result placement_plan_voters(struct placement *placement,
-                                         const struct plan_outlook *outlook)
-{
-    struct zones zones;
-    zones_init(&zones, placement);
-    if (!genesis_is_sharded(&placement->genesis) ||
-        !placement_choose_voters(placement, &zones, outlook)) {
-        return (struct plan_result){.verdict = PLAN_SAME};
-    }
-    placement->epoch++;
-    TL_ASSERT(placement_is_valid(placement));
-    return (struct plan_result){.verdict = PLAN_CHANGED};
 }

@@ -32,6 +32,7 @@ void zones_init(struct zones *zones, const struct placement *placement)
 struct census {
     uint8_t counts[CLUSTER_MEMBERS_MAX];
     uint32_t size;
+    uint32_t zones_count;
     uint32_t largest;        /* the highest of the counts */
     uint32_t largest_member; /* a member of the zone with that count */
 };
@@ -42,6 +43,7 @@ static struct census census_of(const struct zones *zones, struct member_set grou
     MEMBER_SET_FOR_EACH (member, group) {
         uint32_t count = ++census.counts[zones->of[member]];
         census.size++;
+        census.zones_count += count == 1;
         if (count <= census.largest) continue;
         census.largest = count;
         census.largest_member = member;
@@ -80,24 +82,24 @@ uint32_t zones_limit(enum spread spread, uint32_t size)
     return spread == SPREAD_QUORUM ? (size - 1) / 2 : spread == SPREAD_COPY ? size - 1 : size;
 }
 
-struct member_set zones_best_additions(const struct zones *zones, struct member_set group,
-                                       struct member_set candidates)
+enum spread zones_best_spread(const struct zones *zones, struct member_set set)
 {
-    struct census census = census_of(zones, group);
-    struct member_set by_spread[SPREAD_QUORUM + 1] = {0};
-    enum spread best = SPREAD_NONE;
-    MEMBER_SET_FOR_EACH (member, candidates) {
-        uint32_t largest = TL_MAX(census.largest, census.counts[zones->of[member]] + 1u);
-        enum spread spread = spread_of(census.size + 1, largest);
-        member_set_add(&by_spread[spread], member);
-        best = TL_MAX(best, spread);
-    }
-    return by_spread[best];
+    return spread_of(census_of(zones, set).zones_count, 1);
+}
+
+int32_t zones_tolerance(const struct zones *zones, struct member_set group,
+                        struct member_set working, uint32_t size_max)
+{
+    struct census census = census_of(zones, member_set_both(group, working));
+    int32_t can_lose = (int32_t)census.size - (int32_t)(member_set_count(group) / 2 + 1);
+    bool survives_zone = can_lose >= (int32_t)census.largest;
+    return TL_MIN(can_lose, (int32_t)(size_max - 1) / 2) + (survives_zone ? (int32_t)size_max : 0);
 }
 
 void zones_fill(const struct zones *zones, struct member_set *group, struct member_set candidates,
                 uint32_t size, uint32_t limit, const uint32_t *loads)
 {
+    if (member_set_count(*group) >= size) return;
     struct census census = census_of(zones, *group);
     for (; census.size < size; census.size++) {
         uint32_t best = MEMBER_NONE;
@@ -285,8 +287,7 @@ bool placement_has_zones(const struct placement *placement)
     return false;
 }
 
-/* Returns the members that vote in the group once the group has followed the placement. */
-static struct member_set voters_of(const struct placement *placement, raft_group group)
+struct member_set zones_voters_of(const struct placement *placement, raft_group group)
 {
     struct member_set voters = {0};
     for (uint32_t i = 0; i < placement->members_count; i++) {
@@ -309,7 +310,7 @@ const struct member *placement_find_critical_zone(const struct placement *placem
     zones_init(&zones, placement);
     raft_group last = genesis_is_sharded(&placement->genesis) ? TABLETS_COUNT : 0;
     for (raft_group group = 0; group <= last; group++) {
-        struct census census = census_of(&zones, voters_of(placement, group));
+        struct census census = census_of(&zones, zones_voters_of(placement, group));
         if (spread_of(census.size, census.largest) == SPREAD_QUORUM) continue;
         *out_group = group;
         return &placement->members[census.largest_member].member;

@@ -39,9 +39,12 @@ struct member_set zones_neighbors(const struct zones *zones, struct member_set s
 enum spread zones_spread(const struct zones *zones, struct member_set group);
 /* Returns the most members that one zone may have in a group with this size and spread. */
 uint32_t zones_limit(enum spread spread, uint32_t size);
-/* Returns the candidates whose addition gives the group the best spread. */
-struct member_set zones_best_additions(const struct zones *zones, struct member_set group,
-                                       struct member_set candidates);
+/* Returns the best spread that a group of members from the set can have. */
+enum spread zones_best_spread(const struct zones *zones, struct member_set set);
+/* Returns a number that rises with the group's tolerance (placement_heal.h) if only the members of
+ * `working` vote. Tolerance beyond that of a group of size_max members does not count. */
+int32_t zones_tolerance(const struct zones *zones, struct member_set group,
+                        struct member_set working, uint32_t size_max);
 
 /* Adds candidates to the group until the group has `size` members, or each further candidate would
  * give its zone more than `limit` members. The candidate with the lowest load is added first, then
@@ -56,9 +59,7 @@ void zones_fill(const struct zones *zones, struct member_set *group, struct memb
 void zones_mix_shards(const struct zones *zones, struct member_set shards[TABLETS_COUNT + 1],
                       const struct member_set homes[TABLETS_COUNT + 1], struct member_set movable);
 
-/* Sets is_non_voting of the members by the rules of placement_plan_voters(), if the outlook limits
- * the voters. Returns whether a flag has changed; the epoch is unchanged. */
-bool placement_choose_voters(struct placement *placement, const struct zones *zones,
-                             const struct plan_outlook *outlook);
+/* Returns the members that vote in the group once the group has followed the placement. */
+struct member_set zones_voters_of(const struct placement *placement, raft_group group);
 
 #endif

@@ -175,6 +175,7 @@ static void end_repair(struct node_group *group)
     group->log.is_held = false;
     group->snapshot.offered_bytes = 0;
     group->snapshot.overruns_count = 0;
+    group->snapshot.stored_max = 0;
     if (!group->repair.is_damaged) return;
     group->repair = (struct group_repair){.is_damaged = false};
     raft_set_log_full(group->raft, false);

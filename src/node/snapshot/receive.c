@@ -195,6 +195,11 @@ static void stored(struct node *node, struct node_receiving *receiving)
         node_receive_end(node, receiving, "not enough free space");
         return;
     }
+    /* A transfer that fails repeatedly at the same point makes no progress. */
+    if (receiving->stored > group->snapshot.stored_max) {
+        group->snapshot.stored_max = receiving->stored;
+        node->health.copied_ns = node->now_ns;
+    }
     node_receive_reply(node, receiving, SNAPSHOT_REPLY_NEXT, receiving->stored);
     if (receiving->stored < receiving->info.chunks_count) {
         work(node, receiving);

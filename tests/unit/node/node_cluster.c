@@ -27,6 +27,14 @@ uint64_t __wrap_data_dir_free_bytes(const struct data_dir *dir)
     return __real_data_dir_free_bytes(dir);
 }
 
+/* Hides the size of the real disk, so that a nearly full machine does not prevent replacements. */
+uint64_t __wrap_data_dir_total_bytes(const struct data_dir *dir);
+uint64_t __wrap_data_dir_total_bytes(const struct data_dir *dir)
+{
+    (void)dir;
+    return 0;
+}
+
 /* ---- simulating a missing replica ---- */
 
 struct node_group *__real_node_find_group(const struct node *node, raft_group group);

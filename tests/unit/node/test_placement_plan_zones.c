@@ -6,7 +6,7 @@
 
 #include "trilith/base/prng.h"
 #include "trilith/node/placement_change.h"
-#include "trilith/node/placement_plan.h"
+#include "trilith/node/placement_heal.h"
 #include "trilith/wire/formats.h"
 
 #define NUMBERS_MAX 256u /* the limit on member numbers, which start at 1 */
@@ -18,6 +18,9 @@ static struct placement before;
 static bool is_dead[NUMBERS_MAX];
 static bool is_long_dead[NUMBERS_MAX];
 static bool lacks_space[NUMBERS_MAX];
+static uint64_t reserve_bytes; /* the free space that healing must leave on each member */
+static uint32_t losses_counts[NUMBERS_MAX];
+static struct heal_step last_step;
 static raft_group stuck_tablet;
 static uint32_t seed;
 
@@ -51,11 +54,6 @@ static bool is_up(const void *context, raft_id store)
     return !is_dead[store >> RAFT_ID_REPLICA_BITS];
 }
 
-static bool is_lost(const void *context, raft_id store)
-{
-    return !is_up(context, store) && is_long_dead[store >> RAFT_ID_REPLICA_BITS];
-}
-
 static bool has_quorum(const void *context, raft_group tablet)
 {
     (void)context;
@@ -76,11 +74,8 @@ static uint64_t free_bytes(const void *context, raft_id store)
     return lacks_space[store >> RAFT_ID_REPLICA_BITS] ? 0 : UINT64_MAX;
 }
 
-static const struct plan_outlook outlook = {.is_up = is_up,
-                                            .is_lost = is_lost,
-                                            .has_quorum = has_quorum,
-                                            .is_filled = always,
-                                            .free_bytes = free_bytes};
+static const struct plan_outlook outlook = {
+    .is_up = is_up, .has_quorum = has_quorum, .is_filled = always, .free_bytes = free_bytes};
 
 /* Forms a cluster that has a member for each letter of `zones`. */
 static void form(const char *zones, uint32_t shards_count, uint32_t replicas_count)
@@ -123,20 +118,34 @@ static enum plan_verdict reshard(uint32_t shards_count)
     return placement_plan_reshard(&placement, shards_count, &outlook).verdict;
 }
 
+static enum plan_verdict take_step(bool moves_replicas)
+{
+    struct heal_outlook input = {
+        .plan = &outlook, .moves_replicas = moves_replicas, .marks_replaced = true};
+    for (uint32_t i = 0; i < placement.members_count; i++) {
+        raft_id number = store_at(i) >> RAFT_ID_REPLICA_BITS;
+        input.states[i] = is_long_dead[number] ? HEAL_LOST : HEAL_FAULTY;
+        if (!is_dead[number]) input.states[i] = HEAL_TRUSTED;
+        input.losses_counts[i] = losses_counts[number];
+        input.reserve_bytes[i] = reserve_bytes;
+    }
+    return placement_heal(&placement, &input, &last_step) ? PLAN_CHANGED : PLAN_SAME;
+}
+
+static enum plan_verdict heal(void)
+{
+    return take_step(true);
+}
+
 static enum plan_verdict replace(uint32_t number)
 {
     is_dead[number] = is_long_dead[number] = true;
-    return placement_plan_replace(&placement, store_of(number), &outlook).verdict;
-}
-
-static enum plan_verdict refill(void)
-{
-    return placement_plan_refill(&placement, &outlook).verdict;
+    return heal();
 }
 
 static enum plan_verdict plan_voters(void)
 {
-    return placement_plan_voters(&placement, &outlook).verdict;
+    return take_step(false);
 }
 
 static bool votes(const struct placement *in, raft_group group, uint32_t i)
@@ -284,28 +293,13 @@ Test(placement_zones, small_clusters_match_an_exhaustive_search)
 
 /* ---- random sequences of membership changes ---- */
 
-/* Checks that a change has only replaced the replicas on the member `dead`. If `dead` is
- * RAFT_ID_NONE, only replicas outside their tablet's shard may have been replaced. */
-static void check_exchange(raft_id dead)
+/* Checks that a step of healing has given replicas only to members that are up. */
+static void check_step(void)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
-        CHECK(strlen(zones_of(&before, tablet)) == strlen(zones_of(&placement, tablet)));
-        bool is_dead_zone_up = false;
         for (uint32_t i = 0; i < placement.members_count; i++) {
-            bool was_voter = votes(&before, tablet, i);
-            bool is_voter = votes(&placement, tablet, i);
-            if (store_at(i) == dead) CHECK(!is_voter && placement.members[i].shard == 0);
-            if (is_voter && !was_voter) CHECK(is_up(NULL, store_at(i)));
-            if (was_voter && !is_voter) {
-                bool is_guest = before.members[i].shard != before.tablets[tablet - 1].shard;
-                CHECK(dead == RAFT_ID_NONE ? is_guest : store_at(i) == dead);
-            }
-            if (dead == RAFT_ID_NONE || was_voter || !is_up(NULL, store_at(i))) continue;
-            is_dead_zone_up |= placement.members[i].member.zone[0] ==
-                               placement_find(&placement, dead)->member.zone[0];
-        }
-        if ((dead == RAFT_ID_NONE || is_dead_zone_up) && survives(zones_of(&before, tablet))) {
-            CHECK(survives(zones_of(&placement, tablet)));
+            if (votes(&placement, tablet, i) && !votes(&before, tablet, i))
+                CHECK(is_up(NULL, store_at(i)));
         }
     }
 }
@@ -355,10 +349,10 @@ static bool change_randomly(struct prng *prng, uint32_t number, char zone)
         if (verdict == PLAN_SAME) return false;
         break;
     case 4:
-        if (replace(chosen) == PLAN_CHANGED) check_exchange(store_of(chosen));
+        if (placement.genesis.shards_count > 0 && replace(chosen) == PLAN_CHANGED) check_step();
         return false;
     case 5:
-        if (refill() == PLAN_CHANGED) check_exchange(RAFT_ID_NONE);
+        if (placement.genesis.shards_count > 0 && heal() == PLAN_CHANGED) check_step();
         return false;
     case 6:
         is_dead[chosen] = !is_dead[chosen];
@@ -496,7 +490,9 @@ Test(placement_zones, limits_are_refused_or_leave_members_without_a_shard)
     for (uint32_t number = 1; number <= moves_count; number++) {
         cr_assert_eq(replace(number), PLAN_CHANGED);
     }
-    cr_assert_eq(replace(moves_count + 1), PLAN_MOVES_PENDING);
+    replace(moves_count + 1);
+    cr_assert_eq(last_step.obstacle, HEAL_MOVING);
+    cr_assert_eq(reshard(1), PLAN_MOVES_PENDING);
     settle();
     cr_assert_eq(replace(moves_count + 1), PLAN_CHANGED);
 }
@@ -530,7 +526,7 @@ Test(placement_zones, a_spare_of_the_same_zone_replaces_a_dead_member)
 {
     form("abcabc", 2, 0);
     cr_assert(join(7, 'd') <= PLAN_SAME && join(8, 'a') <= PLAN_SAME && join(9, 'b') <= PLAN_SAME);
-    cr_assert_eq(refill(), PLAN_SAME);
+    cr_assert_eq(heal(), PLAN_SAME);
     cr_assert_eq(replace(2), PLAN_CHANGED);
     cr_assert(placement.members[8].shard == 1 && is_safe() && !has_guests());
     cr_assert_eq(replace(2), PLAN_SAME);
@@ -545,9 +541,9 @@ Test(placement_zones, guests_stand_in_until_the_dead_member_returns)
     cr_assert_eq(replace(3), PLAN_CHANGED);
     cr_assert(is_safe() && has_guests() && placement.vacancies[1] == 1);
     is_dead[3] = false;
-    cr_assert_eq(refill(), PLAN_SAME, "its old replicas are listed, and 7 is in a crowded zone");
-    settle();
-    cr_assert_eq(refill(), PLAN_CHANGED);
+    cr_assert(placement.members[2].is_replaced);
+    cr_assert_eq(heal(), PLAN_CHANGED);
+    cr_assert_not(placement.members[2].is_replaced);
     cr_assert(placement.members[2].shard == 1 && !has_guests() && placement.vacancies[1] == 0);
 }
 
@@ -557,22 +553,71 @@ Test(placement_zones, later_plans_keep_the_guests_of_a_large_shard)
     cr_assert_eq(replace(1), PLAN_CHANGED);
     cr_assert_eq(join(11, NO_ZONE), PLAN_SAME);
     cr_assert_str_eq(zones_of(&placement, 1), "-----");
-    cr_assert_eq(refill(), PLAN_CHANGED);
+    cr_assert_eq(heal(), PLAN_CHANGED);
     cr_assert(!has_guests());
 }
 
-Test(placement_zones, a_replacement_that_is_refused_changes_nothing)
+Test(placement_zones, a_blocked_replacement_names_its_obstacle)
 {
     form("---", 1, 0);
-    cr_assert_eq(replace(1), PLAN_NO_SUBSTITUTE);
+    cr_assert(replace(1) == PLAN_SAME && last_step.obstacle == HEAL_NO_MEMBER);
     form("------", 2, 0);
     before = placement;
     lacks_space[4] = lacks_space[5] = lacks_space[6] = true;
-    cr_assert_eq(replace(1), PLAN_NO_SPACE);
+    replace(1);
+    cr_assert(last_step.obstacle == HEAL_NO_SPACE && last_step.blocked_member == 0);
+    cr_assert_arr_eq(before.tablets, placement.tablets, sizeof placement.tablets);
     lacks_space[6] = false;
     stuck_tablet = 12;
-    cr_assert_eq(replace(1), PLAN_NO_QUORUM);
-    cr_assert_arr_eq(&before, &placement, sizeof placement);
+    cr_assert(heal() == PLAN_CHANGED && last_step.obstacle == HEAL_NO_QUORUM);
+    cr_assert(votes(&placement, 12, 0) && !votes(&placement, 11, 0));
     stuck_tablet = 13;
+    cr_assert(heal() == PLAN_CHANGED && last_step.obstacle == HEAL_NO_OBSTACLE);
+}
+
+Test(placement_zones, guests_do_not_use_the_reserve_of_a_disk)
+{
+    form("------", 2, 0);
+    reserve_bytes = UINT64_MAX;
+    replace(1);
+    cr_assert(last_step.obstacle == HEAL_NO_SPACE && !has_guests());
+}
+
+Test(placement_zones, a_spare_that_was_lost_before_is_tried_last)
+{
+    form("abc", 1, 0);
+    cr_assert(join(4, 'a') <= PLAN_SAME && join(5, 'd') <= PLAN_SAME);
+    losses_counts[4] = 1;
     cr_assert_eq(replace(1), PLAN_CHANGED);
+    cr_assert_str_eq(zones_of(&placement, 1), "bcd");
+}
+
+Test(placement_zones, a_join_keeps_the_guests_that_have_raised_the_tolerance)
+{
+    form("aaabc", 1, 0);
+    cr_assert(join(6, 'b') <= PLAN_SAME && heal() == PLAN_CHANGED);
+    cr_assert_str_eq(zones_of(&placement, 1), "aabcb");
+    cr_assert(join(7, 'a') <= PLAN_SAME);
+    cr_assert_str_eq(zones_of(&placement, 1), "aabcb");
+}
+
+static bool is_not(const void *context, raft_id id)
+{
+    return id != *(const raft_id *)context;
+}
+
+Test(placement_zones, a_tablet_in_three_zones_grows_by_two_voters_at_once)
+{
+    form("abcab", 1, 0);
+    const struct raft_conf conf = {.voters_count = 3,
+                                   .voters = {store_of(1), store_of(2), store_of(3)},
+                                   .learners_count = 2,
+                                   .learners = {store_of(4), store_of(5)}};
+    raft_id lagging = store_of(5);
+    const struct placement_outlook leader = {
+        .group = 1, .conf = &conf, .is_ready = is_not, .context = &lagging};
+    struct raft_conf target;
+    cr_assert_not(placement_follow_tablet(&placement, &leader, &target));
+    lagging = RAFT_ID_NONE;
+    cr_assert(placement_follow_tablet(&placement, &leader, &target) && target.voters_count == 5);
 }

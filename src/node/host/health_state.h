@@ -1,0 +1,42 @@
+/* health_state.h - the state that a node keeps about the health of the members. */
+
+#ifndef TL_NODE_HEALTH_STATE_H
+#define TL_NODE_HEALTH_STATE_H
+
+#include "../rules/health.h"
+
+/* The observations of a member by the leader of group 0 (peers/faults.c). */
+struct peer_observation {
+    struct health health;
+    uint64_t incarnation;  /* the member's process at the last check, or 0 if unknown */
+    uint64_t restarted_ns; /* the time at which a new process was last found, or 0 */
+    uint64_t lagging_ns;   /* the time since which a replica has lagged without progress, or 0 */
+    uint64_t hidden_ns;    /* the time since which only other voters have heard the member, or 0 */
+};
+
+/* The failures of a member as a leader of tablets (leadership/leader.c). */
+struct peer_leadership {
+    uint64_t slow_ns;        /* the time at which the member last reported a slow log commit */
+    uint64_t failed_ns;      /* the time at which a fault last ended the member's leadership */
+    uint32_t failures_count; /* the number of recent faults that have ended its leadership */
+    bool is_on_probation;    /* true from such a fault until the member has been healthy again */
+};
+
+/* The recent events from which a node reports its own health (peers/faults.c). */
+struct node_health {
+    uint64_t stalled_ns; /* the time at which a log commit was last found stalled, or 0 */
+    uint64_t copied_ns;  /* the time at which an incoming snapshot last made progress, or 0 */
+};
+
+/* The changes of the placement that this node makes by itself (cluster/replace.c). */
+struct node_replacement {
+    struct node_replacement_status status;
+    uint64_t check_ns;  /* when this leader of group 0 next checks the members */
+    uint64_t outage_ns; /* when a quarter of the members was last down, or 0 */
+    uint64_t zone_ns;   /* when this node next tries to record its zone, or 0 */
+    /* The log event and the description of the change that is being written; NULL if none is. */
+    const char *proposed_event;
+    char proposal[NODE_REPLACEMENT_TEXT_BYTES];
+};
+
+#endif

@@ -1,0 +1,171 @@
+/* faults.c - finds the faults that keep a member from doing its work.
+ *
+ * A member reports the faults of its own disk and data. The voters of group 0 report which members
+ * are down, and the leader of each tablet reports which replicas lag. The leader of group 0
+ * combines these reports once a second, and rules/health.h derives each member's health from them.
+ */
+
+#include "peers.h"
+
+/* The duration of a log commit from which the disk is faulty, and not merely busy. */
+#define DISK_STALLED_MS 2000u
+/* How long an event is reported, so that a peer with the slow rate of reports sees it too. */
+#define RECENT_NS (NODE_REPORT_SLOW_NS + 500000000ull)
+/* The shortest time for which a replica may lag without progress. */
+#define LAGGING_MIN_NS 10000000000ull
+
+const char *member_fault_name(enum member_fault fault)
+{
+    static const char *const names[] = {
+        [MEMBER_FAULT_NONE] = NULL,
+        [MEMBER_FAULT_DOWN] = "down",
+        [MEMBER_FAULT_RESTARTING] = "restarting",
+        [MEMBER_FAULT_DIVERGED] = "diverged",
+        [MEMBER_FAULT_DAMAGED] = "damaged",
+        [MEMBER_FAULT_SLOW_DISK] = "slow_disk",
+        [MEMBER_FAULT_LAGGING] = "lagging",
+    };
+    TL_ASSERT(fault < TL_COUNT_OF(names));
+    return names[fault];
+}
+
+/* ---- the faults that a member reports ---- */
+
+static bool is_recent(const struct node *node, uint64_t time_ns)
+{
+    return time_ns != 0 && node->now_ns < time_ns + RECENT_NS;
+}
+
+void node_report_health(struct node *node, struct report *report)
+{
+    if (node_log_commit_age_ms(node) >= DISK_STALLED_MS) node->health.stalled_ns = node->now_ns;
+    report->health = (struct report_health){
+        .reserve_bytes = node_space_now(node)->reserve_bytes,
+        .has_slow_disk = is_recent(node, node->health.stalled_ns),
+        .is_diverged = node->digests.is_diverged,
+        .is_copying = is_recent(node, node->health.copied_ns),
+    };
+    struct node_peer *self = node_find_peer(node, node->self);
+    if (self != NULL) self->reported = report->health;
+}
+
+static enum member_fault find_reported_fault(const struct node *node, const struct node_peer *peer)
+{
+    if (!node_peer_is_up(node, peer)) return MEMBER_FAULT_NONE;
+    uint64_t damaged = peer->id == node->self ? node->reports.last.damaged : peer->damaged;
+    if (peer->reported.is_diverged) return MEMBER_FAULT_DIVERGED;
+    /* A member that is catching up may keep its disk busy, and is repairing its tables. */
+    if (peer->reported.is_copying) return MEMBER_FAULT_NONE;
+    if (damaged != 0) return MEMBER_FAULT_DAMAGED;
+    return peer->reported.has_slow_disk ? MEMBER_FAULT_SLOW_DISK : MEMBER_FAULT_NONE;
+}
+
+enum member_fault node_peer_fault(const struct node *node, const struct node_peer *peer)
+{
+    const struct health *health = &peer->observation.health;
+    bool is_failing = health->is_faulty || health->relapses_count > 0;
+    if (!node_peer_is_up(node, peer)) return MEMBER_FAULT_DOWN;
+    if (is_failing && health->fault != MEMBER_FAULT_DOWN) return health->fault;
+    return find_reported_fault(node, peer);
+}
+
+/* ---- the observations of the leader of group 0 ---- */
+
+/* Returns the members whose wanted replica of the tablet lags behind a leader with a quorum. */
+static struct member_set find_lagging(struct node *node, raft_group tablet)
+{
+    struct member_set lagging = {0};
+    struct report_group report;
+    if (!node_tablet_report(node, tablet, &report) || report.can_lose < 0) return lagging;
+    for (uint32_t i = 0; i < report.voters_count + report.learners_count; i++) {
+        if ((report.lagging >> i & 1) == 0) continue;
+        raft_id store = node_store_of(node, report.replicas[i]);
+        const struct node_peer *peer = node_find_peer(node, store);
+        const struct tablet_replica *replica = placement_replica(node->placement, tablet, store);
+        if (peer != NULL && replica != NULL && replica->left == 0 && node_peer_is_up(node, peer))
+            member_set_add(&lagging, (uint32_t)(peer - node->peers));
+    }
+    return lagging;
+}
+
+/* Returns the members that have a lagging replica, and make no progress. A leader sends few
+ * snapshots at a time, so waiting for a leader that is sending to others counts as progress. */
+static struct member_set find_stalled(struct node *node)
+{
+    struct member_set lagging[TABLETS_COUNT];
+    raft_id leaders[TABLETS_COUNT];
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        lagging[i] = find_lagging(node, i + 1);
+        leaders[i] = node_find_route(node, i + 1)->leader.id;
+    }
+    struct member_set stalled = {0};
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        bool is_sending = false;
+        for (uint32_t k = 0; k < TABLETS_COUNT; k++) {
+            if (leaders[k] != leaders[i]) continue;
+            MEMBER_SET_FOR_EACH (at, lagging[k]) is_sending |= node->peers[at].reported.is_copying;
+        }
+        if (!is_sending) stalled = member_set_union(stalled, lagging[i]);
+    }
+    return stalled;
+}
+
+/* Returns whether a replica of the member has made no progress for too long. The limit grows after
+ * each loss, in case the preparation of a large snapshot was mistaken for a fault. */
+static bool has_lagged_too_long(const struct node *node, const struct peer_observation *seen)
+{
+    if (seen->lagging_ns == 0) return false;
+    if (seen->health.is_faulty && seen->health.fault == MEMBER_FAULT_LAGGING) return true;
+    uint64_t limit_ns = LAGGING_MIN_NS << seen->health.losses_count;
+    return node->now_ns >= seen->lagging_ns + TL_MAX(limit_ns, node->options.replace_after_ns);
+}
+
+/* Returns whether the member has restarted twice within the probation time. A single restart is
+ * no fault, because it ends a fault more often than it begins one. */
+static bool observe_restart(const struct node *node, struct node_peer *peer)
+{
+    struct peer_observation *seen = &peer->observation;
+    uint64_t previous = seen->incarnation;
+    seen->incarnation = peer->verified_incarnation;
+    if (previous == 0 || previous == seen->incarnation) return false;
+    uint64_t previous_ns = seen->restarted_ns;
+    seen->restarted_ns = node->now_ns;
+    return previous_ns != 0 &&
+           node->now_ns < previous_ns + health_probation_ns(node->options.replace_after_ns);
+}
+
+/* Maintains the time since which a condition has held, which is 0 while it does not hold. */
+static void track(const struct node *node, bool holds, uint64_t *since_ns)
+{
+    if (!holds || *since_ns == 0) *since_ns = holds ? node->now_ns : 0;
+}
+
+void node_faults_observe(struct node *node)
+{
+    struct member_set stalled = find_stalled(node);
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        struct node_peer *peer = &node->peers[i];
+        struct peer_observation *seen = &peer->observation;
+        bool is_up = node_peer_is_up(node, peer);
+        bool is_down = !is_up && node_is_reported_down(node, peer->id);
+        track(node, !is_up && !is_down, &seen->hidden_ns);
+        track(node, member_set_has(stalled, i), &seen->lagging_ns);
+        enum member_fault fault = is_down ? MEMBER_FAULT_DOWN : find_reported_fault(node, peer);
+        if (observe_restart(node, peer)) fault = MEMBER_FAULT_RESTARTING;
+        uint64_t began_ns = node->now_ns;
+        if (fault == MEMBER_FAULT_NONE && has_lagged_too_long(node, seen)) {
+            fault = MEMBER_FAULT_LAGGING;
+            began_ns = seen->lagging_ns;
+        }
+        health_observe(&seen->health, fault, began_ns, node->now_ns,
+                       node->options.replace_after_ns);
+    }
+}
+
+void node_faults_reset(const struct node *node, struct node_peer *peer)
+{
+    peer->observation = (struct peer_observation){
+        .health = {.faulty_ns = node->now_ns,
+                   .losses_count = peer->observation.health.losses_count},
+    };
+}

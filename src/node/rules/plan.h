@@ -1,0 +1,73 @@
+/* plan.h - the working copy of a placement, which placement_plan.c and placement_heal.c change.
+ *
+ * Thread:     any; the functions use only their arguments.
+ */
+
+#ifndef TL_PLAN_H
+#define TL_PLAN_H
+
+#include "zones.h"
+
+/* The wanted number of running replicas of a tablet, including guests. */
+#define REPLICAS_UP_MIN 3u
+
+/* The sets contain positions in placement->members. Arrays of shards are indexed by the shard's
+ * number, which starts at 1. Arrays and bit masks of tablets are indexed by the group minus 1. */
+struct plan {
+    struct member_set members; /* the active members */
+    struct member_set up;      /* the active members that are up */
+    struct zones zones;
+    bool has_zones;  /* true if two active members share a zone */
+    uint32_t shards; /* a bit set of the numbers of the existing shards */
+    uint32_t replicas_count;
+    struct member_set own[TABLETS_COUNT + 1];   /* the members of each shard */
+    struct member_set homes[TABLETS_COUNT + 1]; /* the members of each shard before the plan */
+    uint8_t vacancies[TABLETS_COUNT + 1];
+    uint32_t tablets[TABLETS_COUNT];           /* the shard of each tablet */
+    struct member_set replicas[TABLETS_COUNT]; /* the members that are to hold each tablet */
+    struct member_set held[TABLETS_COUNT];     /* the members that held it before the plan */
+    struct member_set guests[TABLETS_COUNT];   /* those of `held` that were guests */
+    struct member_set filled[TABLETS_COUNT];   /* the members that already have its data */
+    /* For each tablet, true if it has no quorum, so that its replicas cannot change. */
+    bool is_stuck[TABLETS_COUNT];
+    uint64_t tablet_bytes[TABLETS_COUNT];
+    /* Each member's free disk space above the required minimum. */
+    uint64_t spare_bytes[CLUSTER_MEMBERS_MAX];
+    uint32_t loads[CLUSTER_MEMBERS_MAX]; /* each member's number of replicas in `replicas` */
+};
+
+/* ---- placement_plan.c ---- */
+/* Fills the plan with the present assignment of members, tablets and replicas. `outlook` is NULL
+ * for a new cluster, in which all members are up and no tablet exists yet. */
+void plan_init(struct plan *plan, const struct placement *placement,
+               const struct plan_outlook *outlook);
+/* Returns the members that belong to no shard. */
+struct member_set plan_unassigned(const struct plan *plan);
+/* Returns the bit mask of the shard's tablets. */
+uint32_t plan_tablets_of(const struct plan *plan, uint32_t shard);
+/* Returns the number of replicas that a tablet of the shard has if enough members can hold one. */
+uint32_t plan_replicas_max(const struct plan *plan, uint32_t shard);
+/* Returns whether a tablet of the shard has no quorum. */
+bool plan_has_stuck_tablet(const struct plan *plan, uint32_t shard);
+/* Returns the active members that have disk space for those tablets in the bit mask whose data they
+ * lack. If counts_planned is true, the space must also suffice for their planned replicas. */
+struct member_set plan_find_space(const struct plan *plan, uint32_t tablets, bool counts_planned);
+/* Sets the planned replicas of the tablet, and updates the loads of the members. */
+void plan_set_replicas(struct plan *plan, uint32_t tablet, struct member_set replicas);
+/* Returns why the tablet cannot get its planned replicas, or PLAN_CHANGED if it can. */
+enum plan_verdict plan_check_tablet(const struct plan *plan, const struct placement *placement,
+                                    uint32_t i);
+/* Writes a plan whose tablets pass plan_check_tablet() into the placement. If anything changes, the
+ * placement gets `epoch` as its version number, and the result is true. */
+bool plan_write(const struct plan *plan, struct placement *placement, uint64_t epoch);
+
+/* ---- placement_voters.c ---- */
+/* Returns the voters of group 0 by the rule in placement_plan.h. The present voters are preferred,
+ * and only a member of `up` becomes a voter. The spread is not improved while the members of `up`
+ * would be no majority of the new voters. */
+struct member_set voters_choose(const struct zones *zones, struct member_set voters,
+                                struct member_set up);
+/* Sets is_non_voting of all members. Returns whether a flag has changed; the epoch is unchanged. */
+bool voters_write(struct placement *placement, struct member_set voters);
+
+#endif
