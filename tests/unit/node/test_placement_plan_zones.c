@@ -518,6 +518,8 @@ Test(placement_zones, voters_change_only_with_a_quorum)
     is_dead[5] = is_dead[6] = true;
     cr_assert_eq(plan_voters(), PLAN_SAME);
     is_dead[6] = false;
+    cr_assert_eq(plan_voters(), PLAN_SAME, "three voters, one of them down, would tolerate less");
+    is_dead[5] = false;
     cr_assert_eq(plan_voters(), PLAN_CHANGED);
     cr_assert_str_eq(zones_of(&placement, 0), "abc");
 }
