@@ -16,8 +16,8 @@ TestSuite(node_replace, .timeout = 600);
 static struct cluster *form(uint32_t nodes_count, uint16_t shards_count)
 {
     struct cluster *cluster = cluster_create(nodes_count);
-    for (uint32_t i = 0; i < nodes_count; i++) {
-        cluster->sites[i].options.shards_count = shards_count;
+    for (uint32_t i = 0; i < CLUSTER_SITES_MAX; i++) {
+        if (i < nodes_count) cluster->sites[i].options.shards_count = shards_count;
         cluster->sites[i].options.replace_after_ns = AFTER_NS;
     }
     site_start_all(cluster);
@@ -40,13 +40,23 @@ static uint32_t shard_of(struct cluster *cluster, uint32_t place)
     return placement_find(find_leader(cluster)->node->placement, cluster->sites[place].id)->shard;
 }
 
+/* Lets a node join the cluster, and waits until the node counts as healthy. */
+static void add_spare(struct cluster *cluster, uint32_t place)
+{
+    site_join(&cluster->sites[place], find_leader(cluster));
+    site_start(&cluster->sites[place]);
+    cluster_pass(cluster, 2 * AFTER_NS);
+}
+
 Test(node_replace, a_member_that_was_replaced_earlier_does_not_count_as_an_outage)
 {
     struct cluster *cluster = form(NODES, 2);
     site_kill(&cluster->sites[0]);
     cluster_pass(cluster, NOTICED_NS + AFTER_NS);
     cr_assert_eq(shard_of(cluster, 0), 0);
-    site_kill(&cluster->sites[NODES - 1]);
+    /* After a restart of all nodes, no node knows which of the two dead members failed first. */
+    for (uint32_t i = 1; i < NODES; i++) site_kill(&cluster->sites[i]);
+    for (uint32_t i = 1; i < NODES - 1; i++) site_start(&cluster->sites[i]);
     cluster_pass(cluster, NOTICED_NS + AFTER_NS);
     cr_assert_eq(shard_of(cluster, NODES - 1), 0);
     cluster_destroy(cluster);
@@ -77,6 +87,76 @@ Test(node_replace, a_member_that_no_other_can_replace_keeps_its_shard)
     cluster_pass(cluster, NOTICED_NS + AFTER_NS);
     cr_assert_str_eq(find_leader(cluster)->node->replacement.status.obstacle, "no_member");
     cr_assert_eq(shard_of(cluster, 2), 1);
+    cr_assert_not_null(find_leader(cluster)->node->replacement.status.advice);
+    add_spare(cluster, 3);
+    cluster_pass(cluster, AFTER_NS); /* The new voter must also find the dead member down. */
+    cr_assert(shard_of(cluster, 2) == 0 && shard_of(cluster, 3) == 1);
+    cr_assert_null(find_leader(cluster)->node->replacement.status.advice);
+    cluster_destroy(cluster);
+}
+
+Test(node_replace, the_status_predicts_the_time_of_a_replacement)
+{
+    struct cluster *cluster = form(3, 1);
+    add_spare(cluster, 3);
+    struct site *leader = find_leader(cluster);
+    struct site *dead = &cluster->sites[(leader->place + 1) % 3];
+    site_kill(dead);
+    cluster_pass(cluster, 3 * CLUSTER_S);
+    const struct node_replacement_status predicted = leader->node->replacement.status;
+    cr_assert_not_null(strstr(predicted.next, dead->address), "%s", predicted.next);
+    cluster_pass(cluster, predicted.next_in_ms * CLUSTER_MS - 2 * CLUSTER_S);
+    cr_assert_eq(shard_of(cluster, dead->place), 1);
+    cluster_pass(cluster, 3 * CLUSTER_S);
+    cr_assert_str_eq(leader->node->replacement.status.decision, predicted.next);
+    cluster_destroy(cluster);
+}
+
+Test(node_replace, a_member_that_restarts_in_a_loop_is_replaced)
+{
+    struct cluster *cluster = form(3, 1);
+    add_spare(cluster, 3);
+    struct site *site = &cluster->sites[(find_leader(cluster)->place + 1) % 3];
+    for (uint32_t i = 0; i < 6; i++) {
+        site_kill(site);
+        site_start(site);
+        cluster_pass(cluster, 2 * CLUSTER_S);
+    }
+    cr_assert(shard_of(cluster, site->place) == 0 && shard_of(cluster, 3) == 1);
+    cluster_destroy(cluster);
+}
+
+Test(node_replace, a_spare_whose_copy_makes_no_progress_gives_way_to_another)
+{
+    struct cluster *cluster = form(3, 1);
+    add_spare(cluster, 3);
+    add_spare(cluster, 4);
+    cluster->sites[3].holds_snapshots = true;
+    site_kill(&cluster->sites[(find_leader(cluster)->place + 1) % 3]);
+    cluster_pass(cluster, 2 * AFTER_NS);
+    cr_assert_eq(shard_of(cluster, 3), 1);
+    cluster_pass(cluster, NOTICED_NS + AFTER_NS);
+    cr_assert(shard_of(cluster, 3) == 0 && shard_of(cluster, 4) == 1);
+    cluster_destroy(cluster);
+}
+
+Test(node_replace, a_preferred_leader_waits_twice_as_long_after_each_stall)
+{
+    struct cluster *cluster = form(3, 1);
+    struct site *preferred = &cluster->sites[0];
+    cluster_pass(cluster, 15 * CLUSTER_S);
+    for (uint64_t wait_s = 20; wait_s <= 40; wait_s *= 2) {
+        cr_assert_eq(cluster_leader(cluster), preferred->place);
+        preferred->holds_log = true;
+        struct effort effort;
+        struct buf *entry = effort_entry("key", "value", false, 0, 0);
+        cr_assert_eq(effort_start(&effort, preferred, entry, CLUSTER_S), TL_OK);
+        cluster_pass(cluster, 3 * CLUSTER_S);
+        preferred->holds_log = false;
+        cluster_pass(cluster, (wait_s - 2) * CLUSTER_S);
+        cr_assert_neq(cluster_leader(cluster), preferred->place);
+        cluster_pass(cluster, 30 * CLUSTER_S);
+    }
     cluster_destroy(cluster);
 }
 

@@ -582,6 +582,8 @@ static uint32_t count_led(const struct site *site)
 static uint32_t count_returned(struct cluster *cluster, uint32_t features)
 {
     struct site *site = &cluster->sites[0];
+    node_hand_over(site->node);
+    cluster_pass(cluster, CLUSTER_S);
     site_kill(site);
     cluster_pass(cluster, 3 * CLUSTER_S);
     site->features = features;
