@@ -126,6 +126,7 @@ static void check_recover(struct sim *sim)
     }
     if (missing == NULL) {
         tentative_judge_all(sim);
+        tablets_check_placement(sim);
         struct sim_full *full = &sim->full;
         if (sim->swarm.full_weight > 0 && !full->is_leader_tested) {
             full->is_leader_tested = true;
@@ -135,8 +136,8 @@ static void check_recover(struct sim *sim)
         return;
     }
     const struct swarm *swarm = &sim->swarm;
-    bool has_changes =
-        swarm->operator_mean_ns > 0 || swarm->wipe_weight > 0 || swarm->rot_weight > 0;
+    bool has_changes = swarm->operator_mean_ns > 0 || swarm->wipe_weight > 0 ||
+                       swarm->rot_weight > 0 || swarm->replace_after_ns > 0;
     uint64_t recover_ns = has_changes ? RECOVER_MEMBERS_NS : RECOVER_NS;
     if (sim->now_ns - sim->liveness_stage_ns > recover_ns) {
         sim_fail(sim, "[28] %.0f s after all was healed, node %u %s (group %" PRIu32 ")",

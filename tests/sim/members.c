@@ -69,7 +69,9 @@ bool members_has_removed(const struct sim *sim, raft_id id)
 bool members_is_to_vote(const struct sim *sim, const struct sim_node *node)
 {
     if (!sim_is_sharded(sim)) return !node->is_non_voting;
-    if (sim->swarm.nodes_count <= GROUP_0_VOTERS_MAX) return true;
+    /* In a small cluster, only automatic healing takes a member's vote. */
+    if (sim->swarm.nodes_count <= GROUP_0_VOTERS_MAX && sim->swarm.replace_after_ns == 0)
+        return true;
     const struct placement_member *member = placement_find(sim->placement, node->id);
     return member != NULL && !member->member.is_non_voting;
 }
@@ -134,7 +136,8 @@ void members_on_committed(struct sim *sim, const struct buf *entry)
     sim->result->counters.placements++;
     sim_trace(sim, "placement %" PRIu64 ": %u members, %u removed", placement->epoch,
               placement->members_count, placement->removed_count);
-    tablets_check_placement(sim);
+    /* Healing moves each tablet separately, so its result is checked when the run ends. */
+    if (sim->swarm.replace_after_ns == 0) tablets_check_placement(sim);
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
         if (has_seat(sim, node)) {

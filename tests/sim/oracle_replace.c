@@ -21,6 +21,10 @@
 #define DECISION_NS SIM_S /* the interval at which the leader checks the members */
 /* The tolerance for the simulator's sampling interval and for clock drift. */
 #define TOLERANCE_NS (100 * SIM_MS)
+/* The longest delay of a replacement by an outage, as a multiple of replace_after_ns. */
+#define OUTAGE_DELAY_FACTOR 12u
+/* The time for which a member still reports that its disk has stalled. */
+#define STALL_REPORTED_NS (3 * SIM_S)
 
 /* ---- the state of the machines ---- */
 
@@ -32,7 +36,22 @@ static void push_survey(struct sim *sim)
 
 void replace_init(struct sim *sim)
 {
-    if (sim->swarm.replace_after_ns > 0) push_survey(sim);
+    if (sim->swarm.outages_count > 0) push_survey(sim);
+}
+
+/* Records that the machine has a fault now. */
+static void note_fault(const struct sim *sim, struct sim_presence *presence)
+{
+    uint64_t working_ns = sim->now_ns - presence->unreached_ns;
+    bool was_healthy = working_ns >= KNOWN_UP_NS + sim->swarm.replace_after_ns + DECISION_NS;
+    if (was_healthy) {
+        presence->unhealthy_ns = sim->now_ns;
+        presence->absences_count = 0;
+    }
+    uint64_t due_ns = presence->unhealthy_ns + sim->swarm.replace_after_ns;
+    presence->losses_count += presence->unreached_ns < due_ns && sim->now_ns >= due_ns;
+    presence->absences_count += working_ns > SURVEY_NS;
+    presence->unreached_ns = sim->now_ns;
 }
 
 static void survey(struct sim *sim, uint32_t number, const uint32_t *voters, uint32_t voters_count)
@@ -52,15 +71,33 @@ static void survey(struct sim *sim, uint32_t number, const uint32_t *voters, uin
         if (may_hear && is_leader) presence->heard_ns = sim->now_ns;
     }
     if (2 * hearing_count >= voters_count) presence->heard_ns = sim->now_ns;
-    if (2 * connected_count <= voters_count) presence->unreached_ns = sim->now_ns;
+    uint64_t hung_ns = sim->nodes[number].hangs_until_ns;
+    bool has_stalled = hung_ns != 0 && sim->now_ns < hung_ns + STALL_REPORTED_NS;
+    if (2 * connected_count <= voters_count || has_stalled) note_fault(sim, presence);
     if (sim->now_ns >= presence->unreached_ns + KNOWN_UP_NS) presence->present_ns = sim->now_ns;
+}
+
+/* Returns whether the machine has been unhealthy for long enough to be replaced. A machine that has returned from a single absence must not be replaced. */
+static bool may_be_lost(const struct sim *sim, const struct sim_node *node)
+{
+    const struct sim_presence *presence = &sim->replace.presences[node->number];
+    uint64_t after_ns = sim->swarm.replace_after_ns;
+    if (sim->now_ns >= presence->unreached_ns + KNOWN_UP_NS + after_ns + DECISION_NS) return false;
+    uint64_t since_ns =
+        presence->absences_count > 1 ? presence->unhealthy_ns : presence->present_ns;
+    return sim->now_ns + TOLERANCE_NS >= since_ns + after_ns;
+}
+
+static bool is_holder(const struct placement *placement, raft_group group, raft_id store)
+{
+    const struct tablet_replica *replica = placement_replica(placement, group, store);
+    return replica != NULL && replica->left == 0;
 }
 
 bool replace_has_replica(const struct placement *placement, raft_id store)
 {
     for (raft_group g = 1; g <= TABLETS_COUNT; g++) {
-        const struct tablet_replica *replica = placement_replica(placement, g, store);
-        if (replica != NULL && replica->left == 0) return true;
+        if (is_holder(placement, g, store)) return true;
     }
     return false;
 }
@@ -89,31 +126,23 @@ void replace_on_event(struct sim *sim)
     }
 }
 
-/* Returns a machine that is up and has received nothing yet for a new replica, or NULL. */
-static const struct sim_node *find_unfilled(struct sim *sim, const struct sim_node *leader)
+/* Returns whether a machine that is up has received nothing yet for a new replica of the tablet. */
+static bool is_filling(struct sim *sim, const struct sim_node *leader, raft_group group)
 {
-    for (raft_group g = 1; g < sim->groups_count; g++) {
-        const struct tablet *tablet = &sim->placement->tablets[g - 1];
-        for (uint32_t i = 0; i < tablet->replicas_count; i++) {
-            const struct tablet_replica *replica = &tablet->replicas[i];
-            const struct sim_node *node = host_find(sim, replica->store);
-            if (replica->joined == 0 || replica->left != 0) continue;
-            if (sim->now_ns > sim->replace.presences[node->number].present_ns + SURVEY_NS) continue;
-            if (!network_connects(sim, leader->number, node->number)) continue;
-            const struct mem_log *log = &node->disk->logs[g];
-            if (!log->exists || log->joined != replica->joined || log->last <= 1) return node;
-        }
+    const struct tablet *tablet = &sim->placement->tablets[group - 1];
+    for (uint32_t i = 0; i < tablet->replicas_count; i++) {
+        const struct tablet_replica *replica = &tablet->replicas[i];
+        const struct sim_node *node = host_find(sim, replica->store);
+        if (replica->joined == 0 || replica->left != 0) continue;
+        if (!network_connects(sim, leader->number, node->number)) continue;
+        if (may_be_lost(sim, node)) continue;
+        const struct mem_log *log = &node->disk->logs[group];
+        if (!log->exists || log->joined != replica->joined || log->last <= 1) return true;
     }
-    return NULL;
+    return false;
 }
 
 /* ---- placements ---- */
-
-static bool has_duties(const struct placement *placement, raft_id store)
-{
-    const struct placement_member *member = placement_find(placement, store);
-    return member != NULL && (member->shard != 0 || replace_has_replica(placement, store));
-}
 
 static uint32_t count_vacancies(const struct placement *placement)
 {
@@ -122,47 +151,80 @@ static uint32_t count_vacancies(const struct placement *placement)
     return count;
 }
 
-/* Returns whether the placement `next` replaces the machine as dead. A temporary holder that hands
- * its replicas to a new member of their shard does not count as replaced. */
+static bool loses_replica(const struct sim *sim, const struct placement *next, raft_group group,
+                          raft_id store)
+{
+    return is_holder(sim->placement, group, store) && !is_holder(next, group, store);
+}
+
+/* Returns whether even a healthy member may lose its replica: its zone has another replica of the tablet, or it is a guest that makes way for a member of the tablet's shard. */
+static bool may_make_way(const struct sim *sim, const struct placement *next, raft_group group,
+                         const struct placement_member *member)
+{
+    uint32_t shard = next->tablets[group - 1].shard;
+    for (uint32_t i = 0; i < next->members_count; i++) {
+        const struct placement_member *other = &next->members[i];
+        raft_id store = store_id_raft(&other->member.store_id);
+        if (other == member) continue;
+        if (is_holder(sim->placement, group, store)) {
+            if (strcmp(other->member.zone, member->member.zone) == 0) return true;
+        } else if (is_holder(next, group, store) && other->shard == shard &&
+                   member->shard != shard) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns whether the placement `next` treats the machine as lost, by taking it out of its shard or by taking away a replica. */
 static bool is_replaced(const struct sim *sim, const struct placement *next,
                         const struct sim_node *node)
 {
-    if (!has_duties(sim->placement, node->id)) return false;
-    if (has_duties(next, node->id)) return false;
-    bool is_guest = placement_find(sim->placement, node->id)->shard == 0;
-    return !is_guest || count_vacancies(next) >= count_vacancies(sim->placement);
+    const struct placement_member *before = placement_find(sim->placement, node->id);
+    const struct placement_member *after = placement_find(next, node->id);
+    if (before == NULL) return false;
+    if (before->shard != 0 && after->shard != before->shard) return true;
+    for (raft_group g = 1; g < sim->groups_count; g++) {
+        if (loses_replica(sim, next, g, node->id) && !may_make_way(sim, next, g, after))
+            return true;
+    }
+    return false;
 }
 
-/* Returns a description of the rule that forbids replacing the member `dead`, or NULL if the
- * replacement is allowed. */
+/* Describes the rule that forbids what the placement `next` takes from the machine. Returns NULL if no rule is broken. */
 static const char *find_broken_rule(struct sim *sim, const struct sim_node *leader,
-                                    const struct sim_node *dead)
+                                    const struct placement *next, const struct sim_node *node)
 {
-    uint64_t after_ns = sim->swarm.replace_after_ns - TOLERANCE_NS;
-    if (sim->now_ns < sim->replace.presences[dead->number].present_ns + after_ns) {
-        return "[130] although it was recently connected to a majority of the voters";
+    bool is_paused = sim->now_ns + TOLERANCE_NS < sim->outages.paused_until_ns;
+    bool is_source = false;
+    for (raft_group g = 1; g < sim->groups_count; g++) {
+        if (!loses_replica(sim, next, g, node->id)) continue;
+        if (is_filling(sim, leader, g)) return "[134] during another move of the same tablet";
+        is_source = true;
     }
+    bool is_lost = is_replaced(sim, next, node);
+    if (is_paused && (is_source || is_lost)) return "[133] during a pause";
+    if (!is_lost) return NULL;
+    sim_trace(sim, "n%u proposes to replace n%u", leader->number, node->number);
+    if (!may_be_lost(sim, node)) return "[130] although it was healthy recently, or has returned";
+    uint64_t after_ns = sim->swarm.replace_after_ns - TOLERANCE_NS;
     if (sim->now_ns < leader->elected_ns + after_ns) return "[131] too soon after an election";
-    if (sim->now_ns + DECISION_NS < sim->replace.many_down_ns + after_ns) {
+    uint64_t unhealthy_ns = sim->now_ns - sim->replace.presences[node->number].unhealthy_ns;
+    if (sim->now_ns + DECISION_NS < sim->replace.many_down_ns + after_ns &&
+        unhealthy_ns < OUTAGE_DELAY_FACTOR * after_ns) {
         return "[132] although a quarter of the members are down, or were down recently";
     }
-    if (sim->now_ns + TOLERANCE_NS < sim->outages.paused_until_ns) return "[133] during a pause";
-    if (find_unfilled(sim, leader) != NULL) return "[134] while another replacement is running";
     return NULL;
 }
 
 void replace_on_written(struct sim *sim, const struct sim_node *node, const struct buf *entry)
 {
     const struct sim_node_group *seen = &node->groups[0];
-    if (sim->swarm.replace_after_ns == 0) return;
+    if (sim->swarm.outages_count == 0) return;
     if (seen->role != RAFT_LEADER || seen->term != entry_term(entry)) return;
     struct placement *next = members_decode_next(sim, entry);
-    uint32_t replaced_count = 0;
     for (uint32_t i = 0; i < sim->swarm.nodes_count && next != NULL; i++) {
-        if (!is_replaced(sim, next, &sim->nodes[i])) continue;
-        sim_trace(sim, "n%u proposes to replace n%u", node->number, i);
-        const char *rule = find_broken_rule(sim, node, &sim->nodes[i]);
-        if (++replaced_count > 1) rule = "[134] together with another member";
+        const char *rule = find_broken_rule(sim, node, next, &sim->nodes[i]);
         if (rule == NULL) continue;
         sim->replace.wrong_hash = entry_hash(entry);
         (void)snprintf(sim->replace.wrong_text, sizeof sim->replace.wrong_text,
@@ -191,13 +253,22 @@ static void count_changes(struct sim *sim, const struct placement *next)
 
 bool replace_may_follow(const struct sim *sim, uint64_t calm_ns)
 {
-    if (sim->swarm.replace_after_ns == 0) return false;
-    return sim->now_ns < TL_MAX(sim->replace.changed_ns, calm_ns) + 2 * DECISION_NS;
+    if (sim->swarm.outages_count == 0) return false;
+    uint64_t due_ns = TL_MAX(sim->replace.changed_ns, calm_ns);
+    /* A member gets replicas again after a probation, which may double with each loss. A new leader starts all probations again. */
+    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
+        const struct sim_presence *presence = &sim->replace.presences[i];
+        uint64_t since_ns = TL_MAX(presence->unreached_ns, sim->ghosts[0].leader_since_ns);
+        uint64_t probation_ns = sim->swarm.replace_after_ns
+                                << (TL_MAX(presence->losses_count, 1u) - 1);
+        due_ns = TL_MAX(due_ns, since_ns + probation_ns);
+    }
+    return sim->now_ns < due_ns + 2 * DECISION_NS;
 }
 
 void replace_on_committed(struct sim *sim, const struct buf *entry, const struct placement *next)
 {
-    if (sim->swarm.replace_after_ns == 0) return;
+    if (sim->swarm.outages_count == 0) return;
     sim->replace.changed_ns = sim->now_ns;
     count_changes(sim, next);
     if (sim->replace.wrong_text[0] != '\0' &&

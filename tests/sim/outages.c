@@ -247,8 +247,8 @@ static void return_all_but_last(struct sim *sim)
 }
 
 /* Takes a zone down for longer than replace_after_ns; all groups must keep serving. With three
- * zones, too many members are down for automatic replacement; with six, the members are replaced
- * one at a time. One member returns later than the others. */
+ * zones, too many members are down for automatic replacement; with six, the members are replaced.
+ * One member returns later than the others. */
 static bool lose_zone(struct sim *sim)
 {
     struct sim_outages *outages = &sim->outages;
@@ -316,33 +316,48 @@ static bool return_during_replacement(struct sim *sim)
     return has_waited(sim);
 }
 
-/* Brings a lost member back briefly just before it would be replaced, and takes it down again. The
- * member finally returns at about the time when the cluster decides to replace it. */
-static bool return_twice(struct sim *sim)
+/* Takes a member down three times, each time for less than replace_after_ns. The first return is long enough to make the member healthy again, and the second is not. */
+static bool come_and_go(struct sim *sim)
 {
+    uint32_t step = sim->outages.step;
     if (!has_waited(sim)) return false;
-    switch (sim->outages.step) {
-    case 1:
-        add_holder(sim);
+    if (step == 6) return true;
+    if (step == 1) add_holder(sim);
+    if (step % 2 == 1) {
         lose_victims(sim);
         return advance(sim, due_ns(sim) * 5 / 8, due_ns(sim) * 3 / 4);
-    case 2:
-        return_victims(sim);
-        return advance(sim, PRESENT_NS, PRESENT_NS);
-    case 3:
-        lose_victims(sim);
-        return advance(sim, due_ns(sim) * 3 / 4, due_ns(sim));
-    default:
-        return true;
     }
+    return_victims(sim);
+    uint64_t present_ns = PRESENT_NS + (step == 2 ? sim->swarm.replace_after_ns + SIM_S : 0);
+    return advance(sim, present_ns, present_ns);
 }
 
-/* Two members are lost at once, and must be replaced one after the other. */
+/* Adds a second member of the last victim's shard to the machines that the outage takes down. Returns false if a tablet would lose its quorum. */
+static bool add_neighbor(struct sim *sim)
+{
+    uint32_t shard = placement_find(sim->placement, sim->nodes[sim->outages.victim].id)->shard;
+    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
+        const struct sim_node *node = &sim->nodes[i];
+        const struct placement_member *member = placement_find(sim->placement, node->id);
+        if (member == NULL || member->shard != shard || is_victim(sim, node)) continue;
+        member_set_add(&sim->outages.victims, i);
+        bool has_quorums = true;
+        for (raft_group g = 0; g < sim->groups_count && has_quorums; g++) {
+            const struct raft_conf *conf = conf_at(sim, g, sim->ghosts[g].count);
+            has_quorums = conf != NULL && conf_holds(conf, is_spared, sim);
+        }
+        if (has_quorums) return true;
+        member_set_remove(&sim->outages.victims, i);
+    }
+    return false;
+}
+
+/* Takes two members down at once, if possible in the same shard. Both must be replaced. */
 static bool lose_two(struct sim *sim)
 {
     if (sim->outages.step > 1) return await_replacement(sim, sim->swarm.replace_after_ns);
     add_holder(sim);
-    add_holder(sim);
+    if (!add_neighbor(sim)) add_holder(sim);
     lose_victims(sim);
     return advance(sim, 0, 0);
 }
@@ -461,7 +476,7 @@ static const struct outage {
     {"lose_two", lose_two},
     {"change_zone", change_zone},
     {"lose_with_election", lose_with_election},
-    {"return_twice", return_twice},
+    {"come_and_go", come_and_go},
     {"lose_in_pause", lose_in_pause},
 };
 
@@ -474,8 +489,8 @@ static const struct outage *current_kind(const struct sim *sim)
     return &kinds[(first + sim->outages.done_count) % TL_COUNT_OF(kinds)];
 }
 
-/* When two members are lost, the disks of the new replicas hang for a while, so that the second
- * replacement has to wait for the first. */
+/* When two members are lost, the disks of the new replicas hang for a while, so that a second
+ * move of the same tablet has to wait for the first. */
 void outages_on_replaced(struct sim *sim, const struct placement *next)
 {
     if (sim->outages.step == 0 || current_kind(sim)->step != lose_two) return;
