@@ -1650,12 +1650,15 @@ paths:
                       interval_s: {type: integer}
                   replacement:
                     type: object
-                    description: The automatic replacement of dead members. Only the leader of group 0 reports an obstacle
-                    required: [paused_until_ms, obstacle, reason]
+                    description: The automatic replacement of unhealthy members. Except on the leader of group 0, only paused_until_ms is ever set
+                    required: [paused_until_ms, obstacle, reason, next, next_in_ms, advice]
                     properties:
                       paused_until_ms: {type: integer, nullable: true}
-                      obstacle: {type: string, nullable: true, description: 'paused, many_down, moving, no_quorum, disk_full or no_member'}
+                      obstacle: {type: string, nullable: true, description: 'paused, many_down, moving, not_healthy, no_quorum, disk_full or no_member'}
                       reason: {type: string, nullable: true}
+                      next: {type: string, nullable: true, description: The next automatic step if the members continue to behave as they do}
+                      next_in_ms: {type: integer, format: int64, nullable: true, description: The time until that step}
+                      advice: {type: string, nullable: true, description: What an operator must do because waiting will not help}
                   waiting_for:
                     type: array
                     description: The members that keep a move of tablets from finishing
@@ -1690,6 +1693,8 @@ paths:
                         space: {$ref: '#/components/schemas/Space'}
                         free_bytes: {type: integer, format: int64, nullable: true}
                         map_free_bytes: {type: integer, format: int64, nullable: true}
+                        fault: {type: string, nullable: true, description: 'down, restarting, slow_disk, diverged, damaged or lagging'}
+                        replaced: {type: boolean, description: Whether the cluster has replaced the member and has not found it healthy since}
                   shards:
                     type: array
                     description: All shards, on every node; an unsharded cluster appears as shard 1

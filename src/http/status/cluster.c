@@ -157,6 +157,8 @@ static void put_members(json_t *root, const struct node_status *node)
         json_put_string(member, "zone", zone[0] != '\0' ? zone : NULL);
         json_put_shard(member, node->groups_count > 0 ? node->member_shards[i] : SHARD_NONE);
         json_put_bool(member, "live", describe_is_live(node, i));
+        json_put_string(member, "fault", member_fault_name(node->member_faults[i]));
+        json_put_bool(member, "replaced", node->member_is_replaced[i]);
         json_put_known(member, "format_version",
                        node->member_is_connected[i] ? node->member_formats[i] : UINT64_MAX);
         json_put_string(member, "space", describe_space(node->member_space_lack[i]));
@@ -295,6 +297,10 @@ static void put_replacement(json_t *root, const struct node_replacement_status *
                    status->paused_until_us > 0 ? status->paused_until_us / 1000 : UINT64_MAX);
     json_put_string(object, "obstacle", status->obstacle);
     json_put_string(object, "reason", status->obstacle != NULL ? status->reason : NULL);
+    bool has_next = status->next[0] != '\0';
+    json_put_string(object, "next", has_next ? status->next : NULL);
+    json_put_known(object, "next_in_ms", has_next ? status->next_in_ms : UINT64_MAX);
+    json_put_string(object, "advice", status->advice);
 }
 
 static void put_last_backup(json_t *root, const struct node_status *node)

@@ -787,6 +787,11 @@ raft_id node_self(const struct node *node)
     return FAKE_ID;
 }
 
+const char *member_fault_name(enum member_fault fault)
+{
+    return fault == MEMBER_FAULT_NONE ? NULL : "down";
+}
+
 void node_get_status(const struct node *node, struct node_status *out_status)
 {
     (void)node;
