@@ -126,6 +126,8 @@ static void created(struct node *node)
     node_groups_arrange(node);
     node_replicas_wake(node);
     node->store.space_read_ns = 0;
+    /* Replicas are created one at a time, so the remaining ones lag although the node works. */
+    node->health.copied_ns = node->now_ns;
     node_log(node, LOG_LEVEL_INFO, "replica_created", "group=%u joined=%llu",
              replica_job->group->id, (unsigned long long)replica_job->joined);
 }
