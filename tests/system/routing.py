@@ -192,7 +192,8 @@ def check_failures(cluster, leader, entry):
 
 
 def main():
-    with Cluster(4, ["--shards", "2"]) as cluster:
+    # --replace-after shortens the time after which a leader that has hung gets its leadership back.
+    with Cluster(4, ["--shards", "2", "--replace-after", "20s"]) as cluster:
         cluster.wait_preferred_leaders()
         leader, entry = places(cluster)
         assert entry.put("stone", "granite").headers["Trilith-Leader"] == leader.address

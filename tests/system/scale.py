@@ -24,11 +24,8 @@ from concurrent.futures import ThreadPoolExecutor
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.limits import at_most
 from lib.old_version import REVISION, build_old, expect, groups_of, replace, steps_of, terms_of
-from lib.scale import (ZONES, check_spread, count_elections, is_settled, light_load, say, view_of, voters_of, wait_leaders, wait_view,
-                       zone_of)
-
-# A key of each tablet, in the order of the tablets.
-PROBES = [f"probe/{n}" for n in (0, 25, 7, 35, 8, 21, 77, 24, 11, 19, 20, 2, 15, 31, 23, 26, 5, 10, 30, 29, 1, 4, 6, 12)]
+from lib.scale import (ZONES, add_nodes, check_spread, count_elections, is_settled, leader_of_members, light_load, say, view_of,
+                       voters_of, wait_leaders, wait_view, write_probes, zone_of)
 
 
 def member_of(view, node):
@@ -41,48 +38,16 @@ def sort_into_zones(nodes):
         node.env["TRILITH_ZONE"] = ZONES[i * len(ZONES) // len(nodes)]
 
 
-def add_nodes(cluster, zones):
-    """Starts a node in each of these zones at once, and waits until all are members."""
-    added = [cluster.add(cluster.nodes[0]) for _ in zones]
-    for node, zone in zip(added, zones):
-        node.env["TRILITH_ZONE"] = zone
-        node.start()
-    cluster.wait_ready(added)
-    wait_view(cluster.nodes[0], lambda view: sum(m["live"] for m in view["members"]) == len(cluster.nodes), "the new members")
-    return added
-
-
 def reshard(cluster, count):
     """Changes the number of shards, and returns the settled /v1/cluster."""
     expect(0, f"The cluster has {count} shards.", cluster.nodes[:1], "reshard", str(count), timeout=600)
     return wait_view(cluster.nodes[0], lambda view: is_settled(view) and len(view["shards"]) == count, "settled shards")
 
 
-def write_probes(nodes, value):
-    """Writes a key of every tablet, and reads it through another node. Returns the seconds until the last write."""
-    began = time.monotonic()
-    for i, key in enumerate(PROBES):
-        # A request that was sent to a leader just before its death has an unknown outcome.
-        wait_for(lambda: nodes[i % len(nodes)].put(key, value).status in (200, 201), 20, f"a write of {key}")
-    seconds = time.monotonic() - began
-    for tablet, key in enumerate(PROBES, 1):
-        reader = nodes[tablet % len(nodes)]
-        assert reader.get(key).body == value.encode(), key
-        assert reader.request("GET", f"/v1/kv?group={tablet}&prefix={key}").json()["items"], f"{key} is not in tablet {tablet}"
-    return seconds
-
-
 # ---- the loss of a zone or a node ----
 
 def replacements(cluster):
     return [line for node in cluster.nodes for line in node.log_text().splitlines() if "event=member_replaced" in line]
-
-
-def leader_of_members(cluster):
-    """Returns the running node that leads group 0, or None."""
-    running = [node for node in cluster.nodes if node.running]
-    leader = next(group["leader"] for group in view_of(running[0])["groups"] if group["group"] == 0)
-    return next((node for node in running if node.address == leader), None)
 
 
 def wait_obstacle(cluster, obstacle):

@@ -10,7 +10,7 @@ import random
 import threading
 import time
 
-from lib.cluster import Response
+from lib.cluster import Response, wait_for
 
 REGISTERS = 5
 NO_RESPONSE = Response(None, {}, b"")
@@ -176,6 +176,11 @@ class Load:
     def resume(self):
         for client in self.clients:
             client.may_go.set()
+
+    def wait_progress(self):
+        """Waits until every client has had another write acknowledged."""
+        since = time.monotonic()
+        wait_for(lambda: all((client.acked_at or 0) > since for client in self.clients), 60, "a write of every client")
 
     def stop(self):
         for client in self.clients:

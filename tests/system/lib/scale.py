@@ -11,6 +11,8 @@ from lib.transactions import Teller, Workers, check_receipts, read_rows
 
 ZONES = ("east", "north", "west")
 VOTERS_MAX = 7                  # the maximum number of voters in Raft group 0, which stores the membership
+# A key of each tablet, in the order of the tablets.
+PROBES = [f"probe/{n}" for n in (0, 25, 7, 35, 8, 21, 77, 24, 11, 19, 20, 2, 15, 31, 23, 26, 5, 10, 30, 29, 1, 4, 6, 12)]
 
 
 def say(text):
@@ -43,6 +45,39 @@ def wait_view(node, condition, what, timeout=60):
     except AssertionError as error:
         raise AssertionError(f"{error}: {json.dumps(views[0])}") from None
     return views[0]
+
+
+def leader_of_members(cluster):
+    """Returns the running node that leads group 0, or None."""
+    running = [node for node in cluster.nodes if node.running]
+    leader = next(group["leader"] for group in view_of(running[0])["groups"] if group["group"] == 0)
+    return next((node for node in running if node.address == leader), None)
+
+
+def add_nodes(cluster, zones):
+    """Starts a node in each of these zones at once, and waits until all are members. None stands for no zone."""
+    added = [cluster.add(cluster.nodes[0]) for _ in zones]
+    for node, zone in zip(added, zones):
+        if zone:
+            node.env["TRILITH_ZONE"] = zone
+        node.start()
+    cluster.wait_ready(added)
+    wait_view(cluster.nodes[0], lambda view: sum(m["live"] for m in view["members"]) == len(cluster.nodes), "the new members")
+    return added
+
+
+def write_probes(nodes, value):
+    """Writes a key of every tablet, and reads it through another node. Returns the seconds until the last write."""
+    began = time.monotonic()
+    for i, key in enumerate(PROBES):
+        # A request that was sent to a leader just before its death has an unknown outcome.
+        wait_for(lambda: nodes[i % len(nodes)].put(key, value).status in (200, 201), 20, f"a write of {key}")
+    seconds = time.monotonic() - began
+    for tablet, key in enumerate(PROBES, 1):
+        reader = nodes[tablet % len(nodes)]
+        assert reader.get(key).body == value.encode(), key
+        assert reader.request("GET", f"/v1/kv?group={tablet}&prefix={key}").json()["items"], f"{key} is not in tablet {tablet}"
+    return seconds
 
 
 def is_settled(view):
@@ -86,8 +121,7 @@ def light_load(cluster, name):
     tellers = [Teller(cluster, number, 1) for number in range(2)]
     with Load(cluster, clients=3, pause=0.02) as load, Workers(tellers) as workers:
         def wait_progress():
-            since = time.monotonic()
-            wait_for(lambda: all((client.acked_at or 0) > since for client in load.clients), 60, "a write of every client")
+            load.wait_progress()
             workers.wait_progress(5)
 
         wait_progress()

@@ -1,0 +1,334 @@
+#!/usr/bin/env python3
+"""Tests that a cluster with shards heals after sequences of failures, and that healing does no harm.
+
+A scenario judges a replacement as a user would: it kills another node or zone, writes to every tablet, and takes a backup.
+Clients write during all failures, and no acknowledged write may be lost. By default all scenarios run.
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import threading
+import time
+
+from concurrent.futures import ThreadPoolExecutor
+
+from lib import disk
+from lib.cluster import Cluster, wait_for, wait_output
+from lib.disk import MIB, Image
+from lib.load import Load
+from lib.old_version import expect, groups_of, wait_equal
+from lib.scale import PROBES, ZONES, add_nodes, is_settled, leader_of_members, view_of, wait_leaders, wait_view, write_probes
+from lib.shim import Shim
+
+REPLACE_AFTER_S = 5
+# An outage delays replacements by 12 times --replace-after. A cluster that reports an outage for half of that time, although
+# only one member with replicas is down, has counted the wrong members.
+OUTAGE_MAX_S = 6 * REPLACE_AFTER_S
+STALL_S, STALL_PERIOD_S, STALLS = 6, 22, 4
+
+
+# ---- clusters ----
+
+def new_cluster(shards, *options):
+    """Returns a cluster with three nodes for each shard, without starting the nodes."""
+    return Cluster(3 * shards, ["--shards", str(shards), "--replace-after", f"{REPLACE_AFTER_S}s", *options], start=False)
+
+
+def start(cluster, spare_zones=()):
+    """Starts the nodes, and adds a spare for each of `spare_zones`. Returns all nodes, with the spares last."""
+    for node in cluster.nodes:
+        node.start()
+    cluster.wait_ready()
+    add_nodes(cluster, spare_zones)
+    wait_view(cluster.nodes[0], is_settled, "settled shards")
+    return list(cluster.nodes)
+
+
+def members_of(cluster, shard):
+    addresses = view_of(cluster.nodes[0])["shards"][shard - 1]["members"]
+    return [node for node in cluster.nodes if node.address in addresses]
+
+
+def kill(cluster, *nodes):
+    """Kills the nodes at the same time, and stops sending requests to them."""
+    for node in nodes:
+        node.process.kill()
+    for node in nodes:
+        node.wait()
+        cluster.drop(node)
+
+
+@contextlib.contextmanager
+def own_disks(cluster, nodes, size):
+    """Gives each of the nodes a file system of `size` bytes, and yields the file systems."""
+    with contextlib.ExitStack() as stack:
+        images = []
+        for node in nodes:
+            images.append(Image(cluster.dir, node.port, size))
+            node.dir = os.path.join(images[-1].dir, "data")
+            stack.callback(images[-1].close)
+            stack.callback(node.kill)
+        yield images
+
+
+# ---- checks ----
+
+@contextlib.contextmanager
+def checked_load(cluster):
+    """Runs a light load during the block. Then checks that no acknowledged write is lost, and that the replicas are equal."""
+    with Load(cluster, clients=3, pause=0.1) as load:
+        load.wait_progress()
+        yield
+        load.wait_progress()
+    load.check(cluster.nodes[0])
+    wait_equal(cluster)
+
+
+def wait_voters(cluster, condition, what):
+    """Waits until condition(group, voters) holds for the Raft configuration of every replica on the cluster's nodes."""
+    unmet, obstacles, no_outage_at = {}, set(), time.monotonic()
+
+    def holds():
+        nonlocal unmet, obstacles, no_outage_at
+        time.sleep(0.5)
+        views = [view_of(node) for node in cluster.nodes]
+        obstacles = {view["replacement"]["obstacle"] for view in views if view["replacement"]} - {None}
+        if "many_down" not in obstacles:
+            no_outage_at = time.monotonic()
+        assert time.monotonic() < no_outage_at + OUTAGE_MAX_S, "the cluster mistakes the failures for an outage"
+        unmet = {group["group"]: group["voters"] for view in views for group in view["groups"]
+                 if group.get("outgoing") or not condition(group["group"], set(group["voters"]))}
+        return not unmet
+
+    try:
+        wait_for(holds, 40, what, *cluster.nodes)
+    except AssertionError as error:
+        raise AssertionError(f"{error}; obstacles: {sorted(obstacles)}; voters: {unmet}") from None
+
+
+def wait_replaced(cluster, node):
+    wait_voters(cluster, lambda group, voters: group == 0 or node.address not in voters, f"the replacement of {node.address}")
+
+
+def check_survives(cluster, *victims, via=None):
+    """Waits until every group has a majority without the victims, and kills them. Then writes to every tablet and takes a
+    backup, through the node `via` or through all remaining nodes."""
+    rest = {node.address for node in cluster.nodes if node not in victims}
+    wait_voters(cluster, lambda _, voters: 2 * len(voters & rest) > len(voters), f"majorities among {sorted(rest)}")
+    kill(cluster, *victims)
+    nodes = [via] if via else cluster.nodes
+    write_probes(nodes, "after the last failure")
+    cluster.wait_ready(nodes)
+    expect(0, "Saved", nodes, "backup", os.path.join(cluster.dir, "backup"))
+
+
+# ---- dead nodes ----
+
+def second_death():
+    """A replaced member must lose its vote in group 0. Otherwise a second death leaves only two of four voters."""
+    with new_cluster(1) as cluster:
+        first, second, survivor, _ = start(cluster, [None])
+        with checked_load(cluster):
+            kill(cluster, first)
+            wait_replaced(cluster, first)
+            check_survives(cluster, second)
+            add_nodes(cluster, [None])
+            for dead in (first, second):
+                expect(0, "", [survivor], "members", "remove", dead.address)
+
+
+def late_spare():
+    """Without a spare, the status advises adding a node. The added node must then replace the dead member."""
+    with new_cluster(1) as cluster:
+        _, second, dead = start(cluster)
+        with checked_load(cluster):
+            kill(cluster, dead)
+            wait_output(cluster.nodes, ["status"], 0, "no other member can take its replicas")
+            add_nodes(cluster, [None])
+            check_survives(cluster, second)
+
+
+def zone_returns():
+    """A replacement puts two of three replicas into one zone. They must spread again when the replaced node returns."""
+    with new_cluster(1).spread_over(*ZONES) as cluster:
+        east, _, west, east_spare = start(cluster, ["east"])
+        with checked_load(cluster):
+            kill(cluster, west)
+            wait_replaced(cluster, west)
+            cluster.wait_ready([west.start()])
+            cluster.removed.remove(west)
+            cluster.nodes.append(west)
+            check_survives(cluster, east, east_spare)
+
+
+def restart_of_all():
+    """Two of eight nodes are down after a restart of all nodes. That is no outage, because one of them was replaced before."""
+    with new_cluster(2) as cluster:
+        start(cluster, [None, None])
+        first, second, third = members_of(cluster, 2)
+        with checked_load(cluster):
+            kill(cluster, first)
+            wait_replaced(cluster, first)
+            kill(cluster, second)
+            for node in cluster.nodes:
+                node.kill()
+            for node in cluster.nodes:
+                node.start()
+            cluster.wait_ready()
+            check_survives(cluster, third)
+
+
+def dead_spare():
+    """A spare dies before a dead member is replaced. That is no outage, so the other spare must take over."""
+    with new_cluster(1) as cluster:
+        survivor, second, member, spare, _ = start(cluster, [None, None])
+        with checked_load(cluster):
+            # The pause ensures the order of events on a slow machine.
+            expect(0, "", [survivor], "members", "pause-replacement", "--for", "2h")
+            for node in (member, spare):
+                kill(cluster, node)
+                wait_view(survivor, lambda view: sum(m["live"] for m in view["members"]) == len(cluster.nodes), "the death")
+            cluster.wait_ready()
+            expect(0, "", [survivor], "members", "pause-replacement", "--for", "0")
+            check_survives(cluster, second)
+
+
+# ---- faulty disks and links ----
+
+@contextlib.contextmanager
+def restarting_on_full_disk(node, image):
+    """Keeps the node's disk full, and restarts the node whenever it exits. Yields the growing list of its exit codes."""
+    codes, is_over = [], threading.Event()
+
+    def supervise():
+        while not is_over.wait(0.2):
+            image.fill_up()
+            if not node.running:
+                codes.append(node.wait())
+                node.start()
+
+    with ThreadPoolExecutor() as pool:
+        supervisor = pool.submit(supervise)
+        try:
+            yield codes
+        finally:
+            is_over.set()
+            supervisor.result()
+            node.kill()
+
+
+def crash_loop():
+    """A node with a full disk starts, connects and exits repeatedly. It must be replaced, although it is never down for long."""
+    with new_cluster(1) as cluster, own_disks(cluster, cluster.nodes[2:], 512 * MIB) as [image]:
+        survivor, second, full, _ = start(cluster, [None])
+        cluster.drop(full)
+        with checked_load(cluster):
+            with restarting_on_full_disk(full, image) as codes:
+                def has_exited():
+                    survivor.put("large", bytes(500_000))
+                    return bool(codes)
+
+                wait_for(has_exited, 30, "an exit for lack of space")
+                wait_replaced(cluster, full)
+            assert len(codes) >= 2 and set(codes) == {4}, codes
+            check_survives(cluster, second)
+
+
+def unreachable_spare():
+    """The spare in the dead member's zone has no link to the shard's leader. A spare of another zone must take over."""
+    with new_cluster(1, "--enable-fault-injection").spread_over(*ZONES) as cluster:
+        leader, second, dead, unreachable, other = start(cluster, ["west", "yonder"])
+        wait_leaders(cluster)
+        # The leader of group 0 must reach both spares, or it would not choose the wrong spare first.
+        body = json.dumps({"group": 0, "address": second.address})
+        wait_for(lambda: second.request("POST", "/v1/cluster/leader", body).status == 200, 20, "the leader of group 0")
+        with checked_load(cluster):
+            expect(0, "Broke", [unreachable], "fault", "failLink", leader.address)
+            kill(cluster, dead)
+            wait_replaced(cluster, dead)
+            check_survives(cluster, second, via=other)
+            expect(0, "Fixed", [unreachable], "fault", "fixLink", leader.address)
+
+
+def write_values(node, prefix, count, size):
+    statuses = [node.put(f"{prefix}/{i}", bytes(size), {"Idempotency-Key": f"{prefix}-{i}"}).status for i in range(count)]
+    assert set(statuses) == {201}, {status: statuses.count(status) for status in set(statuses)}
+
+
+def little_space():
+    """Guests must not take the space that a healthy shard needs for its own writes.
+
+    Each node of that shard has 32 MiB more than the minimum free space. That is enough for its share of the dead member's
+    replicas (23 MiB) or for the following writes (12 MiB), but not for both."""
+    with new_cluster(2, "--log-retain", "1MiB") as cluster, own_disks(cluster, cluster.nodes, 1024 * MIB) as images:
+        image_of = dict(zip(start(cluster), images))
+        healthy, (_, second, dead) = members_of(cluster, 1), members_of(cluster, 2)
+        write_values(healthy[0], "before", 480, 300_000)
+        cluster.wait_flushed()
+        for node in healthy:
+            image_of[node].leave((128 + 32) * MIB)
+
+        def has_decided():
+            time.sleep(0.2)
+            view = view_of(leader_of_members(cluster) or healthy[0])
+            is_blocked = view["replacement"] and view["replacement"]["obstacle"] == "disk_full"
+            return is_blocked or (view["shards"][1]["guests"] and is_settled(view))
+
+        with checked_load(cluster):
+            kill(cluster, dead)
+            wait_for(has_decided, 40, "a replacement or an obstacle")
+            free = [image_of[node].free() // MIB for node in healthy]
+            write_values(healthy[0], "after", 600, 40_000)
+            assert min(free) >= 128 + 20, f"guests have left only {free} MiB free"
+            for node in healthy:
+                image_of[node].release()
+            check_survives(cluster, second)
+
+
+def stalling_leader():
+    """A preferred leader whose disk stalls regularly must not get its leadership back until the stalls have ended."""
+    with Cluster(3, ["--shards", "1"], start=False).spread_over(*ZONES) as cluster:
+        shim = Shim(os.path.join(cluster.dir, "shim"))
+        cluster.nodes[0].env.update(shim.env)
+        slow, other, _ = start(cluster)
+        wait_leaders(cluster)
+
+        def stall():
+            """Stalls the disk, and returns the responses to the writes that fail meanwhile."""
+            timer = threading.Timer(STALL_S, shim.set, ("hold", 0))
+            shim.set("hold", 1)
+            timer.start()
+            responses = [other.put(key, "stalled") for key in PROBES if timer.is_alive()]
+            timer.join()
+            return [response for response in responses if response.status not in (200, 201)]
+
+        with checked_load(cluster):
+            stall()
+            for number in range(2, STALLS + 1):
+                time.sleep(STALL_PERIOD_S - STALL_S)
+                led = [group["group"] for group in groups_of(slow) if group["group"] > 0 and group["role"] == "leader"]
+                failed = stall()
+                assert not led and not failed, f"stall {number}: the node led the tablets {led}; failed writes: {failed}"
+        wait_leaders(cluster)
+
+
+def main():
+    scenarios = {each.__name__: each for each in (second_death, late_spare, zone_returns, restart_of_all, dead_spare, crash_loop,
+                                                  unreachable_spare, little_space, stalling_leader)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("names", nargs="*", metavar="SCENARIO", help=", ".join(scenarios))
+    names = parser.parse_args().names or list(scenarios)
+    if not set(names) <= set(scenarios):
+        parser.error(f"the scenarios are {', '.join(scenarios)}")
+    if {"crash_loop", "little_space"} & set(names):
+        disk.enter()
+    for name in names:
+        began = time.monotonic()
+        scenarios[name]()
+        print(f"healing: {name}: ok in {time.monotonic() - began:.0f} s", flush=True)
+
+
+if __name__ == "__main__":
+    main()
