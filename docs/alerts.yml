@@ -39,6 +39,15 @@ groups:
           summary: "Writes stop when one more node fails"
           description: "A voter is down, lags, has diverged, has a damaged table or has no free space. `trilith status` names it."
 
+      - alert: TrilithReplacementBlocked
+        # Only the leader of group 0 reports an obstacle. A pause counts too, so silence the alert during long maintenance.
+        expr: max by (job) (trilith_replacement_blocked) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster cannot replace a failed node, or cannot restore the replicas of a shard"
+          description: "`trilith status` names the obstacle. See `Obstacles` in docs/sharding.md."
+
       - alert: TrilithDependsOnZone
         # Only a cluster with zones has this metric. Silence the alert for a cluster in fewer than three zones.
         expr: max by (job) (trilith_survives_zone_loss) == 0

@@ -73,7 +73,7 @@ static const struct {
         {"replace-after",
          "TIME",
          {NULL, NULL},
-         "With --shards: move the replicas of a member that has been down for so "
+         "With --shards: move the replicas of a member that has been down or unhealthy for so "
          "long to other members; 0 never does (10m; 0 with SOCKET_ADDRESS)"},
     [SETTING_AWAIT_RESTORE] = {"await-restore",
                                NULL,

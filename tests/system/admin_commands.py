@@ -152,7 +152,7 @@ def can_stop_counts_broken_links_and_full_disks(cluster):
 def status_and_can_stop_fail_without_a_quorum(cluster):
     a, b, _ = cluster.nodes
     b.kill()
-    wait_output([a], ["status"], 5, "No quorum")
+    wait_output([a], ["status"], 5, "No quorum", 'see "After a lost majority" in')
     wait_output([a], can_stop(a), 5, "unknown, because no leader responds: 0 1\n")
 
 

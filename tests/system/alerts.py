@@ -40,6 +40,7 @@ CAUSES = {
     "TrilithNotReady": {r"^trilith_ready\{": ZERO},
     "TrilithWithoutLeader": {r"_tablets_without_leader\{": ONE},
     "TrilithCannotLoseNode": {r"^trilith_can_lose\{": ZERO},
+    "TrilithReplacementBlocked": {r"^trilith_replacement_blocked\{": ONE},
     "TrilithDependsOnZone": {r"^trilith_survives_zone_loss\{": ZERO},
     "TrilithReplicaLags": {r"_applied_index\{.*group=\"1\"": ZERO},
     "TrilithReplicasDiffer": {r"_digest_differing_members\{": ONE},

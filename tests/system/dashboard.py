@@ -291,7 +291,7 @@ def check_own_node_restarts(browser, cluster):
 def check_lost_quorum(browser, cluster):
     for node in cluster.nodes[2:]:
         node.kill()
-    browser.wait_summary("bad", "No quorum", "3 of 5 nodes are unreachable")
+    browser.wait_summary("bad", "No quorum", "3 of 5 nodes are unreachable", "After a lost majority")
     browser.show("raft")
     browser.wait("#raft-state", "No replica that reports is the leader.")
     browser.inspect("no-quorum")
@@ -338,7 +338,7 @@ def check_reshard(browser, cluster):
     for node in cluster.nodes[2:]:
         node.kill()
     browser.show("shards")
-    browser.wait_summary("bad", "No quorum", "2 of 4 nodes are unreachable")
+    browser.wait_summary("bad", "No quorum", "2 of 4 nodes are unreachable", "After a lost shard")
     browser.wait("#shard-list", "without a quorum")
     assert "moving" not in browser.text("#summary, #shard-list") and browser.texts("#map .lost")
 
@@ -711,11 +711,29 @@ def check_large_cluster(browser, cluster):
     browser.wait_count("#logs tbody tr", 7)
 
 
+def check_healing(browser, cluster):
+    """Checks what the dashboard says while a node fails, and a node without a zone replaces it."""
+    asked, _, victim = (node.start() for node in cluster.spread_over("a", "b", "c").nodes)
+    cluster.wait_ready()
+    browser.visit(f"http://{asked.address}/ui/")
+    browser.wait_healthy()
+    victim.kill()
+    browser.wait_summary("warn", "Action needed: Repair the failed node", "limited by the membership group (group 0) and by shard 1.")
+    assert run_trilith([asked], "members", "pause-replacement", "--for", "1h").returncode == 0
+    spare = cluster.add(asked).start()
+    browser.wait_summary("warn", f"{spare.address} has no zone.", f"Next step, in 59 min: The cluster replaces {victim.address}")
+    assert run_trilith([asked], "members", "pause-replacement", "--for", "0").returncode == 0
+    browser.wait_summary("warn", f"{victim.address} has been replaced.")
+    browser.wait("#nodes", "replaced", f"{spare.address} no zone")
+    browser.inspect("healing")
+
+
 CLUSTERS = {
     "new": (check_new_cluster, {"count": 3, "start": False}),
     "replaced": (check_replaced_cluster, {"count": 1}),
     "open": (check_open_cluster, {"count": 5, "options": NODE_OPTIONS}),
     "sharded": (check_reshard, {"count": 4, "options": [*NODE_OPTIONS, "--shards", "2"]}),
+    "healing": (check_healing, {"count": 3, "options": [*NODE_OPTIONS, "--shards", "1", "--replace-after", "5s"], "start": False}),
     "large": (check_large_cluster, {"count": 18, "options": ["--shards", "6"], "start": False}),
     "secured": (check_secured_cluster, {"count": 3, "options": NODE_OPTIONS, "secured": True}),
 }

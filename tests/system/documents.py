@@ -55,12 +55,13 @@ class Nodes:
         self.processes = [None] * len(addresses)
         self.directory = tempfile.mkdtemp(prefix="nodes-", dir=DATA)
 
-    def start(self, which):
+    def start(self, which, joins=False):
         """Starts the nodes with these indexes, and waits until they are ready or are waiting for a restore."""
+        peers = ["--join", self.addresses[0]] if joins else ["--view", ",".join(self.addresses)]
         for i in which:
             with open(f"{self.directory}/{i + 1}.log", "ab") as log:
                 self.processes[i] = subprocess.Popen(
-                    ["trilithd", "--address", self.addresses[i], "--view", ",".join(self.addresses), "--data-dir",
+                    ["trilithd", "--address", self.addresses[i], *peers, "--data-dir",
                      f"{self.directory}/{i + 1}", *self.options], stderr=log, stdin=subprocess.DEVNULL)
         for i in which:
             wait_for(lambda i=i: self.is_ready(i), 60, f"{self.addresses[i]} to be ready")
@@ -109,6 +110,20 @@ class Setting:
         too."""
         self.clusters.append(Nodes(addresses, options))
         self.clusters[-1].start(range(len(addresses)))
+
+    def voters(self, *ports):
+        """Adds nodes at these loopback ports to the first cluster, and waits until all its nodes vote in group 0."""
+        cluster = self.clusters[0]
+        for port in ports:
+            cluster.addresses.append(f"127.0.0.1:{port}")
+            cluster.processes.append(None)
+            cluster.start([len(cluster.addresses) - 1], joins=True)
+
+        def all_vote():
+            group = json.loads(subprocess.check_output(["trilith", "-e", cluster.addresses[0], "-o", "json", "members"]))["groups"][0]
+            return len(group["voters"]) == len(cluster.addresses) and "outgoing" not in group
+
+        wait_for(all_vote, 90, "all nodes to vote in group 0")
 
     def keys(self, count):
         """Writes `count` keys to the first cluster, named like those of `trilith-bench --fill`."""

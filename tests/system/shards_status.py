@@ -120,7 +120,7 @@ def check_losses(nodes, first, second):
     repeated(check_one_lost, asked)
     lost[1].kill()
     repeated(check_both_lost, asked, lost)
-    wait_output([asked], ["status"], 5, "Shard 2 has no quorum", "Cannot lose another node.")
+    wait_output([asked], ["status"], 5, "Shard 2 has no quorum", "After a lost shard", "Cannot lose another node.")
     for node in lost:
         node.start()
     wait_output([asked], ["status"], 0, "Can lose 1 more node.")
@@ -174,8 +174,33 @@ def check_unsharded():
         assert "export it and import it into a new one (not_sharded, HTTP 409)" in trilith(node, "reshard", "2", code=1)
 
 
+def check_healing():
+    """Checks what the status says while a node fails, a node without a zone replaces it, and a disk stalls."""
+    with Cluster(3, ["--shards", "1", "--replace-after", "5s", "--enable-fault-injection"]).spread_over("a", "b", "c") as cluster:
+        asked, _, victim = cluster.nodes
+        wait_output([asked], ["status"], 0, "Can lose 1 more node.", absent=["limited", "Next step", "Action needed", "no zone"])
+        victim.kill()
+        wait_output([asked], ["status"], 0, "Action needed: Repair the failed node, or add a node.",
+                    "The tolerance is limited by the membership group (group 0) and by shard 1.", absent=["cannot return"])
+        wait_output([asked], ["members", "pause-replacement", "--for", "1h"], 0)
+        spare = cluster.add(asked).start()
+        wait_output([asked], ["status"], 0, f"{spare.address} has no zone.", "The tolerance is limited by shard 1.",
+                    f"Next step, in 59 min: The cluster replaces {victim.address} by {spare.address}.", absent=["Action needed"])
+        wait_output([asked], ["members", "pause-replacement", "--for", "0"], 0)
+        wait_output([asked], ["status"], 0, f"{victim.address} has been replaced. If it will not return", "Can lose 1 more node.")
+        trilith(spare, "fault", "slowDisk", "4s")
+
+        def shows_slow_disk():
+            asked.put("stone", "granite")
+            return f"{spare.address} has a slow disk." in run_trilith([asked], "status", text=True).stdout
+
+        wait_for(shows_slow_disk, 30, "the status to show the slow disk")
+        trilith(spare, "fault", "slowDisk", "0ms")
+
+
 def main():
     check_unsharded()
+    check_healing()
     with Cluster(4, options=["--shards", "2"]) as cluster:
         wait_for(lambda: hears_all_leaders(cluster.nodes[0]), 30, "every tablet to have a leader")
         write_all(cluster.nodes)

@@ -286,7 +286,7 @@ static void add_node(struct text *text, const struct http_server *server,
     add_counter(text, "replacements_total", "Replacements of dead members proposed by this node.",
                 metrics->replacements_count);
     add_gauge(text, "replacement_blocked",
-              "1 if this node leads group 0 and cannot replace a dead member.",
+              "1 if this node leads group 0 and an obstacle blocks an overdue replacement.",
               node->replacement.obstacle != NULL);
 }
 

@@ -205,6 +205,7 @@ export function describeCluster(overview, previous) {
         );
         node.member = cluster.members[node.positions[0]];
         node.epoch = cluster.placement_epoch;
+        node.lacksZone = node.member?.zone === null && cluster.members.some(({zone}) => zone);
     }
     const nonVoters = addressesOf(cluster.members.filter(({role}) => role === "non_voter"));
     const groups = (isFormed ? [MEMBERS_GROUP, ...dataIds] : []).map(id =>
@@ -215,6 +216,12 @@ export function describeCluster(overview, previous) {
             isSharded && id !== MEMBERS_GROUP ? [] : nonVoters,
         ),
     );
+    // The leader of group 0 knows of more faults, but its report has no members in a large cluster.
+    const leader = reporting.find(node => node.address === groups[MEMBERS_GROUP]?.leader);
+    const observed = leader?.report.cluster.members ?? cluster.members;
+    for (const node of nodes) {
+        node.fault = observed.find(({address}) => address === node.address)?.fault ?? null;
+    }
     return {
         timeMs: overview.time_ms,
         nodes,
@@ -238,8 +245,12 @@ export function describeCluster(overview, previous) {
         replicasToFill: sum(cluster.shards.map(shard => shard.replicas_to_fill)),
         bytesToFill: sum(cluster.shards.map(shard => shard.bytes_to_fill)),
         obstacles: cluster.waiting_for,
+        replacement: (leader?.report.cluster ?? cluster).replacement ?? {},
     };
 }
+
+export const hasSlowDisk = ({fault, report: {status}}) =>
+    fault === "slow_disk" || status.disk.log_commit_slow || status.faults?.slow_disk_ms > 0;
 
 /* Returns the snapshots that the node is receiving, each with `group` and `percent`. */
 export function incomingOf(node) {

@@ -2,7 +2,7 @@
 
 import {$, badge, classes, html, update} from "./dom.js";
 import {age, count, duration, latency, plural, size} from "./format.js";
-import {DATA_GROUP, addressesOf, incomingOf, largest, replicaOf, sum} from "./model.js";
+import {DATA_GROUP, addressesOf, hasSlowDisk, incomingOf, largest, replicaOf, sum} from "./model.js";
 
 const KINDS = ["bad", "warn", "busy", "good"];
 const LARGE_ROWS_MAX = 8; // The nodes of a large cluster that are listed unless all are wanted.
@@ -20,13 +20,15 @@ function conditionOf(node, {sides}) {
     if (!sides.at(-1).includes(node)) return ["warn", "cut off"];
     if (incoming) return ["busy", `copying, ${incoming.percent} %`];
     if (!status.ready) return ["warn", "not ready", status.reason];
-    if (status.disk.log_commit_slow || status.faults?.slow_disk_ms) return ["warn", "slow disk"];
+    if (hasSlowDisk(node)) return ["warn", "slow disk"];
+    if (node.fault === "restarting" || node.fault === "lagging") return ["warn", node.fault];
     if (node.member?.role === "leaving") return ["busy", "leaving"];
     if (node.member?.role === "learner") return ["busy", "joining"];
     return ["good", "up", status.warning];
 }
 
 function roleOf(node, {isSharded, dataGroups}) {
+    if (node.member?.replaced) return "replaced";
     if (!node.isReporting) return "–";
     if (!isSharded) {
         const replica = replicaOf(node, DATA_GROUP);
@@ -67,6 +69,7 @@ function nodeRow(node, {cluster, nowMs}) {
             {scope: "row"},
             node.address,
             node.member?.zone && html("span", {class: "note"}, ` ${node.member.zone}`),
+            node.lacksZone && html("span", {class: "note"}, " no zone"),
         ),
         html(
             "td",

@@ -6,7 +6,7 @@
 
 import {$, html, update} from "./dom.js";
 import {clock, duration, list, plural, size, subject} from "./format.js";
-import {MEMBERS_GROUP, addressesOf, isLinked, pairsOf} from "./model.js";
+import {MEMBERS_GROUP, addressesOf, hasSlowDisk, isLinked, pairsOf} from "./model.js";
 
 const KINDS = ["bad", "warn", "busy", "good", "note"];
 const RECENT_ELECTION_MS = 120000;
@@ -151,20 +151,29 @@ function checkIntents({dataGroups}) {
     return [["warn", `Transactions have locked keys of ${tablets(locked)} for up to ${age}.`]];
 }
 
-function checkDisks(cluster) {
-    const slow = nodesWhere(
-        cluster,
-        ({report: {status}}) => status.disk.log_commit_slow || status.faults?.slow_disk_ms > 0,
-    );
-    return slow.length === 0 ? [] : [["warn", `The disk is slow on ${list(slow)}.`]];
+function checkFaults(cluster) {
+    const slow = nodesWhere(cluster, hasSlowDisk);
+    const restarting = nodesWhere(cluster, node => node.fault === "restarting");
+    const lagging = nodesWhere(cluster, node => node.fault === "lagging");
+    return [
+        slow.length > 0 && ["warn", `The disk is slow on ${list(slow)}.`],
+        restarting.length > 0 && [
+            "warn",
+            `${subject(restarting, "restarts", "restart")} repeatedly.`,
+        ],
+        lagging.length > 0 && ["warn", `Replicas make no progress on ${list(lagging)}.`],
+    ];
 }
 
-function checkReplacement(cluster) {
-    const all = cluster.reporting.map(({report}) => report.cluster.replacement ?? {});
-    const reason = all.find(({reason}) => reason)?.reason;
-    if (reason) return [["warn", reason]];
-    const isPaused = all.some(({paused_until_ms: untilMs}) => untilMs);
-    return isPaused ? [["note", "The replacement of dead nodes is paused."]] : [];
+function checkReplacement({nodes, replacement}) {
+    const {reason, advice, next, next_in_ms: nextInMs, paused_until_ms: untilMs} = replacement;
+    const replaced = addressesOf(nodes.filter(node => node.member?.replaced));
+    return [
+        reason ? ["warn", reason] : untilMs && ["note", "The replacement of dead nodes is paused."],
+        advice && ["warn", `Action needed: ${advice}`],
+        replaced.length > 0 && ["note", `${subject(replaced, "has", "have")} been replaced.`],
+        next && ["note", `Next step, in ${duration(nextInMs)}: ${next}`],
+    ];
 }
 
 function checkMoves(cluster) {
@@ -208,6 +217,34 @@ function describeTolerance({canLose, dataGroups, isMoving}, isTroubled) {
         : ["warn", `All nodes are up, but the cluster ${margin}.`];
 }
 
+function describeLimit({isSharded, canLose, groups, shards}, isTroubled) {
+    if (!isSharded || groups.some(group => group.state !== "led")) return null;
+    const limiting = groups.filter(group => group.canLose === canLose);
+    const ids = idsOf(shards).filter(id => limiting.some(group => group.shard === id));
+    if (limiting.length === 0 || (ids.length === shards.length && !isTroubled)) return null;
+    const names = [
+        limiting[0].id === MEMBERS_GROUP && "the membership group (group 0)",
+        ids.length > 0 && `${ids.length === 1 ? "shard" : "shards"} ${list(ids)}`,
+    ];
+    return ["note", `The tolerance is limited by ${names.filter(Boolean).join(" and by ")}.`];
+}
+
+function describeRecovery({isSharded, groups, dataGroups}) {
+    const isLost = group => group.state === "lost";
+    if (!groups.some(isLost)) return null;
+    const part = dataGroups.some(isLost) ? "shard" : "majority of group 0";
+    const title = `After a lost ${isSharded ? part : "majority"}`;
+    return [
+        "note",
+        `If the missing nodes cannot return, see “${title}” in docs/operations/backup.md.`,
+    ];
+}
+
+function describeMissingZones({nodes}) {
+    const names = addressesOf(nodes.filter(node => node.lacksZone));
+    return names.length > 0 && ["warn", `${subject(names, "has", "have")} no zone.`];
+}
+
 function describeZones({survivesZoneLoss}, isTroubled) {
     if (survivesZoneLoss === null || (survivesZoneLoss && isTroubled)) return null;
     return survivesZoneLoss
@@ -244,7 +281,7 @@ function collectFindings(cluster, elections) {
         checkReach,
         checkLeaders,
         checkIntents,
-        checkDisks,
+        checkFaults,
         checkReplacement,
         checkMoves,
     ]
@@ -254,7 +291,10 @@ function collectFindings(cluster, elections) {
     if (!isTroubled()) findings.push(...checkReadiness(cluster));
     findings.push(
         describeTolerance(cluster, isTroubled()),
+        describeLimit(cluster, isTroubled()),
+        describeRecovery(cluster),
         describeZones(cluster, isTroubled()),
+        describeMissingZones(cluster),
         describeElection(cluster, elections),
         describeBackup(cluster),
     );

@@ -110,9 +110,10 @@ static void correct_shard(const struct cli_survey *survey, json_t *shard)
     remove_reached(survey, json_object_get(shard, "without_quorum"));
 }
 
-/* Returns the member's field `live` as `viewer` reports it, or NULL if the viewer does not know the
+/* Returns a field of the member as `viewer` reports it, or NULL if the viewer does not know the
  * member. */
-static const json_t *live_for(const struct cli_member *viewer, const struct cli_member *member)
+static json_t *field_for(const struct cli_member *viewer, const struct cli_member *member,
+                         const char *name)
 {
     const char *store_id = cli_json_text(member->entry, "store_id");
     size_t i;
@@ -120,7 +121,7 @@ static const json_t *live_for(const struct cli_member *viewer, const struct cli_
     json_array_foreach(json_object_get(viewer->cluster, "members"), i, entry)
     {
         bool is_same = strcmp(cli_json_text(entry, "store_id"), store_id) == 0;
-        if (is_same) return json_object_get(entry, "live");
+        if (is_same) return json_object_get(entry, name);
     }
     return NULL;
 }
@@ -131,7 +132,7 @@ static void correct_member(const struct cli_survey *survey, const struct cli_mem
 {
     for (size_t i = 0; i < survey->members_count; i++) {
         const struct cli_member *viewer = &survey->members[i];
-        if (viewer == member || !json_is_true(live_for(viewer, member))) continue;
+        if (viewer == member || !json_is_true(field_for(viewer, member, "live"))) continue;
         cli_json_put(member->entry, "live", json_true());
     }
     static const char *const names[] = {"reason", "warning", "security"};
@@ -143,6 +144,20 @@ static void correct_member(const struct cli_survey *survey, const struct cli_mem
     if (damaged != 0) cli_json_put(member->entry, "damaged", cli_group_array(damaged));
 }
 
+/* Takes the plans for replacements and the members' faults from the leader of group 0, which
+ * knows most about them. */
+static void correct_healing(const struct cli_survey *survey)
+{
+    const struct cli_member *leader = cli_survey_leader(survey, 0);
+    if (leader == NULL) return;
+    json_t *replacement = json_object_get(leader->cluster, "replacement");
+    if (replacement != NULL) cli_json_put(survey->cluster, "replacement", json_incref(replacement));
+    for (size_t i = 0; i < survey->members_count; i++) {
+        json_t *fault = field_for(leader, &survey->members[i], "fault");
+        if (fault != NULL) cli_json_put(survey->members[i].entry, "fault", json_incref(fault));
+    }
+}
+
 static bool is_up(const struct cli_member *member)
 {
     return member->status != NULL || json_is_true(json_object_get(member->entry, "live"));
@@ -150,7 +165,8 @@ static bool is_up(const struct cli_member *member)
 
 bool cli_is_link_down(const struct cli_member *one, const struct cli_member *other)
 {
-    return json_is_false(live_for(one, other)) || json_is_false(live_for(other, one));
+    return json_is_false(field_for(one, other, "live")) ||
+           json_is_false(field_for(other, one, "live"));
 }
 
 /* Returns the pairs of members that are up and have no connection with each other. */
@@ -192,6 +208,7 @@ int cli_get_cluster(struct cli *cli, const char *verb, struct cli_survey *out_su
     if (least != LLONG_MAX) cli_json_put(cluster, "can_lose", json_integer((json_int_t)least));
     for (i = 0; i < out_survey->members_count; i++)
         correct_member(out_survey, &out_survey->members[i]);
+    correct_healing(out_survey);
     cli_json_put(cluster, "broken_links", find_broken_links(out_survey));
     return TRILITH_OK;
 }

@@ -99,14 +99,25 @@ bool cli_has_zones(const struct json_t *cluster);
 /* Sets a table cell to the member's zone, or to "none". */
 void cli_table_set_zone(struct cli_table *table, uint32_t row, uint32_t column,
                         const struct json_t *member);
-/* Returns whether the member does not respond, is not ready, warns, is damaged or is full. */
+/* Returns a static phrase for the fault of an element of `members`, such as "has a slow disk".
+ * Returns NULL if there is no fault, or if the status table already shows the fault. */
+const char *cli_describe_fault(const struct json_t *member);
+/* Returns whether the member does not respond, is not ready, warns, is full, has a fault or has
+ * been replaced. */
 bool cli_has_problem(const struct cli_member *member);
 /* Prints a table with the totals of each zone. */
 void cli_print_zones(const struct cli_survey *survey);
-/* Prints whether the cluster survives the loss of a zone, if some member has a zone. */
+/* Prints whether the cluster survives the loss of a zone, and which members have no zone. Prints
+ * nothing if no member has a zone. */
 void cli_print_zone_survival(const struct json_t *cluster);
-/* Prints whether replacements are paused, and why a dead member is not being replaced. */
-void cli_print_replacement(const struct cli_survey *survey);
+/* Prints a duration in a suitable unit, such as "9 min". */
+void cli_print_duration(unsigned long long seconds);
+/* Prints whether replacements are paused or blocked, the next automatic step, and what an operator
+ * must do. */
+void cli_print_replacement(const struct json_t *cluster);
+/* Prints which groups determine how many nodes a sharded cluster can lose. Prints nothing after the
+ * loss of a quorum, or if all members are live and all shards have the cluster's tolerance. */
+void cli_print_limiting_groups(const struct json_t *cluster);
 /* Prints a warning if the plan in the report of a change does not survive the loss of a zone. */
 void cli_print_plan_zones(const struct json_t *report);
 /* Prints which shards can lose how many nodes. */

@@ -71,7 +71,7 @@ static void print_members(const struct cli_survey *survey)
         (void)printf("ROLE refers to the membership group. Non-voters vote in their tablets.\n");
     }
     cli_print_zone_survival(cluster);
-    cli_print_replacement(survey);
+    cli_print_replacement(cluster);
 }
 
 static int list(struct cli *cli)

@@ -136,6 +136,21 @@ static void note_readiness(struct notes *notes, const char *address, const json_
     if (warning != NULL) note(notes, "%s warns: %s.\n", address, warning);
 }
 
+static void note_health(struct notes *notes, const struct cli_member *member)
+{
+    const char *fault = cli_describe_fault(member->entry);
+    if (fault != NULL) note(notes, "%s %s.\n", member->address, fault);
+    if (!json_is_true(json_object_get(member->entry, "replaced"))) return;
+    if (json_is_true(json_object_get(member->entry, "live"))) {
+        note(notes, "%s has been replaced, and becomes a spare when it is healthy.\n",
+             member->address);
+    } else {
+        note(notes,
+             "%s has been replaced. If it will not return, run `trilith members remove %s`.\n",
+             member->address, member->address);
+    }
+}
+
 /* Adds a node that has no groups yet, or does not respond (`root` is NULL). Outside the network of
  * the nodes, such as that of containers, only the endpoints may be reachable. */
 static void add_node_without_groups(struct cli_table *table, struct notes *notes,
@@ -261,6 +276,24 @@ static void print_members_problem(const json_t *cluster)
                     json_array_size(json_object_get(cluster, "members"));
     (void)printf("Most %s do not respond: members cannot be added or removed.\n",
                  all_vote ? "members" : "voters of the membership group");
+}
+
+/* Returns the title of the manual's procedure for the lost quorum, or NULL if no quorum is lost. */
+static const char *find_recovery(const json_t *cluster)
+{
+    bool is_sharded = cli_is_sharded(cluster);
+    size_t i;
+    json_t *shard;
+    json_array_foreach(json_object_get(cluster, "shards"), i, shard)
+    {
+        if (is_sharded && json_array_size(json_object_get(shard, "without_quorum")) > 0)
+            return "After a lost shard";
+    }
+    const json_t *group = cli_find_group(cluster, 0);
+    if (json_is_true(json_object_get(group, "has_quorum")) ||
+        cli_json_integer(group, "can_lose") >= 0)
+        return NULL;
+    return is_sharded ? "After a lost majority of group 0" : "After a lost majority";
 }
 
 /* Prints the totals of the transactions across tablets since the nodes started, and the age of the
@@ -396,6 +429,12 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
                cli_json_integer(cluster, "can_lose") >= 0) {
         (void)printf("There is no leader: writes wait for an election.\n");
     }
+    const char *recovery = find_recovery(cluster);
+    if (recovery != NULL) {
+        (void)printf(
+            "If the missing nodes cannot return, see \"%s\" in docs/operations/backup.md.\n",
+            recovery);
+    }
     if (find_refusal(survey) == WRITES_REFUSED_BY_ENDPOINTS) {
         (void)printf("The endpoints refuse writes that other members accept.\n");
     }
@@ -410,15 +449,10 @@ static void print_last_backup(const struct cli_survey *survey)
         (void)puts("No backup has been recorded.");
         return;
     }
-    static const struct {
-        const char *name;
-        unsigned seconds;
-    } units[] = {{"s", 1}, {"min", 60}, {"h", 3600}, {"days", 86400}};
     unsigned long long age_s = cli_json_number(last, "age_s");
-    size_t unit = 0;
-    while (unit + 1 < TL_COUNT_OF(units) && age_s >= 2 * units[unit + 1].seconds) unit++;
-    (void)printf("Last backup: %llu %s ago%s, %.1f MB, in %s\n", age_s / units[unit].seconds,
-                 units[unit].name,
+    (void)printf("Last backup: ");
+    cli_print_duration(age_s);
+    (void)printf(" ago%s, %.1f MB, in %s\n",
                  age_s > 2 * cli_json_number(last, "interval_s") ? " (overdue)" : "",
                  (double)cli_json_number(last, "bytes") / 1e6, cli_json_text(last, "destination"));
 }
@@ -437,6 +471,7 @@ static void add_member(struct cli_table *table, struct notes *notes, const struc
         cli_table_set_zone(table, row, table->columns_count - 1, member->entry);
     if (member->lacks_security) cli_table_set(table, table->rows_count - 1, 2, "open");
     note_readiness(notes, member->address, member->status);
+    note_health(notes, member);
     note_other_store(notes, survey, member);
     if (member->denial != NULL) {
         note(notes, "The credentials fail at %s: %s.\n", member->address,
@@ -526,8 +561,9 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
     }
     print_problems(survey, is_brief);
     cli_print_zone_survival(cluster);
-    cli_print_replacement(survey);
+    cli_print_replacement(cluster);
     print_last_backup(survey);
+    cli_print_limiting_groups(cluster);
     cli_print_can_lose(cluster);
     return TRILITH_OK;
 }
