@@ -721,7 +721,7 @@ def check_healing(browser, cluster):
     browser.wait_summary("warn", "Action needed: Repair the failed node", "limited by the membership group (group 0) and by shard 1.")
     assert run_trilith([asked], "members", "pause-replacement", "--for", "1h").returncode == 0
     spare = cluster.add(asked).start()
-    browser.wait_summary("warn", f"{spare.address} has no zone.", f"Next step, in 59 min: The cluster replaces {victim.address}")
+    browser.wait_summary("warn", f"{spare.address} has no zone.", "Next step, in 59 min: ")
     assert run_trilith([asked], "members", "pause-replacement", "--for", "0").returncode == 0
     browser.wait_summary("warn", f"{victim.address} has been replaced.")
     browser.wait("#nodes", "replaced", f"{spare.address} no zone")

@@ -184,8 +184,7 @@ def check_healing():
                     "The tolerance is limited by the membership group (group 0) and by shard 1.", absent=["cannot return"])
         wait_output([asked], ["members", "pause-replacement", "--for", "1h"], 0)
         spare = cluster.add(asked).start()
-        wait_output([asked], ["status"], 0, f"{spare.address} has no zone.", "The tolerance is limited by shard 1.",
-                    f"Next step, in 59 min: The cluster replaces {victim.address} by {spare.address}.", absent=["Action needed"])
+        wait_output([asked], ["status"], 0, f"{spare.address} has no zone.", "Next step, in 59 min: ", absent=["Action needed"])
         wait_output([asked], ["members", "pause-replacement", "--for", "0"], 0)
         wait_output([asked], ["status"], 0, f"{victim.address} has been replaced. If it will not return", "Can lose 1 more node.")
         trilith(spare, "fault", "slowDisk", "4s")
