@@ -124,9 +124,11 @@ check-sim-second: trilith-sim
 	for profile in watches expiry restarts; do \
 	    ./trilith-sim --seed 1 --seeds 30 --profile $$profile || exit 1; done
 	./trilith-sim --seed 1 --seeds 10 --profile learners
+	./trilith-sim --seed 1 --seeds 9 --profile lasting
 # With this many seeds, the simulator fails if one of its counters is still zero.
 check-sim-long: trilith-sim
 	./trilith-sim --seed 1 --seeds 2000
+	./trilith-sim --seed 1 --seeds 200 --profile lasting
 # Three seeds have every kind of outage, and the fourth has random faults too.
 check-sim-large: trilith-sim
 	./trilith-sim --seed 1 --seeds 4 --profile zones --nodes 128

@@ -11,9 +11,10 @@
  *            mode; Raft thesis 3.4: a leader that reaches its followers stays). The watchers
  *            catch up, and keys expire on time.
  *   MOST     Replaces the other stages if all disks but one were emptied: no cluster may form.
+ *   LASTING  Replaces the other stages in the profile `lasting` (lasting.c).
  */
 
-#include "sim_internal.h"
+#include "lasting.h"
 
 #include <inttypes.h>
 
@@ -32,7 +33,15 @@
 #define YIELD_NS (4 * SIM_S)
 #define CHECK_NS (20 * SIM_MS)
 
-enum stage { STAGE_SETTLE, STAGE_RECOVER, STAGE_YIELD, STAGE_PROBE, STAGE_REST, STAGE_MOST };
+enum stage {
+    STAGE_SETTLE,
+    STAGE_RECOVER,
+    STAGE_YIELD,
+    STAGE_PROBE,
+    STAGE_REST,
+    STAGE_MOST,
+    STAGE_LASTING,
+};
 
 static void push_check(struct sim *sim)
 {
@@ -64,7 +73,12 @@ void liveness_begin(struct sim *sim)
     memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
     nemesis_calm(sim);
     bool is_most = swarm->wipes_most && members_wipe_most(sim);
-    enter(sim, is_most ? STAGE_MOST : STAGE_SETTLE);
+    if (swarm->has_lasting_faults) {
+        lasting_begin(sim);
+        enter(sim, STAGE_LASTING);
+    } else {
+        enter(sim, is_most ? STAGE_MOST : STAGE_SETTLE);
+    }
     push_check(sim);
 }
 
@@ -264,6 +278,9 @@ void liveness_check(struct sim *sim)
         break;
     case STAGE_MOST:
         check_most(sim);
+        break;
+    case STAGE_LASTING:
+        lasting_check(sim);
         break;
     }
     push_check(sim);

@@ -10,7 +10,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clock
     tests/sim/model.h tests/sim/members.c tests/sim/moments.c tests/sim/nemesis.c \
     tests/sim/network.c tests/sim/oracle.c tests/sim/oracle_ack.c tests/sim/oracle_conf.c \
     tests/sim/reading.c tests/sim/rollback.c tests/sim/rot.c tests/sim/sim.c tests/sim/sim.h \
-    tests/sim/event_kind.h \
+    tests/sim/event_kind.h tests/sim/lasting.c tests/sim/lasting.h tests/sim/oracle_tolerance.c \
     tests/sim/sim_internal.h tests/sim/swarm.c tests/sim/tablets.c tests/sim/tentative.c \
     tests/sim/expiry.c tests/sim/upgrade.c tests/sim/watchers.c tests/sim/mirror_log.c \
     tests/sim/mirror_log.h tests/lib/tmpdir.c tests/lib/tmpdir.h tests/sim/workload.c \

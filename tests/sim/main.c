@@ -6,7 +6,7 @@
  * --nodes sets the size of the cluster in the profile `zones`.
  *
  * Every 20th seed is run twice, and its traces are compared. That begins with the first seed,
- * except in the profile `zones`, whose runs are long. The exit code is 0 without a violation, 1
+ * except in the profiles `zones` and `lasting`, whose runs are long. The exit code is 0 without a violation, 1
  * with a violation, and 2 for wrong arguments.
  */
 
@@ -45,9 +45,9 @@ static bool parse_number(const char *text, uint64_t *out_number)
     return *text != '\0' && *end == '\0';
 }
 
-static bool is_of_zones(const struct sim_options *options)
+static bool has_profile(const struct sim_options *options, const char *name)
 {
-    return options->profile != NULL && strcmp(options->profile, "zones") == 0;
+    return options->profile != NULL && strcmp(options->profile, name) == 0;
 }
 
 static bool parse(int argc, char **argv, struct arguments *arguments)
@@ -80,7 +80,7 @@ static bool parse(int argc, char **argv, struct arguments *arguments)
         }
         i++;
     }
-    return arguments->options.nodes_count == 0 || is_of_zones(&arguments->options);
+    return arguments->options.nodes_count == 0 || has_profile(&arguments->options, "zones");
 }
 
 static void print_violation(const struct sim_options *options, const struct sim_result *result)
@@ -127,7 +127,8 @@ int main(int argc, char **argv)
     struct sim_counters sum = {0};
     for (uint64_t i = 0; i < arguments.seeds_count; i++) {
         options.seed = arguments.options.seed + i;
-        bool is_repeated = (is_of_zones(&options) ? options.seed : i) % REPEAT_EVERY == 0;
+        bool is_long = has_profile(&options, "zones") || has_profile(&options, "lasting");
+        bool is_repeated = (is_long ? options.seed : i) % REPEAT_EVERY == 0;
         options.has_trace = is_repeated || options.is_traced || arguments.is_verbose;
         struct sim_result result;
         sim_run(&options, &result);
@@ -145,7 +146,7 @@ int main(int argc, char **argv)
         if (is_repeated && !is_repeatable(&options, &result)) return 1;
     }
     bool must_cover = options.profile == NULL && arguments.seeds_count >= COVERAGE_SEEDS_MIN;
-    bool is_covered = print_counters(&sum, is_of_zones(&options), must_cover);
+    bool is_covered = print_counters(&sum, has_profile(&options, "zones"), must_cover);
     printf("%" PRIu64 " seeds from %" PRIu64 ": no violation\n", arguments.seeds_count,
            arguments.options.seed);
     return is_covered ? 0 : 1;

@@ -506,7 +506,7 @@ void outages_on_replaced(struct sim *sim, const struct placement *next)
 void outages_init(struct sim *sim)
 {
     const struct swarm *swarm = &sim->swarm;
-    if (swarm->outages_count == 0) return;
+    if (swarm->zones_count == 0) return;
     prng_init(&sim->outages.random, sim->options.seed ^ 0x6f7574616765);
     /* The initial members are sorted by zone, so that a placement which ignores zones puts all
      * replicas of a tablet into one zone. */
@@ -515,7 +515,7 @@ void outages_init(struct sim *sim)
                                  ? i * swarm->zones_count / swarm->founders_count
                                  : i % swarm->zones_count;
     }
-    push_step(sim);
+    if (swarm->outages_count > 0) push_step(sim);
 }
 
 static void start_spares(struct sim *sim)

@@ -7,7 +7,7 @@
  *             The faults:   nemesis.c, moments.c, deposal.c, clocks.c, outages.c (large clusters),
  *                           and for disks rollback.c, rot.c and full.c
  *             The checks:   oracle*.c (safety), serial.c (all tablets together), expiry.c (lease
- *                           clock), tentative.c, liveness.c
+ *                           clock), tentative.c, liveness.c, lasting.c (healing)
  * Thread:     one.
  */
 
@@ -27,7 +27,7 @@
 #include "trilith/wire/formats.h"
 #include "trilith/wire/member_set.h"
 
-#define SIM_SMALL_NODES_MAX 6u /* the most machines in any profile except `zones` */
+#define SIM_SMALL_NODES_MAX 6u /* the most machines in all profiles but `zones` and `lasting` */
 /* The most data directories that one run creates. Only small clusters lose disks and need more than
  * one per machine. */
 #define SIM_SMALL_STORES_MAX 48u
@@ -174,6 +174,7 @@ struct swarm {
     /* The number of planned outages after which the fault phase ends; 0 if it ends at storm_ns. */
     uint32_t outages_count;
     bool is_rough;             /* true if random faults accompany the planned outages */
+    bool has_lasting_faults;   /* true if the run ends with faults that are never healed */
     uint32_t non_voting_count; /* the number of machines that start with --non-voting */
 };
 

@@ -773,6 +773,24 @@ static void profile_learners(struct swarm *swarm)
     swarm->non_voting_count = 2 + swarm->keys_count % 2;
 }
 
+/* Configures a light, steady load for long runs in which replicas move. */
+static void make_steady(struct swarm *swarm)
+{
+    swarm->has_snapshots = true;
+    /* Clients keep writing during a snapshot transfer, so the log must retain enough entries for
+     * the receiver to catch up. */
+    swarm->log_retain_bytes = swarm->log_cache_bytes = 65536;
+    swarm->memtable_age_ns = 5 * SIM_S;
+    swarm->padding_max = TL_MIN(swarm->padding_max, 300u);
+    swarm->clients_count = SIM_CLIENTS_MAX;
+    swarm->think_mean_ns = 100 * SIM_MS;
+    swarm->read_ppm = 400000;
+    swarm->cross_ppm = 100000;
+    swarm->request_timeout_ns = 500 * SIM_MS;
+    swarm->duplicate_delay_ns = 5 * SIM_MS;
+    swarm->turn_delay_ns = 500 * SIM_US;
+}
+
 /* A large sharded cluster with zones and spares has a few outages (outages.c), and replaces its
  * dead members. In a quarter of the seeds random faults accompany the outages. */
 static void profile_zones(struct swarm *swarm)
@@ -788,25 +806,41 @@ static void profile_zones(struct swarm *swarm)
     swarm->founders_count = nodes_count - spares_count;
     swarm->shards_count = (uint16_t)TL_MIN(swarm->founders_count / shard_size, TABLETS_COUNT);
     swarm->replicas_count = 0;
-    swarm->has_snapshots = true;
-    /* Clients keep writing during a snapshot transfer, so the log must retain enough entries for
-     * the receiver to catch up. */
-    swarm->log_retain_bytes = swarm->log_cache_bytes = 65536;
-    swarm->memtable_age_ns = 5 * SIM_S;
-    swarm->padding_max = TL_MIN(swarm->padding_max, 300u);
+    make_steady(swarm);
     swarm->storm_ns = 3600 * SIM_S;
     swarm->replace_after_ns = 4 * SIM_S;
     swarm->outages_count = 3;
-    swarm->clients_count = SIM_CLIENTS_MAX;
-    swarm->think_mean_ns = 100 * SIM_MS;
-    swarm->read_ppm = 400000;
-    swarm->cross_ppm = 100000;
-    swarm->request_timeout_ns = 500 * SIM_MS;
-    swarm->duplicate_delay_ns = 5 * SIM_MS;
-    swarm->turn_delay_ns = 500 * SIM_US;
     swarm->crash_all_weight = 0;
     if (!swarm->is_rough) profile_calm(swarm);
     if (!swarm->is_rough) swarm->fault_mean_ns = 1000000 * SIM_S;
+}
+
+/* Configures a small cluster that first has an operator, full disks, long downtimes and restarts of all nodes, and then faults that never end (lasting.c). */
+static void profile_lasting(struct swarm *swarm)
+{
+    /* The time of the upgrade is random, and serves as the seed of the layout. */
+    struct draw draw;
+    prng_init(&draw.prng, swarm->upgrade_ns);
+    profile_shards(swarm);
+    make_responsive(swarm);
+    swarm->has_lasting_faults = true;
+    swarm->founders_count = (uint32_t)PICK(&draw, 3, 3, 4, 5, 6, 7);
+    swarm->nodes_count = swarm->founders_count + (uint32_t)PICK(&draw, 0, 1, 2, 2);
+    swarm->zones_count = (uint32_t)PICK(&draw, 0, 0, 2, 3, 3, 4);
+    uint64_t shards_count = PICK(&draw, 0, 1, 2, 3);
+    swarm->shards_count = (uint16_t)TL_MIN(shards_count, swarm->founders_count / 2);
+    swarm->replicas_count = 0;
+    swarm->replace_after_ns = 4 * SIM_S;
+    swarm->storm_ns = PICK(&draw, 3, 15) * SIM_S;
+    swarm->operator_mean_ns = PICK(&draw, 0, 2, 4) * SIM_S;
+    swarm->reshard_ppm = shards_count > 0 ? 400000 : 0;
+    swarm->down_mean_ns = PICK(&draw, 100, 5000) * SIM_MS;
+    swarm->crash_all_weight = swarm->full_weight = 1;
+    make_steady(swarm);
+    if (shards_count == 0) swarm->cross_ppm = 0;
+    swarm->election_timeout_ns = 600 * SIM_MS; /* fewer heartbeats make a run faster */
+    swarm->think_mean_ns = 200 * SIM_MS;
+    swarm->records_max = 0; /* a full table of idempotency records would refuse writes */
 }
 
 static void profile_errors(struct swarm *swarm)
@@ -860,8 +894,8 @@ static const struct profile {
     {"tentative", profile_tentative},   {"rebalance", profile_rebalance},
     {"reshards", profile_reshards},     {"transactions", profile_transactions},
     {"learners", profile_learners},     {"zones", profile_zones},
-    {"watches", profile_watches},       {"expiry", profile_expiry},
-    {"restarts", profile_restarts},
+    {"lasting", profile_lasting},       {"watches", profile_watches},
+    {"expiry", profile_expiry},         {"restarts", profile_restarts},
 };
 
 static const struct profile *find_profile(const char *name)
@@ -911,6 +945,7 @@ static void maybe_mirror(struct swarm *swarm, uint64_t seed)
     prng_init(&draw.prng, seed ^ 0x6d6972726f72);
     /* Real LMDB logs for a large cluster would need too much memory and too many files. */
     if (swarm->nodes_count > SIM_SMALL_NODES_MAX) return;
+    if (swarm->has_lasting_faults) return; /* these runs are long enough without real logs */
     if (!has_tablets || changes_disks || !prng_chance(&draw.prng, MIRROR_PPM)) return;
     swarm->mirror_tail_bytes = PICK(&draw, 8192, 16384, 65536, 1048576);
     if (swarm->crash_at_point_ppm > 0) {
