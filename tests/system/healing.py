@@ -199,12 +199,15 @@ def dead_spare():
 
 @contextlib.contextmanager
 def restarting_on_full_disk(node, image):
-    """Keeps the node's disk full, and restarts the node whenever it exits. Yields the growing list of its exit codes."""
+    """Fills the node's disk, and restarts the node whenever it exits. Yields the growing list of its exit codes."""
     codes, is_over = [], threading.Event()
+    # By default a node delays its start after repeated failures, and would then simply be down for --replace-after.
+    node.env["TRILITH_START_TIMEOUT"] = "1s"
+    image.leave(MIB)
+    image.fill_up()
 
     def supervise():
         while not is_over.wait(0.2):
-            image.fill_up()
             if not node.running:
                 codes.append(node.wait())
                 node.start()
@@ -227,10 +230,10 @@ def crash_loop():
         with checked_load(cluster):
             with restarting_on_full_disk(full, image) as codes:
                 def has_exited():
-                    survivor.put("large", bytes(500_000))
+                    survivor.put("large", bytes(1_000_000))
                     return bool(codes)
 
-                wait_for(has_exited, 30, "an exit for lack of space")
+                wait_for(has_exited, 60, "an exit for lack of space")
                 wait_replaced(cluster, full)
             assert len(codes) >= 2 and set(codes) == {4}, codes
             check_survives(cluster, second)
