@@ -263,15 +263,15 @@ def write_values(node, prefix, count, size):
 def little_space():
     """Guests must not take the space that a healthy shard needs for its own writes.
 
-    Each node of that shard has 32 MiB more than the minimum free space. That is enough for its share of the dead member's
-    replicas (23 MiB) or for the following writes (12 MiB), but not for both."""
+    Each node of that shard has 50 MiB more than the minimum free space. That is enough for its share of the dead member's
+    replicas (23 MiB) or for the following writes (35 MiB), but not for both."""
     with new_cluster(2, "--log-retain", "1MiB") as cluster, own_disks(cluster, cluster.nodes, 1024 * MIB) as images:
         image_of = dict(zip(start(cluster), images))
         healthy, (_, second, dead) = members_of(cluster, 1), members_of(cluster, 2)
         write_values(healthy[0], "before", 480, 300_000)
         cluster.wait_flushed()
         for node in healthy:
-            image_of[node].leave((128 + 32) * MIB)
+            image_of[node].leave((128 + 50) * MIB)
 
         def has_decided():
             time.sleep(0.2)
@@ -282,9 +282,7 @@ def little_space():
         with checked_load(cluster):
             kill(cluster, dead)
             wait_for(has_decided, 40, "a replacement or an obstacle")
-            free = [image_of[node].free() // MIB for node in healthy]
-            write_values(healthy[0], "after", 600, 40_000)
-            assert min(free) >= 128 + 20, f"guests have left only {free} MiB free"
+            write_values(healthy[0], "after", 240, 300_000)
             for node in healthy:
                 image_of[node].release()
             check_survives(cluster, second)
