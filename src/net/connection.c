@@ -293,8 +293,9 @@ static void on_frame(struct connection *connection, enum frame_type type, struct
         return;
     }
     enum tl_err err = TL_ERR_INVALID;
+    transport->was_accepted |= type != FRAME_HELLO;
     if (type == FRAME_HELLO) {
-        if (link_on_peer_finished(connection->link, connection)) err = TL_OK;
+        if (handshake_on_later_hello(connection, payload)) err = TL_OK;
     } else if (type == FRAME_PART_FIRST || type == FRAME_PART_NEXT) {
         err = on_part(connection, type, payload);
     } else if (type != FRAME_BOOTSTRAP) {
@@ -437,7 +438,10 @@ static void on_read(uv_stream_t *stream, ssize_t count, const uv_buf_t *buffer)
     connection_check(connection);
     connection->transport->pump->metrics.bytes_received_count += (uint64_t)count;
     if (connection_take_bytes(connection, (size_t)count)) frames_handle(connection);
-    if (connection->state == CONNECTION_UP) record_partial(connection, (size_t)count);
+    if (connection->state == CONNECTION_UP) {
+        connection->link->peer->process.heard_ns = clock_boottime_ns();
+        record_partial(connection, (size_t)count);
+    }
     if (connection->state == CONNECTION_UP) take_read_share(connection, (size_t)count);
     connection_check(connection);
 }

@@ -19,7 +19,8 @@ static struct buf *make_hello(const struct transport *transport, const struct li
 {
     const struct hello hello = {.class = link->class,
                                 .is_successor = is_successor,
-                                .features = HELLO_FEATURES,
+                                .features = HELLO_FEATURES | (uint32_t)transport->tag
+                                                                 << HELLO_TAG_SHIFT,
                                 .cluster_id = transport->cluster_id,
                                 .from = transport->self,
                                 .to = link->peer->member.store_id};
@@ -86,18 +87,51 @@ static const char *hello_refusal_reason(const struct connection *connection,
     return NULL;
 }
 
+static void send_refusal(struct connection *connection, const struct hello *refusal)
+{
+    bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(refusal));
+    TL_ASSERT(is_queued);         /* the queue of a new connection holds at most a hello */
+    connection_flush(connection); /* best effort: the connection is closed next */
+}
+
 /* Rejects a connection whose handshake has failed validation. If the other side has opened the
  * connection, first sends it a refusal that does not reveal this node's ids. */
 static void refuse(struct connection *connection, const struct hello *hello, uint64_t *counter,
                    const char *reason)
 {
     if (connection->purpose == CONNECTION_ACCEPTED) {
-        const struct hello reply = {.class = hello->class, .is_refused = true};
-        bool is_queued = connection_queue(connection, LANE_URGENT, hello_encode(&reply));
-        TL_ASSERT(is_queued);         /* the queue of a new connection is empty */
-        connection_flush(connection); /* best effort: the connection is closed next */
+        send_refusal(connection, &(struct hello){.class = hello->class, .is_refused = true});
     }
     connection_reject(connection, counter, reason);
+}
+
+/* Rejects a connection with a second process of a peer's store, whichever side has opened it. The
+ * refusal names the store to tell the process that it is a duplicate. */
+static void refuse_process(struct connection *connection, const struct hello *hello,
+                           enum process_verdict verdict)
+{
+    struct hello reply = {.class = hello->class, .is_refused = true};
+    if (verdict == PROCESS_DUPLICATE) reply.to = hello->from;
+    send_refusal(connection, &reply);
+    connection_reject(connection, NULL, "second_process_of_store");
+}
+
+/* Ends a connection that the peer has refused. The connecting side tries again later. */
+static void on_refusal(struct connection *connection, const struct hello *hello)
+{
+    if (store_id_equal(&hello->to, &connection->transport->self)) {
+        duplicates_on_notice(connection->link->peer);
+    }
+    connection_end(connection, END_LOST);
+}
+
+bool handshake_on_later_hello(struct connection *connection, struct bytes payload)
+{
+    struct hello hello;
+    if (hello_decode(payload, &hello) != TL_OK) return false;
+    if (!hello.is_refused) return link_on_peer_finished(connection->link, connection);
+    on_refusal(connection, &hello);
+    return true;
 }
 
 static void on_hello(struct connection *connection, const struct hello *hello)
@@ -116,10 +150,17 @@ static void on_hello(struct connection *connection, const struct hello *hello)
         connection_silence(connection);
         return;
     }
+    connection->tag = (uint16_t)(hello->features >> HELLO_TAG_SHIFT);
+    enum process_verdict verdict = duplicates_judge(peer, connection->tag);
+    if (verdict != PROCESS_ACCEPTED) {
+        refuse_process(connection, hello, verdict);
+        return;
+    }
     int rc = uv_timer_stop(&connection->deadline);
     TL_ASSERT(rc == 0);
     struct link *link = &peer->links[hello->class];
-    bool is_successor = hello->is_successor && link_accepts_successor(link);
+    bool is_successor =
+        hello->is_successor && connection->tag == peer->process.tag && link_accepts_successor(link);
     if (connection->purpose == CONNECTION_ACCEPTED) {
         admission_admit(&transport->strangers, &connection->stranger);
         send_hello(connection, link, is_successor);
@@ -178,8 +219,7 @@ void handshake_on_frame(struct connection *connection, enum frame_type type, str
             return;
         }
         if (err == TL_OK && connection->purpose == CONNECTION_LINK) {
-            /* The peer has refused the handshake; this node reconnects later. */
-            connection_end(connection, END_LOST);
+            on_refusal(connection, &hello);
             return;
         }
     } else if (connection->state == CONNECTION_GREETING && type == FRAME_BOOTSTRAP) {

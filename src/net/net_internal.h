@@ -10,6 +10,7 @@
  *             transport.c the list of peers, the listening sockets, and the sending of frames
  *             peer.c      maintains the three connections to a peer, one per kind of traffic
  *             connection.c, connection_write.c, connection_tls.c, handshake.c   one TCP connection
+ *             duplicates.c refuses a second process of a store
  *             admission.c limits for connections that have not completed their handshake
  *             resolver.c, address_list.c   DNS lookups of the peers' host names
  *             listener.c  sockets that listen at every address of a host
@@ -332,6 +333,7 @@ struct connection {
     struct buf *greeting;
     uint64_t inquiry_id;
     uint32_t features; /* protocol features that both sides support; set by the handshake */
+    uint16_t tag;      /* the tag of the peer's process; set by the handshake */
     uint64_t up_since_ns;
     /* True if a simulated network partition drops all frames of this connection. */
     bool is_silenced;
@@ -466,6 +468,8 @@ void connection_reject_secret(struct connection *connection);
 void handshake_begin(struct connection *connection);
 /* Handles a complete frame with a valid checksum that arrives before the handshake is complete. */
 void handshake_on_frame(struct connection *connection, enum frame_type type, struct bytes payload);
+/* Handles a hello on an established connection. Returns false if it violates the protocol. */
+bool handshake_on_later_hello(struct connection *connection, struct bytes payload);
 /* Queues a second hello (handshake message), which tells the peer that no more frames follow on a
  * connection that has been replaced. Returns false if the send queue is full. */
 bool handshake_finish(struct connection *connection);
@@ -496,6 +500,15 @@ struct link {
     bool is_refusal_reported;
 };
 
+/* The process to which the connections of a peer lead, or have led last (duplicates.c). */
+struct peer_process {
+    uint16_t tag;         /* the random number in its hellos; 0 for a version that has none */
+    uint64_t heard_ns;    /* the time at which its last bytes were read */
+    uint16_t refused_tag; /* the tag of the last process that was refused in its favour */
+    uint64_t refused_ns;  /* the time of that refusal, or 0 */
+    bool has_overlapped;  /* true if it has sent bytes between two refusals of refused_tag */
+};
+
 struct peer {
     struct transport *transport; /* borrowed; outlives the peer */
     struct member member;
@@ -507,6 +520,9 @@ struct peer {
     uint32_t timers_open_count;
     struct connection *probe;
     struct link links[PEER_CLASSES_COUNT];
+    struct peer_process process;
+    uint32_t notices_count; /* the number of times that the peer has called this node a duplicate */
+    uint64_t first_notice_ns;
 };
 
 struct peer *peer_create(struct transport *transport, const struct member *member);
@@ -537,6 +553,24 @@ void link_maybe_retire(struct link *link);
 void link_on_end(struct link *link, struct connection *connection, enum connection_end how);
 void peer_on_probe_end(struct peer *peer, enum connection_end how);
 
+/* ---- second processes of a store (duplicates.c) ---- */
+
+#define HELLO_TAG_SHIFT 16u /* the position of the process's tag in the features of a hello */
+_Static_assert(HELLO_FEATURES >> HELLO_TAG_SHIFT == 0, "the features do not overlap the tag");
+
+enum process_verdict {
+    PROCESS_ACCEPTED,
+    PROCESS_POSTPONED, /* refused, because the connected process may still be running */
+    PROCESS_DUPLICATE, /* refused, and the connected process has sent since the last refusal */
+};
+
+/* Returns a random tag for this process, which is never 0. */
+uint16_t duplicates_choose_tag(struct pump *pump);
+/* Decides whether the process with this tag may connect as the peer, and records a refusal. */
+enum process_verdict duplicates_judge(struct peer *peer, uint16_t tag);
+/* Handles a refusal in which the peer calls this process a duplicate. May end the process. */
+void duplicates_on_notice(struct peer *peer);
+
 /* ---- the transport (transport.c) ---- */
 
 struct broken_links {
@@ -557,6 +591,8 @@ struct transport {
     bool is_closing;
 
     struct store_id self;
+    uint16_t tag;      /* the random number by which peers recognize this process */
+    bool was_accepted; /* true once a peer has sent this process a frame other than a hello */
     /* The id of this node's cluster; zero until the node belongs to a cluster. */
     struct store_id cluster_id;
     /* True if the member list has changed and the list of peers has yet to be updated to match

@@ -223,6 +223,19 @@ void link_maybe_retire(struct link *link)
 
 /* ---- handling established and lost connections ---- */
 
+static void link_on_lost(struct link *link, const struct connection *connection);
+
+/* Records that a new process of the peer has connected on `link`, and drops the connections of the
+ * other links, which lead to the previous process. */
+static void peer_change_process(struct peer *peer, const struct link *link, uint16_t tag)
+{
+    peer->process = (struct peer_process){.tag = tag, .heard_ns = clock_boottime_ns()};
+    for (uint32_t i = 0; i < PEER_CLASSES_COUNT; i++) {
+        struct link *other = &peer->links[i];
+        if (other != link && other->connection != NULL) link_on_lost(other, other->connection);
+    }
+}
+
 void link_on_up(struct link *link, struct connection *connection, bool is_successor)
 {
     struct peer *peer = link->peer;
@@ -244,6 +257,7 @@ void link_on_up(struct link *link, struct connection *connection, bool is_succes
     connection->link = link;
     connection->up_since_ns = clock_boottime_ns();
     link->is_refusal_reported = false;
+    if (connection->tag != peer->process.tag) peer_change_process(peer, link, connection->tag);
     node_on_peer_up(peer->transport->node, peer->id, link->class, connection->features);
     pump_wake(peer->transport->pump);
     if (link->class == PEER_CLASS_RAFT) {

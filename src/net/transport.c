@@ -44,6 +44,7 @@ enum tl_err transport_start(struct transport *transport, struct listen_sockets *
     struct node_status status;
     node_get_status(transport->node, &status);
     transport->self = status.store_id;
+    transport->tag = duplicates_choose_tag(transport->pump);
     resolver_open(transport);
     for (uint32_t i = 0; i < sockets->count; i++) {
         enum tl_err err = listen_on(transport, &sockets->fds[i]);

@@ -5,7 +5,7 @@ members.py [--no-kills] [--rounds N] [--seed S] [PART...]
 
   --no-kills  do not kill a node every two seconds while nodes are added and removed
   --rounds    how often nodes are added and removed
-  PART        refused, old_copy, inspected, two_emptied, orders, emptied, come_and_go: all by default
+  PART        refused, old_copy, cloned, inspected, two_emptied, orders, emptied, come_and_go: all by default
 """
 
 import argparse
@@ -307,6 +307,32 @@ def old_copy():
         print("members: an old copy of a directory is refused")
 
 
+def cloned():
+    """Checks that the clone of a running node exits, and that the original remains a member and can restart."""
+    with Cluster(3) as cluster:
+        cluster.wait_equal()
+        # The node with the lowest store id opens the connections, so its clone reaches both other members.
+        original, *rest = sorted(cluster.nodes, key=lambda n: n.request("GET", "/v1/status").json()["store_id"])
+        clone, = cluster.make_nodes(1)
+        cluster.removed.append(clone)
+        original.pause()
+        shutil.copytree(original.dir, clone.dir)
+        original.resume()
+        cluster.wait_ready()
+        listen, clone.address = clone.address, original.address
+        clone.start(["--listen", listen, "--peer-listen", f"{clone.host}:{clone.port + 10000}"])
+        assert clone.wait(30) == 3 and "the data directory is a clone" in clone.log_text()
+        for node in rest:
+            assert "reason=second_process_of_store" in node.log_text() and "old_copy_refused" not in node.log_text()
+        assert original.put("before", "1").status == 201
+        original.kill()
+        original.start()
+        cluster.wait_ready()
+        assert original.put("after", "1").status == 201
+        cluster.wait_equal()
+        print("members: the clone of a running node is refused")
+
+
 def local_rows(cluster, node):
     code, out, err = trilith(cluster, "-e", node.address, "export", "--consistency", "local", "-")
     assert code == 0, err
@@ -405,7 +431,7 @@ def main():
     args = parser.parse_args()
     print(f"members: seed {args.seed}", flush=True)
     random.seed(args.seed)
-    parts = {"refused": refused, "old_copy": old_copy, "inspected": inspected,
+    parts = {"refused": refused, "old_copy": old_copy, "cloned": cloned, "inspected": inspected,
              "two_emptied": lambda: (two_emptied(0), two_emptied(2)),
              "orders": lambda: orders(args.seed), "emptied": lambda: emptied(args.seed),
              "come_and_go": lambda: come_and_go(args.kills, args.rounds, args.seed)}

@@ -81,7 +81,7 @@ struct hello {
     enum peer_class class;
     bool is_refused;   /* true in a reply after which the sender closes the connection */
     bool is_successor; /* true if this connection replaces a live one without losing frames */
-    uint32_t features; /* the sender's enum hello_feature bits */
+    uint32_t features; /* enum hello_feature bits; the upper half is the tag of the process */
     struct store_id cluster_id;
     struct store_id from;
     struct store_id to;
