@@ -76,7 +76,7 @@ const struct argp_option command_options[] = {
     {"salvage", OPTION_SALVAGE, NULL, 0, "with --dir, save what is intact in a damaged directory",
      0},
     {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
-     "accept that some groups or ranges of keys are in none of the backups", 0},
+     "continue although some groups or ranges of keys are unavailable", 0},
     {"interval", OPTION_INTERVAL, "TIME", 0, "the time between two backups (for record: 1d)", 0},
     {"duration", OPTION_DURATION, "TIME", 0, "the time since the backup began (0)", 0},
     {"bytes", OPTION_BYTES, "N", 0, "the size of the stored backup", 0},
@@ -558,6 +558,8 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     }
     if (cli->zone != NULL && cli->zone[0] == '\0') return "--zone is empty";
     if (cli->is_salvaging && cli->dir == NULL) return "--salvage needs --dir";
+    if (cli->allows_missing && cli->dir != NULL)
+        return "--allow-missing and --dir exclude each other";
     if (verb->run == cli_touch && !has_expiry) return "--ttl or --lease is missing";
     if (verb == verb_find("lease", "grant") && !has_expiry) return "--ttl is missing";
     if (verb == verb_find("token", "rotate") && cli->overlap_s < 0) return "--overlap is missing";

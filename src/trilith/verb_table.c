@@ -79,8 +79,8 @@ const struct verb verbs[] = {
      .options = BIT(OPTION_TTL)},
 
     {"backup", NULL, "FILE|-", "save all keys of the cluster, or of a stopped node", cli_backup, 1,
-     1, .options = BIT(OPTION_DIR) | BIT(OPTION_SALVAGE), .timeout_ms = LONG_TIMEOUT_MS,
-     .heading = "Backup and export"},
+     1, .options = BIT(OPTION_DIR) | BIT(OPTION_SALVAGE) | BIT(OPTION_ALLOW_MISSING),
+     .timeout_ms = LONG_TIMEOUT_MS, .heading = "Backup and export"},
     {"schedule", "claim", "HOLDER",
      "take or renew the turn to make a backup, and print a name for the backup", cli_schedule, 2, 2,
      .options = BIT(OPTION_INTERVAL) | BIT(OPTION_TTL)},

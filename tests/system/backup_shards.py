@@ -117,6 +117,77 @@ def test_wrong_snapshot(_):
         check_limits(node)
 
 
+def await_lost_quorum(nodes, groups):
+    """Waits until exactly these groups have no replica that reports a quorum."""
+    def available():
+        return {g["group"] for node in nodes for g in node.request("GET", "/v1/status").json()["groups"] if g["has_quorum"]}
+
+    wait_for(lambda: available() == set(range(25)) - set(groups), 60, f"the loss of the quorum in the groups {groups}")
+
+
+def find_shards(cluster):
+    """Returns the voters of group 0, and the nodes and the tablets of each shard."""
+    def nodes_at(addresses):
+        return {node for node in cluster.nodes if node.address in addresses}
+
+    root = cluster.nodes[0].request("GET", "/v1/cluster").json()
+    return nodes_at(root["groups"][0]["voters"]), [(nodes_at(shard["members"]), shard["tablets"]) for shard in root["shards"]]
+
+
+def test_missing_shard(_):
+    """Tests `backup --allow-missing` while a shard has no quorum, and the restore of that file."""
+    with Cluster(6, ["--shards", "2"]) as old:
+        whole, partial = (os.path.join(old.dir, name) for name in ("whole", "partial"))
+        voters, ((nodes, lost), (rest, kept)) = find_shards(old)
+        node = rest.pop()
+
+        def write(value):
+            body = json.dumps({"then": [{"op": "put", "key": str(key), "value": value} for key in range(100)]})
+            assert node.request("POST", "/v1/txn", body, JSON).status == 200
+            assert set(values(rows_of_node(node)).values()) == {value}
+
+        write("old")
+        assert b"complete" not in expect(0, "Saved 100 keys (", [node], "backup", "--allow-missing", whole).stderr
+        write("new")
+        # A backup's checkpoint waits until the transaction has ended in all tablets.
+        expect(0, "Saved", [node], "backup", "-")
+        victims = set(sorted(nodes, key=voters.__contains__)[:2])
+        missing = sorted(lost + [0] * (2 * len(voters - victims) <= len(voters)))
+        for victim in victims:
+            victim.kill()
+        await_lost_quorum(set(old.nodes) - victims, missing)
+        expect(5, "--allow-missing saves", [node], "--timeout", "2s", "backup", partial)
+        expect(2, "exclude each other", [], "backup", "--allow-missing", "--dir", node.dir, partial)
+        expect(1, "does not replace a file", [node], "--timeout", "2s", "backup", "--allow-missing", whole)
+        expect(1, "neither complete nor of one moment", [node], "backup", "--allow-missing", partial)
+        expect(0, "neither complete nor of one moment", [], "verify", partial)
+        assert (verify(whole)["missing_groups"], verify(partial)["missing_groups"]) == ([], missing)
+        assert node.request("GET", "/v1/cluster").json()["last_backup"] is None
+        kill_all(old)
+        saved = dict.fromkeys(values(rows_of_file(whole, kept)), "new")
+        for other, rows in (("--allow-missing", saved), (whole, {**values(rows_of_file(whole)), **saved})):
+            with new_cluster(1) as new:
+                expect(1, "no backup contains", new.nodes, "restore", partial)
+                expect(0, "Restored", new.nodes, "restore", other, partial)
+                assert values(rows_of_node(new.nodes[0])) == rows
+
+
+def test_missing_group_0(_):
+    """Checks that `backup --allow-missing` saves all keys into a pipe while only group 0 has no quorum."""
+    with Cluster(3, ["--shards", "1"]) as cluster:
+        assert cluster.nodes[0].put("key", "value").status == 201
+        for _ in range(2):
+            cluster.add(cluster.nodes[0]).start()
+        wait_for(lambda: len(find_shards(cluster)[0]) == 5, 60, "the two spares to vote in group 0")
+        victims = set(cluster.nodes[2:])
+        for victim in victims:
+            victim.kill()
+        rest = set(cluster.nodes) - victims
+        await_lost_quorum(rest, [0])
+        saved = expect(1, "it does not contain group 0,", rest, "backup", "--allow-missing", "-").stdout
+        expect(0, "has 1 key.", [], "verify", "-", input=saved)
+
+
 def pause_reader(count, options):
     """Checks that a backup keeps its snapshots alive while its output is blocked for longer than the snapshot
     timeout."""

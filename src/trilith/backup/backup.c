@@ -98,6 +98,16 @@ json_t *backup_groups_json(uint32_t groups)
 
 /* ---- the output ---- */
 
+bool backup_output_check_new(const struct backup_output *output)
+{
+    if (output->file.is_stream || access(output->file.path, F_OK) != 0) return true;
+    (void)fprintf(stderr,
+                  "trilith: backup: %s: an incomplete backup does not replace a file; expected a "
+                  "new name\n",
+                  output->file.path);
+    return false;
+}
+
 void backup_output_begin(struct backup_output *output, struct backup_head head)
 {
     TL_ASSERT(output->writer == NULL);
@@ -139,12 +149,14 @@ static void print_summary(const struct cli *cli, const struct backup_output *out
     /* A restore in the same pipeline draws on this line too, so one write clears and fills it. */
     const char *clear = output->progress.is_terminal ? "\r\033[K" : "";
     if (cli->format == CLI_FORMAT_JSON) {
-        (void)fprintf(stderr, "%s{\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "}\n", clear, keys_count,
-                      summary->bytes);
+        (void)fprintf(stderr, "%s{\"keys\":%" PRIu64 ",\"bytes\":%" PRIu64 "%s}\n", clear,
+                      keys_count, summary->bytes,
+                      cli->allows_missing && !is_whole ? ",\"complete\":false" : "");
     } else {
         (void)fprintf(stderr, "%sSaved %" PRIu64 " key%s%s%s (%.1f MB).\n", clear, keys_count,
                       keys_count == 1 ? "" : "s", is_whole ? "" : " of ", groups,
                       (double)summary->bytes / 1e6);
+        if (cli->allows_missing) backup_print_missing(stderr, &summary->head);
     }
 }
 
@@ -182,7 +194,7 @@ int cli_backup(struct cli *cli)
     catch_signals();
     bool is_partial = false;
     int code = cli->dir != NULL ? backup_from_dir(cli, &output, &is_partial)
-                                : backup_from_cluster(cli, &output);
+                                : backup_from_cluster(cli, &output, &is_partial);
     if (code == TRILITH_OK && (backup_is_interrupted() || !commit(&output))) code = TRILITH_ERROR;
     if (code == TRILITH_OK) print_summary(cli, &output);
     output_file_discard(&output.file);

@@ -22,6 +22,8 @@ struct backup_output {
     struct progress progress;
 };
 
+/* Checks that the output replaces no file, which an incomplete backup must not do. */
+bool backup_output_check_new(const struct backup_output *output);
 /* Creates the output's writer, and sets the time in the file's head to now. */
 void backup_output_begin(struct backup_output *output, struct backup_head head);
 /* Adds a chunk like backup_writer_add(), and draws the progress bar. It reports TL_ERR_IO. */
@@ -40,9 +42,9 @@ struct json_t *backup_groups_json(uint32_t groups);
 
 /* ---- backup_cluster.c and backup_dir.c ---- */
 
-/* Both functions add all chunks to the open output, and return an exit code. If backup_from_dir()
- * has to omit damaged data, it succeeds and sets *out_is_partial. */
-int backup_from_cluster(struct cli *cli, struct backup_output *output);
+/* Both functions add all chunks to the open output, and return an exit code. If they omit damaged
+ * data or unavailable groups, they succeed and set *out_is_partial. */
+int backup_from_cluster(struct cli *cli, struct backup_output *output, bool *out_is_partial);
 int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *out_is_partial);
 
 /* Runs a function in a child process, which leaves no core dump. Returns the child's wait status,
@@ -79,6 +81,8 @@ void backup_format_time(uint64_t time_us, char out_text[BACKUP_TIME_TEXT_BYTES])
 void backup_print_ranges(FILE *out, const char *prefix, raft_group group,
                          const struct key_ranges *ranges, uint32_t count_max);
 void backup_append_ranges(struct json_t *array, raft_group group, const struct key_ranges *ranges);
+/* Prints which groups a backup lacks and what follows from that, unless it has all groups. */
+void backup_print_missing(FILE *out, const struct backup_head *head);
 /* These functions describe the last entry of a group in an input that has been read. */
 void backup_print_group(const struct backup_input *input, raft_group group);
 struct json_t *backup_group_json(const struct backup_input *input, raft_group group);

@@ -8,7 +8,11 @@
  *
  * The tablets of a sharded cluster are saved at a checkpoint instead. Their snapshots are
  * registered on the members before the checkpoint is taken. After a failure all tablets restart
- * with a new checkpoint, because no other member has the state of the old one. */
+ * with a new checkpoint, because no other member has the state of the old one.
+ *
+ * --allow-missing omits the groups that have no quorum. They are chosen in advance, because the
+ * file's head lists its groups. A checkpoint needs all groups, so if any group is omitted, the
+ * others are saved one by one. */
 
 #include <errno.h>
 #include <inttypes.h>
@@ -27,6 +31,7 @@
 #define REQUEST_TIMEOUT_MS_MIN 7000u /* above the 5 s that a node waits for a snapshot */
 /* A request gets --timeout divided by this, so that a hung node leaves time for others. */
 #define REQUEST_TIMEOUT_SHARE 3u
+#define ELECTION_WAIT_MS 5000u /* the time for a group to regain its quorum before it is omitted */
 #define QUICK_FAILURE_MS 1000u
 #define REPEATS_MAX 2u  /* the retries of a request after a lost connection */
 #define RENEWALS_MAX 8u /* the failed snapshots of a group that may extend its deadline */
@@ -67,7 +72,7 @@ struct fetch {
     struct backup_output *output;
     struct source *sources;
     size_t sources_count;
-    raft_group last_group;              /* the last group that is saved without a checkpoint */
+    uint32_t single_groups;             /* the set of groups that are saved without a checkpoint */
     struct held ahead;                  /* the snapshot of the next group, requested early */
     struct held tablets[TABLETS_COUNT]; /* the unread snapshots of the current checkpoint */
     struct source *culprit; /* the member that a failure of the current checkpoint is due to */
@@ -438,7 +443,8 @@ static enum outcome read_snapshot(struct fetch *fetch, const struct held *held)
  * reached. */
 static void hold_ahead(struct fetch *fetch)
 {
-    if (fetch->group == fetch->last_group || fetch->ahead.source != NULL) return;
+    if ((fetch->single_groups >> (fetch->group + 1) & 1) == 0 || fetch->ahead.source != NULL)
+        return;
     struct source *source = choose_source(fetch, fetch->group + 1);
     if (source->is_checked) fetch->ahead = hold(fetch, source, fetch->group + 1, 0);
 }
@@ -618,25 +624,64 @@ static bool parse_cluster_id(const char *text, struct store_id *out_id)
     return true;
 }
 
-static int fetch_groups(struct cli *cli, const struct cli_survey *survey,
+static uint32_t count_data_groups(const struct cli_survey *survey)
+{
+    return cli_is_sharded(survey->cluster) ? TABLETS_COUNT : 1;
+}
+
+/* Returns the set of groups for which no responding replica reports a quorum. */
+static uint32_t find_unavailable(const struct cli_survey *survey)
+{
+    uint32_t groups = 0;
+    for (raft_group group = 0; group <= count_data_groups(survey); group++) {
+        bool has_quorum = false;
+        for (size_t i = 0; i < survey->members_count; i++) {
+            const json_t *replica = cli_find_group(survey->members[i].status, group);
+            has_quorum |= json_is_true(json_object_get(replica, "has_quorum"));
+        }
+        if (!has_quorum) groups |= 1u << group;
+    }
+    return groups;
+}
+
+/* Repeats the survey for a while if a group has no quorum, because it may be electing a leader. */
+static int await_elections(struct cli *cli, struct cli_survey *survey)
+{
+    uint64_t deadline_ms = backup_clock_ms() + TL_MIN(cli->timeout_ms, ELECTION_WAIT_MS);
+    int code = TRILITH_OK;
+    while (code == TRILITH_OK && find_unavailable(survey) != 0 && backup_clock_ms() < deadline_ms) {
+        if (backup_is_interrupted()) return TRILITH_ERROR;
+        backup_pause();
+        cli_survey_end(survey);
+        code = cli_survey_begin(cli, "backup", survey);
+    }
+    return code;
+}
+
+static int fetch_groups(struct cli *cli, const struct cli_survey *survey, uint32_t omitted,
                         struct backup_output *output)
 {
-    struct backup_head head = {.data_groups_count =
-                                   cli_is_sharded(survey->cluster) ? TABLETS_COUNT : 1};
-    head.groups = backup_all_groups(&head);
+    struct backup_head head = {.data_groups_count = count_data_groups(survey)};
+    head.groups = backup_all_groups(&head) & ~omitted;
     if (survey->members_count == 0 ||
         !parse_cluster_id(cli->identity.cluster_id, &head.cluster_id)) {
         (void)fprintf(stderr, "trilith: backup: the nodes have not formed a cluster yet\n");
         return TRILITH_UNAVAILABLE;
     }
-    bool is_checkpoint = head.data_groups_count > 1;
+    if (head.groups >> 1 == 0) {
+        (void)fprintf(stderr, "trilith: backup: no data group has a quorum; stop the nodes, and "
+                              "save them with --dir\n");
+        return TRILITH_UNAVAILABLE;
+    }
+    if (omitted != 0 && !backup_output_check_new(output)) return TRILITH_ERROR;
+    bool is_checkpoint = head.data_groups_count > 1 && omitted == 0;
     backup_output_begin(output, head);
     struct fetch fetch = {.cli = cli,
                           .output = output,
                           .sources = calloc(survey->members_count, sizeof *fetch.sources),
                           .sources_count = survey->members_count,
                           .renewed_ms = backup_clock_ms(),
-                          .last_group = is_checkpoint ? 0 : head.data_groups_count};
+                          .single_groups = is_checkpoint ? 1u : head.groups};
     TL_ASSERT(fetch.sources != NULL);
     (void)sem_init(&fetch.is_awaited, 0, 0); /* cannot fail with these arguments */
     for (size_t i = 0; i < fetch.sources_count; i++) {
@@ -644,8 +689,8 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey,
         fetch.sources[i] = (struct source){.member = member, .is_checked = member->status != NULL};
     }
     int code = TRILITH_OK;
-    for (raft_group group = 0; group <= fetch.last_group && code == TRILITH_OK; group++) {
-        code = fetch_group(&fetch, group, false);
+    for (raft_group group = 0; group <= head.data_groups_count && code == TRILITH_OK; group++) {
+        if ((fetch.single_groups >> group & 1) != 0) code = fetch_group(&fetch, group, false);
     }
     if (code == TRILITH_OK && is_checkpoint) code = fetch_group(&fetch, 1, true);
     release(&fetch.ahead);
@@ -657,11 +702,21 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey,
     return code;
 }
 
-int backup_from_cluster(struct cli *cli, struct backup_output *output)
+int backup_from_cluster(struct cli *cli, struct backup_output *output, bool *out_is_partial)
 {
     struct cli_survey survey;
     int code = cli_survey_begin(cli, "backup", &survey);
-    if (code == TRILITH_OK) code = fetch_groups(cli, &survey, output);
+    if (code == TRILITH_OK && cli->allows_missing) code = await_elections(cli, &survey);
+    if (code == TRILITH_OK) {
+        uint32_t unavailable = find_unavailable(&survey);
+        *out_is_partial = cli->allows_missing && unavailable != 0;
+        code = fetch_groups(cli, &survey, *out_is_partial ? unavailable : 0, output);
+        if (code == TRILITH_UNAVAILABLE && !cli->allows_missing && unavailable != 0 &&
+            cli_is_sharded(survey.cluster)) {
+            (void)fputs("trilith: backup: --allow-missing saves the groups that have a quorum\n",
+                        stderr);
+        }
+    }
     cli_survey_end(&survey);
     return code;
 }

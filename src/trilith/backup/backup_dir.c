@@ -267,14 +267,7 @@ static bool write_group(const struct rescue *rescue, raft_group group, struct ba
 
 static bool write_all(struct rescue *rescue, struct backup_output *output)
 {
-    const struct output_file *file = &output->file;
-    if (rescue->is_partial && !file->is_stream && access(file->path, F_OK) == 0) {
-        (void)fprintf(stderr,
-                      "trilith: backup: %s: an incomplete backup does not replace a file; expected "
-                      "a new name\n",
-                      file->path);
-        return false;
-    }
+    if (rescue->is_partial && !backup_output_check_new(output)) return false;
     backup_output_begin(output, rescue->head);
     if (rescue->head.is_partial) backup_writer_set_losses(output->writer, &rescue->losses);
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
@@ -305,8 +298,8 @@ int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *o
         (void)fail_fault(&fault);
         if (err == TL_ERR_CORRUPT) suggest_salvage(&rescue);
         bool is_foreign = err == TL_ERR_IN_USE || err == TL_ERR_FOREIGN ||
-                           err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT ||
-                           err == TL_ERR_OLDER_FORMAT;
+                          err == TL_ERR_NOT_FOUND || err == TL_ERR_NEWER_FORMAT ||
+                          err == TL_ERR_OLDER_FORMAT;
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
     if (data_dir_has_tablets(cli->dir)) rescue.head.data_groups_count = TABLETS_COUNT;

@@ -115,3 +115,15 @@ json_t *backup_group_json(const struct backup_input *input, raft_group group)
     cli_json_put(item, "file", json_string(input->name));
     return item;
 }
+
+void backup_print_missing(FILE *out, const struct backup_head *head)
+{
+    uint32_t missing = backup_all_groups(head) & ~head->groups;
+    if (missing == 0) return;
+    char groups[BACKUP_GROUPS_TEXT_BYTES];
+    backup_format_groups(missing, groups);
+    bool is_sharded = head->data_groups_count > 1;
+    (void)fprintf(out, "The backup is %s: it does not contain %s%s.\n",
+                  is_sharded ? "neither complete nor of one moment" : "not complete", groups,
+                  is_sharded ? ", and transactions across tablets may be torn" : "");
+}

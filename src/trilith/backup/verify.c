@@ -128,11 +128,7 @@ static void print_text(const struct backup_input *input)
         backup_print_ranges(stdout, "Skipped in ", group, &summary->losses.skipped[group],
                             KEY_RANGES_MAX);
     }
-    uint32_t missing = backup_all_groups(head) & ~head->groups;
-    if (missing == 0) return;
-    char groups[BACKUP_GROUPS_TEXT_BYTES];
-    backup_format_groups(missing, groups);
-    (void)printf("It does not contain %s.\n", groups);
+    backup_print_missing(stdout, head);
 }
 
 int cli_verify(struct cli *cli)

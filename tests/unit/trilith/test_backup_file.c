@@ -324,6 +324,22 @@ Test(backup_file, a_group_whose_rows_do_not_add_up_is_refused_and_can_be_replace
     free_chunks(&wrong);
 }
 
+Test(backup_file, the_first_tablet_of_a_file_without_group_0_can_be_restarted)
+{
+    const struct backup_head sparse = {.data_groups_count = TABLETS_COUNT,
+                                       .groups = 1u << 13 | 1u << 24};
+    FILE *file = tmpfile();
+    struct backup_writer *writer = backup_writer_create(file, &sparse);
+    add_group(writer, 13, 5, CHUNKS_COUNT - 1);
+    cr_assert_eq(backup_writer_rewind(writer, 13), TL_OK);
+    add_group(writer, 13, 6, CHUNKS_COUNT);
+    add_group(writer, 24, 9, CHUNKS_COUNT);
+    struct image image = finish(writer, file);
+    cr_assert_eq(read_image(&image), TL_OK, "%s", summary.reason);
+    cr_assert_eq(summary.head.groups, sparse.groups);
+    cr_assert_eq(summary.states[13].index, 6);
+}
+
 Test(backup_file, a_snapshot_of_another_moment_than_the_checkpoint_is_refused)
 {
     FILE *file = tmpfile();
