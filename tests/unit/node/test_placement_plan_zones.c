@@ -22,6 +22,7 @@ static uint64_t reserve_bytes; /* the free space that healing must leave on each
 static uint32_t losses_counts[NUMBERS_MAX];
 static struct heal_step last_step;
 static raft_group stuck_tablet;
+static bool is_copy_slow; /* true if new replicas stay empty */
 static uint32_t seed;
 
 #define CHECK(condition)                                                   \
@@ -68,6 +69,13 @@ static bool always(const void *context, raft_group tablet, const struct tablet_r
     return true;
 }
 
+static bool is_filled(const void *context, raft_group tablet, const struct tablet_replica *replica)
+{
+    (void)context;
+    (void)tablet;
+    return !is_copy_slow || replica->joined == 0;
+}
+
 static uint64_t free_bytes(const void *context, raft_id store)
 {
     (void)context;
@@ -75,7 +83,7 @@ static uint64_t free_bytes(const void *context, raft_id store)
 }
 
 static const struct plan_outlook outlook = {
-    .is_up = is_up, .has_quorum = has_quorum, .is_filled = always, .free_bytes = free_bytes};
+    .is_up = is_up, .has_quorum = has_quorum, .is_filled = is_filled, .free_bytes = free_bytes};
 
 /* Forms a cluster that has a member for each letter of `zones`. */
 static void form(const char *zones, uint32_t shards_count, uint32_t replicas_count)
@@ -575,6 +583,15 @@ Test(placement_zones, a_blocked_replacement_names_its_obstacle)
     cr_assert(votes(&placement, 12, 0) && !votes(&placement, 11, 0));
     stuck_tablet = 13;
     cr_assert(heal() == PLAN_CHANGED && last_step.obstacle == HEAL_NO_OBSTACLE);
+}
+
+Test(placement_zones, a_tablet_waits_for_its_previous_move)
+{
+    form("----------", 2, 0);
+    is_copy_slow = true;
+    cr_assert_eq(replace(1), PLAN_CHANGED);
+    replace(2);
+    cr_assert(last_step.obstacle == HEAL_MOVING && votes(&placement, 1, 1));
 }
 
 Test(placement_zones, guests_do_not_use_the_reserve_of_a_disk)
