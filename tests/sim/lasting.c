@@ -1,6 +1,11 @@
-/* lasting.c - checks that a cluster heals while its faults last, as TigerBeetle's liveness mode does.
+/* lasting.c - checks that a cluster heals while its faults last, as TigerBeetle's liveness mode
+ * does.
  *
- * The stage has several rounds. A round gives one or two machines a permanent fault, provided that every group keeps a quorum of healthy machines. Some rounds instead add a machine or repair one, and some also restart all machines. A round ends when all groups have the best possible tolerance, and their configurations have stopped changing. Clients must make progress all the time.
+ * The stage has several rounds. A round gives one or two machines a permanent fault, provided that
+ * every group keeps a quorum of healthy machines. Some rounds instead add a machine or repair one,
+ * and some also restart all machines. A round ends when all groups have the best possible
+ * tolerance, and their configurations have stopped changing. Clients must make progress all the
+ * time.
  *
  * A cluster without shards does not heal by itself, so its configurations must not change.
  * Sets of machines are bit masks.
@@ -14,7 +19,8 @@
 #define ROUNDS_COUNT 4u
 /* The time limit of a round. It allows for the delay by an outage, and for several probations. */
 #define ROUND_NS (180 * SIM_S)
-/* The time without changes that ends a round, and the same for the last round. The latter is longer than the period of any fault. */
+/* The time without changes that ends a round, and the same for the last round. The latter is longer
+ * than the period of any fault. */
 #define QUIET_NS (2 * SIM_S)
 #define QUIET_LAST_NS (18 * SIM_S)
 /* The shortest round in which a fault begins or ends. */
@@ -74,7 +80,8 @@ static uint32_t find_members_with(const struct sim *sim, enum lasting_fault faul
     return found;
 }
 
-/* Returns the healthy members if a broken link is blamed on its far end. The cluster cannot tell which end is at fault. */
+/* Returns the healthy members if a broken link is blamed on its far end. The cluster cannot tell
+ * which end is at fault. */
 static uint32_t blame_far_end(const struct sim *sim, uint32_t healthy)
 {
     return (healthy | find_members_with(sim, LASTING_BROKEN_LINK)) & ~lasting.far_end;
@@ -218,7 +225,8 @@ static void check_progress(struct sim *sim)
     }
 }
 
-/* Records changes of configurations. A member that is healthy from time to time gets its vote in the metadata group back each time, which moves no data and does not count as a change. */
+/* Records changes of configurations. A member that is healthy from time to time gets its vote in
+ * the metadata group back each time, which moves no data and does not count as a change. */
 static void check_changes(struct sim *sim)
 {
     uint32_t unsteady =
@@ -243,7 +251,8 @@ static void check_shards(struct sim *sim)
     }
 }
 
-/* Returns the members whose votes the leader can count on. A fault of a disk shows only when the disk is written to, so an idle machine with such a fault still counts. */
+/* Returns the members whose votes the leader can count on. A fault of a disk shows only when the
+ * disk is written to, so an idle machine with such a fault still counts. */
 static uint32_t find_working(const struct sim *sim, const struct sim_node *leader)
 {
     uint32_t working = 0;
@@ -287,7 +296,8 @@ static const char *find_unhealed(struct sim *sim, raft_group group, char *text, 
 
 /* ---- rounds ---- */
 
-/* Records the sizes of the groups that the operator has chosen. They remain 0 without shards, so that only a quorum is required. */
+/* Records the sizes of the groups that the operator has chosen. They remain 0 without shards, so
+ * that only a quorum is required. */
 static void record_sizes(const struct sim *sim)
 {
     const struct placement *placement = sim->placement;

@@ -6,7 +6,8 @@
  * --nodes sets the size of the cluster in the profile `zones`.
  *
  * Every 20th seed is run twice, and its traces are compared. That begins with the first seed,
- * except in the profiles `zones` and `lasting`, whose runs are long. The exit code is 0 without a violation, 1
+ * except in the profiles `zones` and `lasting`, whose runs are long. The exit code is 0 without a
+ * violation, 1
  * with a violation, and 2 for wrong arguments.
  */
 

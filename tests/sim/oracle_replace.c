@@ -77,7 +77,8 @@ static void survey(struct sim *sim, uint32_t number, const uint32_t *voters, uin
     if (sim->now_ns >= presence->unreached_ns + KNOWN_UP_NS) presence->present_ns = sim->now_ns;
 }
 
-/* Returns whether the machine has been unhealthy for long enough to be replaced. A machine that has returned from a single absence must not be replaced. */
+/* Returns whether the machine has been unhealthy for long enough to be replaced. A machine that has
+ * returned from a single absence must not be replaced. */
 static bool may_be_lost(const struct sim *sim, const struct sim_node *node)
 {
     const struct sim_presence *presence = &sim->replace.presences[node->number];
@@ -157,7 +158,8 @@ static bool loses_replica(const struct sim *sim, const struct placement *next, r
     return is_holder(sim->placement, group, store) && !is_holder(next, group, store);
 }
 
-/* Returns whether even a healthy member may lose its replica: its zone has another replica of the tablet, or it is a guest that makes way for a member of the tablet's shard. */
+/* Returns whether even a healthy member may lose its replica: its zone has another replica of the
+ * tablet, or it is a guest that makes way for a member of the tablet's shard. */
 static bool may_make_way(const struct sim *sim, const struct placement *next, raft_group group,
                          const struct placement_member *member)
 {
@@ -176,7 +178,8 @@ static bool may_make_way(const struct sim *sim, const struct placement *next, ra
     return false;
 }
 
-/* Returns whether the placement `next` treats the machine as lost, by taking it out of its shard or by taking away a replica. */
+/* Returns whether the placement `next` treats the machine as lost, by taking it out of its shard or
+ * by taking away a replica. */
 static bool is_replaced(const struct sim *sim, const struct placement *next,
                         const struct sim_node *node)
 {
@@ -191,7 +194,8 @@ static bool is_replaced(const struct sim *sim, const struct placement *next,
     return false;
 }
 
-/* Describes the rule that forbids what the placement `next` takes from the machine. Returns NULL if no rule is broken. */
+/* Describes the rule that forbids what the placement `next` takes from the machine. Returns NULL if
+ * no rule is broken. */
 static const char *find_broken_rule(struct sim *sim, const struct sim_node *leader,
                                     const struct placement *next, const struct sim_node *node)
 {
@@ -255,7 +259,8 @@ bool replace_may_follow(const struct sim *sim, uint64_t calm_ns)
 {
     if (sim->swarm.outages_count == 0) return false;
     uint64_t due_ns = TL_MAX(sim->replace.changed_ns, calm_ns);
-    /* A member gets replicas again after a probation, which may double with each loss. A new leader starts all probations again. */
+    /* A member gets replicas again after a probation, which may double with each loss. A new leader
+     * starts all probations again. */
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         const struct sim_presence *presence = &sim->replace.presences[i];
         uint64_t since_ns = TL_MAX(presence->unreached_ns, sim->ghosts[0].leader_since_ns);

@@ -1,6 +1,7 @@
 /* oracle_tolerance.c - computes how many failures a group survives, and the best possible value.
  *
- * The best value is found by trying every set of voters, so that it does not depend on the planner under test. Sets of machines are bit masks. Without zones, all machines are in zone 0.
+ * The best value is found by trying every set of voters, so that it does not depend on the planner
+ * under test. Sets of machines are bit masks. Without zones, all machines are in zone 0.
  */
 
 #include "lasting.h"

@@ -316,7 +316,8 @@ static bool return_during_replacement(struct sim *sim)
     return has_waited(sim);
 }
 
-/* Takes a member down three times, each time for less than replace_after_ns. The first return is long enough to make the member healthy again, and the second is not. */
+/* Takes a member down three times, each time for less than replace_after_ns. The first return is
+ * long enough to make the member healthy again, and the second is not. */
 static bool come_and_go(struct sim *sim)
 {
     uint32_t step = sim->outages.step;
@@ -332,7 +333,8 @@ static bool come_and_go(struct sim *sim)
     return advance(sim, present_ns, present_ns);
 }
 
-/* Adds a second member of the last victim's shard to the machines that the outage takes down. Returns false if a tablet would lose its quorum. */
+/* Adds a second member of the last victim's shard to the machines that the outage takes down.
+ * Returns false if a tablet would lose its quorum. */
 static bool add_neighbor(struct sim *sim)
 {
     uint32_t shard = placement_find(sim->placement, sim->nodes[sim->outages.victim].id)->shard;

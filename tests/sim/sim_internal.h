@@ -661,7 +661,8 @@ struct sim_presence {
     uint64_t heard_ns;
     /* When the machine last ran or was partitioned; after that, connections to it are refused. */
     uint64_t unrefused_ns;
-    /* The start of the machine's last unhealthy period, and the number of its absences in that period. A period ends when the machine has been reachable for the probation time. */
+    /* The start of the machine's last unhealthy period, and the number of its absences in that
+     * period. A period ends when the machine has been reachable for the probation time. */
     uint64_t unhealthy_ns;
     uint32_t absences_count;
     uint32_t losses_count; /* the number of unhealthy periods that lasted for replace_after_ns */

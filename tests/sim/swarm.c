@@ -815,7 +815,8 @@ static void profile_zones(struct swarm *swarm)
     if (!swarm->is_rough) swarm->fault_mean_ns = 1000000 * SIM_S;
 }
 
-/* Configures a small cluster that first has an operator, full disks, long downtimes and restarts of all nodes, and then faults that never end (lasting.c). */
+/* Configures a small cluster that first has an operator, full disks, long downtimes and restarts of
+ * all nodes, and then faults that never end (lasting.c). */
 static void profile_lasting(struct swarm *swarm)
 {
     /* The time of the upgrade is random, and serves as the seed of the layout. */
