@@ -479,8 +479,9 @@ static enum tl_err identity_load(struct data_dir *dir, const char *path, struct 
     return err;
 }
 
-/* Refuses a directory whose format is too old, before taking the lock changes the lock file. Other
- * problems of the identity are reported when it is loaded under the lock. */
+/* Refuses a directory whose format is too old, before taking the lock changes the lock file.
+ * Returns TL_ERR_OLDER_FORMAT, TL_ERR_IO or TL_OK; other problems of the identity are reported when
+ * the identity is loaded under the lock. */
 static enum tl_err check_not_too_old(const char *dir_path, struct tl_fault *fault)
 {
     char path[PATH_MAX];
@@ -488,7 +489,7 @@ static enum tl_err check_not_too_old(const char *dir_path, struct tl_fault *faul
     struct tl_fault found;
     enum tl_err err = join(dir_path, NAME_IDENTITY, path, sizeof path, &found);
     if (err == TL_OK) err = identity_load(&unlocked, path, &found);
-    if (err != TL_ERR_OLDER_FORMAT) return TL_OK;
+    if (err != TL_ERR_OLDER_FORMAT && err != TL_ERR_IO) return TL_OK;
     if (fault != NULL) *fault = found;
     return err;
 }
@@ -665,7 +666,7 @@ static enum tl_err open_locked(struct data_dir *dir, const char *address, bool a
     if (err == TL_OK) err = make_path(dir->path, !is_made, fault);
     if (err == TL_OK && !allow_any_fs) err = check_fs(dir->path, &dir->unknown_fs, fault);
     if (err == TL_OK) err = check_ours(dir->path, fault);
-    if (err == TL_OK) err = check_not_too_old(dir->path, fault);
+    if (err == TL_OK && is_made) err = check_not_too_old(dir->path, fault);
     if (err == TL_OK) err = lock(dir, fault);
     if (err == TL_OK) err = data_dir_finish_move(dir, fault);
     if (err == TL_OK) err = identity_open(dir, address, fault);
@@ -741,6 +742,7 @@ static enum tl_err inspect_locked(struct data_dir *dir, bool is_read_only,
         return TL_ERR_FOREIGN;
     }
     err = check_not_too_old(dir->path, fault);
+    if (err == TL_ERR_IO && !needs_identity) err = TL_OK;
     if (err == TL_OK) err = is_read_only ? lock_to_read(dir, fault) : lock(dir, fault);
     if (err == TL_OK) err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);
     if (err != TL_OK) return err;
