@@ -194,7 +194,7 @@ struct report_health {
     uint64_t reserve_bytes; /* the free space that automatic moves must leave on the member */
     bool has_slow_disk;     /* true if a log commit has recently stalled */
     bool is_diverged;       /* true if the member's state differs from the other replicas' */
-    bool is_copying;        /* true if an incoming snapshot has recently made progress */
+    bool is_copying;        /* true if a copy to the member has recently made progress */
 };
 
 /* The status that every member sends to all others. */

@@ -25,7 +25,7 @@ struct peer_leadership {
 /* The recent events from which a node reports its own health (peers/faults.c). */
 struct node_health {
     uint64_t stalled_ns; /* the time at which a log commit was last found stalled, or 0 */
-    uint64_t copied_ns;  /* the time at which an incoming snapshot last made progress, or 0 */
+    uint64_t copied_ns;  /* when a replica was last created or a new chunk was stored, or 0 */
 };
 
 /* The changes of the placement that this node makes by itself (cluster/replace.c). */

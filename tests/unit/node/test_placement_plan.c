@@ -533,7 +533,7 @@ Test(placement_plan, the_last_member_of_a_shard_is_replaced_or_stays)
 static void check_packed(void)
 {
     uint32_t capacity = placement.genesis.replicas_count;
-    uint32_t members_count = placement_voters_count(&placement);
+    uint32_t members_count = placement_active_count(&placement);
     cr_assert_eq(shards_count(), (members_count + capacity - 1) / capacity);
     uint32_t sizes[TABLETS_COUNT + 1] = {0};
     for (uint32_t i = 0; i < placement.members_count; i++) sizes[placement.members[i].shard]++;
