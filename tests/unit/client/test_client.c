@@ -148,8 +148,8 @@ Test(client, lost_write_is_not_repeated_in_another_cluster, .timeout = 600)
     "HTTP/1.1 " status "\r\nConnection: close\r\nTrilith-Node: " node \
     "\r\nContent-Length: 0\r\n\r\n"
 
-/* The responses from b:1 imitate an older server version, which serves a request even if its
- * Trilith-Intended-Node header names another node. */
+/* A client that is bound to one node must reject responses from any other node, because older
+ * servers ignore the Trilith-Intended-Node header. */
 Test(client, bound_client_accepts_only_the_responses_of_its_node, .timeout = 600)
 {
     static struct server server = {.responses = {RESPONSE_OF("200 OK", "b:1"), ok_response,
@@ -530,7 +530,7 @@ static enum trilith_status get_from(const char *name, uint32_t timeout_ms, uint3
     trilith_client_set_resolve_timeout(client, lookup_s);
     enum trilith_status status = trilith_get(client, "k", 1, NULL, out_response);
     trilith_client_destroy(client);
-    if (status != TRILITH_OK) { /* After a failure, the server thread still waits for a request. */
+    if (status != TRILITH_OK) { /* Send the test server the request it awaits, so it can exit. */
         client = trilith_client_create(server.endpoint, 3000);
         struct trilith_response response;
         cr_assert_eq(trilith_get(client, "k", 1, NULL, &response), TRILITH_OK);
@@ -619,7 +619,7 @@ struct scene {
     uint32_t count;
     struct trilith_client *client;
     struct trilith_response response;
-    /* The positions of the received watch lines, with an asterisk if a line had events. */
+    /* The stream position of each message that a watch received, with "*" if it had events. */
     char seen[256];
 };
 
@@ -645,7 +645,7 @@ static void expect_request(const struct server *server, uint32_t index, const ch
     cr_assert_not_null(strstr(server->requests[index], part), "%s", server->requests[index]);
 }
 
-/* Records the position of a line of the watch stream, and ends the watch at position 9. */
+/* Records the stream position of a watch message, and ends the watch at position 9. */
 static bool note_line(void *context, const struct trilith_watch_line *line)
 {
     struct scene *scene = context;
@@ -701,8 +701,8 @@ Test(client, watch_leaves_a_silent_node, .timeout = 600)
     cr_assert_str_eq(scene.seen, "1 9* ");
 }
 
-/* The first server no longer has the events at position 1. The client must try that server again
- * after the second server has advanced the watch to position 2. */
+/* A server refuses a watch because it has discarded the oldest requested events. The client must
+ * try that server again once another server has delivered those events. */
 Test(client, watch_is_compacted_only_if_every_endpoint_lacks_the_same_position, .timeout = 600)
 {
     static struct scene scene = {
@@ -1075,7 +1075,6 @@ static const char *format_response(json_t *response)
         snprintf(headers + strlen(headers), sizeof headers - strlen(headers), "%s: %s\r\n",
                  json_object_iter_key(at), json_string_value(json_object_iter_value(at)));
     }
-    /* json_dumps() returns NULL if the body is a plain string. */
     char *json = json_dumps(json_object_get(response, "body"), 0);
     const char *body = json != NULL ? json : text_of(response, "body");
     json_t *http = json_sprintf(HEAD("%d") "%s\r\n%s", status, headers, body);

@@ -159,7 +159,7 @@ static bool is_in_range(struct bytes key, const struct fetch *fetch)
     return fetch->is_reverse ? order < 0 : order > 0;
 }
 
-/* Fills a fetch result with the tablet's rows in the requested key range. */
+/* Fills the result of a read from another node with a tablet's rows in the requested key range. */
 static struct buf *read_tablet(const struct fetch *fetch, struct fetch_result *result)
 {
     struct buf *rows = buf_create(FETCH_RESULT_BYTES_MAX);
@@ -204,7 +204,7 @@ static void response_fetch(struct node_fetch *fetch)
         err = TL_ERR_NOT_FOUND;
     }
     fetch->on_done(fetch, err, fetch_has_result(err) ? &result : NULL);
-    /* Overwrite the rows to detect any use after the callback. */
+    /* Overwrite the fetched rows, to detect code that uses them after its callback has returned. */
     memset(rows->data, 0xee, rows->count);
     buf_release(rows);
 }
@@ -376,7 +376,7 @@ enum tl_err node_write(struct node *node, struct node_write *write)
     (void)node;
     buf_release(TL_TAKE(&fake.entry));
     if (fake.write_refusal != TL_OK) {
-        /* Keep the refused entry so that the test can check its reference count. */
+        /* Keep a refused write's log entry, so that the test can check its reference count. */
         fake.entry = buf_acquire(write->entry);
         return fake.write_refusal;
     }
@@ -871,8 +871,7 @@ enum tl_err view_begin(struct view_reader *reader, raft_index *out_applied,
 void view_end(struct view_reader *reader)
 {
     (void)reader;
-    /* Overwrite the row that the reader has borrowed, to detect responses that use it without a
-     * copy. */
+    /* Overwrite the row when its read ends, to detect responses that use it without a copy. */
     if (fake.lent != NULL) memset(fake.lent->data, 0xee, fake.lent->count);
     buf_release(TL_TAKE(&fake.lent));
 }
@@ -961,7 +960,7 @@ void view_request_value(struct bytes value)
     (void)value;
 }
 
-/* Walks over no items, because the fake node has neither leases nor expiring rows. */
+/* Iterates over an empty table, because the fake node has neither leases nor expiring rows. */
 enum tl_err view_walk(struct view_reader *reader, struct bytes start, bool is_reverse,
                       view_on_item on_item, void *context, struct tl_fault *out_fault)
 {

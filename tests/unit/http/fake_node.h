@@ -56,7 +56,7 @@ struct fake_node {
     struct node_leader_transfer_report leader_transfer_report;
     bool is_held;      /* whether fake_turn() leaves all requests pending */
     bool has_no_group; /* whether the node is still bootstrapping and has no Raft group */
-    /* Whether the replica was replaced, which invalidates reads that were ready. */
+    /* Whether to simulate that the local replica was replaced while a read was in progress. */
     bool is_replica_new;
     struct restore restore;
     enum tl_err maintenance_err; /* the result of a backup, a scrub or a table rewrite */
@@ -74,7 +74,7 @@ struct fake_node {
     const struct outbox_entry *kept;
     struct buf *row; /* the only stored row, whose key is row_key; owned by the fake node */
     char row_key[64];
-    struct buf *lent; /* the copy of the row that a reader borrows until view_end() */
+    struct buf *lent; /* a copy of the stored row, valid only until the current read ends */
     uint32_t lent_count;
     /* The keys that every scan returns, in this order; the value of each is its key. */
     struct bytes scan_keys[16];
@@ -90,12 +90,12 @@ struct fake_node {
     uint32_t tablet_shards[TABLETS_COUNT + 1];
     /* The status of each tablet, except for its group and shard numbers. */
     struct node_tablet_status tablets[TABLETS_COUNT];
-    /* The result passed to a fetch's callback, by Raft group. */
+    /* The result of a read from another node, by Raft group. */
     enum tl_err fetch_errs[TABLETS_COUNT + 1];
-    /* The error with which each Raft group refuses a fetch at once, or TL_OK. */
+    /* The error with which each Raft group refuses a remote read at once, or TL_OK. */
     enum tl_err fetch_refusals[TABLETS_COUNT + 1];
     uint32_t fetch_rows_max; /* the maximum number of rows in a fetched page; 0 for no limit */
-    /* The value of fetches_count at which rows[0] is deleted; 0 for never. */
+    /* The number of remote reads after which the first stored row is deleted; 0 for never. */
     uint32_t deletes_first_row_at;
     uint32_t rows_count;
     /* The rows of the sharded cluster, sorted by key and owned by the fake node. */
@@ -108,8 +108,7 @@ struct fake_node {
     struct pump_metrics pump_metrics;
     struct inquiry_handlers inquiries;
     uint32_t inquiries_count;
-    /* Whether inquiries to peers stay pending instead of ending with inquiry_end and
-     * inquiry_reply. */
+    /* Whether queries to other nodes stay pending, as if those nodes never replied. */
     bool are_peers_silent;
     enum inquiry_end inquiry_end;
     struct bytes inquiry_reply;
@@ -117,7 +116,7 @@ struct fake_node {
     uint32_t broken_links_count;
     struct member broken_links[2];
     /* The following fields record the calls to the node, for the test to check. */
-    struct command command; /* the last write's command, which points into `entry` */
+    struct command command; /* the command decoded from the last write's log entry */
     struct buf *entry;      /* the last write's log entry, owned by the fake node */
     bool write_was_keyed;
     uint64_t write_seen_us;
@@ -145,7 +144,7 @@ struct fake_node {
     struct node_leader_transfer seen_leader_transfer;
     uint32_t leader_transfers_count;
     uint32_t leader_transfers_cancelled_count;
-    /* The address of the peer whose link was last broken or fixed. */
+    /* The peer address in the last request to inject or end a network fault. */
     char seen_link[ADDRESS_BYTES_MAX];
     uint32_t links_broken_count;
     uint32_t links_fixed_count;
@@ -170,8 +169,8 @@ extern struct fake_node fake;
 /* Resets the fake node to be the leader of a cluster with three members and two Raft groups, in
  * which every request succeeds. */
 void fake_reset(void);
-/* Makes the node a member of a sharded cluster. Shard 1 has this node and the odd tablets, shard 3
- * the second member and the even ones; the third member belongs to no shard. */
+/* Makes the fake node one of three members of a sharded cluster. It holds the odd-numbered tablets
+ * as shard 1. The second member holds the others as shard 3, and the third holds none. */
 void fake_shard(void);
 /* Adds a row with a text value and the given revision to the fake sharded cluster. */
 void fake_add_row(const char *key, const char *value, uint64_t revision);
@@ -179,7 +178,7 @@ void fake_add_row(const char *key, const char *value, uint64_t revision);
 void fake_set_row(const char *key, const char *content_type, struct bytes value, uint64_t revision);
 /* Completes the pending requests with the results that the test has configured. */
 void fake_turn(void);
-/* Releases the buffers of the last request. */
+/* Releases the buffers that the fake node holds. */
 void fake_clear(void);
 struct pump *fake_pump(void);
 

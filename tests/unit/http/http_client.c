@@ -124,8 +124,7 @@ static h2o_mem_pool_t direct_pool;
 
 struct exchange *server_begin_exchange(const char *method, const char *target, const char *body)
 {
-    /* The protocol callbacks can stay unset, because the test ends the request before a response is
-     * sent. */
+    /* No callbacks for sending a response are needed, because the test ends the request first. */
     static const struct http_protocol protocol;
     static struct exchange exchange;
     static struct http_remote remote;
@@ -221,7 +220,7 @@ struct response *client_receive(int fd, bool has_body)
         end = strstr(response.text, "\r\n\r\n");
     }
     response.head_bytes = have;
-    response.text[have - 2] = '\0'; /* Terminate the headers at the blank line. */
+    response.text[have - 2] = '\0';
     cr_assert_eq(sscanf(response.text, "HTTP/1.1 %d", &response.status), 1, "%s", response.text);
     const char *length = header(&response, "content-length");
     if (length == NULL || !has_body) return &response;

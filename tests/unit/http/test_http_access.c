@@ -11,8 +11,8 @@
 
 #define DIGITS "00000000000000000000000000000000000000000000000000000000000000"
 
-/* The kinds of callers, in order of increasing rights. As an exception, READER and WRITER lack the
- * backup right of SAVER. */
+/* The kinds of HTTP callers, in order of increasing access rights, except that read and write
+ * tokens do not include the right to take backups. */
 enum caller { NOBODY, ANY_TOKEN, SAVER, READER, WRITER, ADMIN, CALLERS_COUNT };
 static const char *const needs[] = {"nothing", "any token", "`backup`",
                                     "`read`",  "`write`",   "`admin`"};
@@ -76,7 +76,7 @@ static struct response *request_as(const char *token, const char *method, const 
 
 /* ---- the access rights that each route requires ---- */
 
-/* A valid read and a valid write of the key `k`, for the routes that have keys. */
+/* Sample requests that read and write the key `k`, for each HTTP route that accesses keys. */
 static const struct sample {
     const char *path;
     const char *read_target;
@@ -170,8 +170,7 @@ Test(http_access, every_route_needs_what_the_document_says)
     cr_assert_not_null(file);
     cr_assert_lt(fread(document, 1, sizeof document, file), sizeof document);
     cr_assert_eq(fclose(file), 0);
-    /* Writes are made to fail, because no single scripted result is valid for all kinds of
-     * writes. */
+    /* Only access checks matter, so let all writes fail instead of scripting a result for each. */
     fake.write_err = TL_ERR_NO_QUORUM;
     const char *path;
     for (size_t i = 0; (path = router_path_at(i)) != NULL; i++) {

@@ -214,8 +214,8 @@ static void make_all_slow(void)
     }
 }
 
-/* Each new response uses up the bytes that one event loop iteration may send, so earlier responses
- * stay partly sent. Aborting such a response must free its memory at once. */
+/* The server limits the bytes sent per event loop iteration, so large responses wait in a queue.
+ * Aborting a queued response must free its memory at once. */
 Test(http_connection, an_aborted_response_is_freed_without_waiting_for_its_turn, .timeout = 600)
 {
     int fds[12];
@@ -272,7 +272,7 @@ Test(http_connection, a_turn_reads_one_large_value)
 Test(http_connection, requests_that_were_sent_ahead_take_a_share_of_a_turn_and_let_others_pass)
 {
     enum { AHEAD_COUNT = 4 * HTTP_TURN_BYTES / HTTP_AHEAD_BYTES };
-    /* The last connection sends a single request instead of a pipeline. */
+    /* Connections that pipeline requests, plus one whose single request they must not delay. */
     static int fds[AHEAD_COUNT + 1];
     server->options.connections_max = TL_COUNT_OF(fds);
     fake_set_row("k", "", bytes_of("1"), 5);
@@ -287,7 +287,7 @@ Test(http_connection, requests_that_were_sent_ahead_take_a_share_of_a_turn_and_l
     cr_assert_eq(fake.lent_count, 0);
     fake.is_held = false;
     char byte;
-    server_turn(); /* The fake node completes the pending reads in this iteration. */
+    server_turn(); /* Let the fake node complete the pending reads. */
     server_turn();
     cr_assert_eq(recv(fds[AHEAD_COUNT], &byte, 1, MSG_DONTWAIT), 1);
     cr_assert_lt(fake.lent_count, AHEAD_COUNT);
@@ -340,7 +340,7 @@ Test(http_connection, one_that_is_aborted_while_its_response_leaves_ends_once)
 Test(http_connection, a_page_needs_memory_for_what_it_has)
 {
     char key[KEY_BYTES_MAX];
-    memset(key, '"', sizeof key); /* Each quotation mark takes two bytes in JSON. */
+    memset(key, '"', sizeof key); /* Quotes double the key's size when escaped as JSON. */
     const uint32_t keys_max = TL_COUNT_OF(fake.scan_keys);
     for (uint32_t i = 0; i < keys_max; i++) fake.scan_keys[i] = bytes_make(key, sizeof key);
     server->options.held_bytes_max = HTTP_SMALL_BYTES;
@@ -460,7 +460,7 @@ Test(http_connection, a_refusal_that_waits_to_be_sent_holds_no_memory)
     client_send(fd, get, strlen(get));
     for (int i = 0; i < 1000 && fake.fetches_count == 0; i++) server_turn();
     fake.is_held = false;
-    fake_turn(); /* The refusal is not sent until the event loop runs again. */
+    fake_turn(); /* Complete the read without running the event loop, so no response is sent yet. */
     const struct exchange *exchange =
         oldest_of(&server->http1->connections, offsetof(struct connection, link))->exchange;
     cr_assert(exchange->has_responded);

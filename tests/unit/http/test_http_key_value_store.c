@@ -492,7 +492,7 @@ Test(http_key_value_store, wrong_methods_of_shard_requests)
     cr_assert_str_eq(header(response, "Allow"), "PUT");
 }
 
-/* ---- the older variant of the API ---- */
+/* ---- responses with --list-format string ---- */
 
 TestSuite(http_string_lists, .init = server_begin_with_string_lists, .fini = server_end);
 

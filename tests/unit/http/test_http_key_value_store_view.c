@@ -73,7 +73,7 @@ Test(http_view, a_node_is_added)
     cr_assert_str_eq(fake.seen_change.peer_address, "five.test:99");
 }
 
-/* Adding a member that is down is treated like adding a new member. */
+/* A request to add an existing cluster member is refused only if that member is running. */
 Test(http_view, a_member_is_added_when_it_is_down_and_not_when_it_is_up)
 {
     const char *two = "{\"socket-address\": \"two.test:8082\"}";

@@ -476,7 +476,7 @@ Test(http_kv, large_values_are_given_to_the_sockets_in_shares_of_a_turn)
     struct client other = client_begin("GET /v1/kv/other HTTP/1.1\r\nHost: t\r\n\r\n");
     size_t all = 0;
     size_t most = 0;
-    /* The bytes of large values received by the time the competing request was served. */
+    /* The bytes that the large downloads had received when another client got its response. */
     size_t all_at_other = 0;
     for (uint32_t i = 0; i < 2000 && all < CLIENTS_COUNT * LARGE_BYTES; i++) {
         server_turn();
@@ -486,8 +486,8 @@ Test(http_kv, large_values_are_given_to_the_sockets_in_shares_of_a_turn)
         most = TL_MAX(most, given);
         if (client_take(&other) > 0) all_at_other = all;
     }
-    /* One loop iteration may exceed HTTP_TURN_BYTES only by one piece of a value and the
-     * headers. */
+    /* One event loop iteration may exceed its send limit only by one chunk of a value and the
+     * response headers. */
     cr_assert_leq(most, HTTP_TURN_BYTES + HTTP_PIECE_BYTES + CLIENTS_COUNT * 512, "%zu", most);
     cr_assert_gt(other.count, 0);
     cr_assert_lt(all_at_other, 2 * LARGE_BYTES, "%zu", all_at_other);
@@ -509,11 +509,11 @@ Test(http_kv, a_small_value_does_not_wait_for_large_ones_that_are_on_their_way)
     size_t all = 0;
     for (int i = 0; i < 1000 && client_take(&other) == 0; i++) {
         for (uint32_t j = 0; j < CLIENTS_COUNT; j++) all += client_take(&clients[j]);
-        if (i == 0) all = 0; /* Do not count bytes that were sent before the small request. */
+        if (i == 0) all = 0; /* Ignore bytes sent before the measurement began. */
         server_turn();
     }
     cr_assert_gt(other.count, 0);
-    /* The small response may be delayed by at most two loop iterations' worth of large values. */
+    /* Large downloads may delay a small response by at most two event loop iterations. */
     cr_assert_leq(all, 2 * (HTTP_TURN_BYTES + HTTP_PIECE_BYTES), "%zu", all);
     for (uint32_t i = 0; i < CLIENTS_COUNT; i++) client_end(&clients[i]);
     client_end(&other);

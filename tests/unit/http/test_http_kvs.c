@@ -197,8 +197,8 @@ Test(http_kvs, values_have_1536_kib_at_most_however_they_are_escaped)
         expect_repeated("key=k&value=", units[i], KVS_VALUE_BYTES_MAX + 1, 400,
                         ERROR_OF("value too long"));
     }
-    /* The value is decoded in pieces, whose boundaries fall inside characters and percent
-     * escapes. */
+    /* A long form value is decoded in chunks, and must stay intact if a chunk ends inside a UTF-8
+     * character or a percent escape. */
     expect_repeated("key=k&value=x", "%F0%9F%98%80", 100000, 201, created);
     cr_assert_eq(fake.command.value.count, 400001);
     cr_assert(utf8_is_valid(fake.command.value));

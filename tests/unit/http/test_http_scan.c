@@ -90,7 +90,7 @@ Test(http_scan, parameters_reach_the_scan)
 {
     (void)get("/v1/kv?prefix=a%2Fb&start=a+c&end=%ff&after=a%2Bd&limit=1000&reverse=true");
     const struct scan_page *page = &fake.seen_page;
-    /* Check only the lengths of the keys, because h2o has already reclaimed their memory. */
+    /* The scan's key bounds point into the freed HTTP request, so check only their lengths. */
     cr_assert_eq(page->range.prefix.count, 3);
     cr_assert_eq(page->range.start.count, 3);
     cr_assert_eq(page->range.end.count, 1);

@@ -483,7 +483,7 @@ Test(http_server, what_http_cannot_parse_is_counted)
         "\1\2\3\r\n\r\n",
         "GET /livez HTTP/3.0\r\n\r\n",
         "GET /livez HTTP/1.1\r\nno colon\r\n\r\n",
-        /* A malformed request after a valid request. */
+        /* Garbage must be rejected even if it follows a valid request on the same connection. */
         "GET /livez HTTP/1.1\r\nHost: t\r\n\r\n\1\2\3\r\n\r\n",
         "PUT /v1/kv/k HTTP/1.1\r\nContent-Length: -1\r\n\r\n",
         "PUT /v1/kv/k HTTP/1.1\r\nTransfer-Encoding: gzip\r\n\r\n",
@@ -655,7 +655,7 @@ Test(http_server, connections_without_a_request_are_counted)
     send_unreadable("GET * HTTP/2.0\r\n\r\n");
     (void)close(client_connect());
     for (int i = 0; i < 100; i++) server_turn();
-    /* A connection with a valid request must not increase the metric. */
+    /* A connection that sends a valid request must not be counted as unused. */
     (void)request("GET", "/livez", "", NULL);
     for (int i = 0; i < 100; i++) server_turn();
     cr_assert_eq(metric("trilith_http_connections_without_request_total"), 2);

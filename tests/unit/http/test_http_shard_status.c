@@ -97,7 +97,7 @@ Test(http_shard_status, each_shard_has_its_members_leaders_and_sizes)
 Test(http_shard_status, a_member_of_another_shard_with_a_replica_is_a_guest)
 {
     fake_shard();
-    struct node_tablet_status *tablet = &fake.tablets[3]; /* tablet 4, which belongs to shard 3 */
+    struct node_tablet_status *tablet = &fake.tablets[3];
     tablet->replicas[tablet->replicas_count++] = store_id_raft(&fake.status.members[0].store_id);
     tablet->replicas[tablet->replicas_count++] = store_id_raft(&fake.status.members[2].store_id);
     expect(shard(1), "guests", "[\"one.test:8081\",\"three.test:8083\"]");
@@ -126,7 +126,7 @@ Test(http_shard_status, what_a_tablet_lacks_its_shard_names)
 Test(http_shard_status, a_tablet_elsewhere_can_lose_what_its_leader_reports)
 {
     fake_shard();
-    for (uint32_t at = 1; at < TABLETS_COUNT; at += 2) { /* Visit the tablets of shard 3. */
+    for (uint32_t at = 1; at < TABLETS_COUNT; at += 2) {
         struct node_tablet_status *tablet = &fake.tablets[at];
         for (uint32_t i = 0; i < 3; i++) {
             tablet->replicas[i] = store_id_raft(&fake.status.members[i].store_id);
@@ -134,7 +134,8 @@ Test(http_shard_status, a_tablet_elsewhere_can_lose_what_its_leader_reports)
         tablet->replicas_count = 3;
         tablet->can_lose = 1;
     }
-    /* The third member is disconnected from this node, but not from the tablets' leader. */
+    /* A replica adds to fault tolerance if its leader reaches it, even if the reporting node does
+     * not. */
     fake.status.member_is_connected[2] = false;
     expect(shard(1), "can_lose", "1");
     fake.tablets[5].can_lose = 0;
@@ -151,7 +152,7 @@ Test(http_shard_status, a_shard_says_what_is_still_to_be_filled)
     expect(shard(0), "replicas_to_fill", "0");
     fake_shard();
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) fake.tablets[i].is_settled = true;
-    fake.tablets[1].filling_count = 2; /* Tablet 2 belongs to shard 3. */
+    fake.tablets[1].filling_count = 2;
     fake.tablets[3].filling_count = 1;
     fake.tablets[3].is_settled = false;
     fake.status.is_placement_applied = true;
@@ -232,7 +233,7 @@ Test(http_shard_status, a_cluster_without_shards_has_no_tablets)
     cr_assert_str_eq(leader_of("PUT", "/v1/kv/stone", "v"), "");
 }
 
-/* The key "stone" is in tablet 10, on another node. The key "a/b" is in tablet 7. */
+/* The test uses one key with a remote Raft leader ("stone") and one with a local leader ("a/b"). */
 Test(http_shard_status, a_response_names_the_leader_if_that_is_another_node)
 {
     fake_shard();

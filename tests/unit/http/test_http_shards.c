@@ -172,8 +172,8 @@ Test(http_shards, a_local_read_is_fetched_where_there_is_no_replica)
     cr_assert_null(header(response, "Trilith-Applied"), "nothing was read here");
 }
 
-/* The server limits the response bytes per loop iteration. Rows fetched beyond that limit must
- * still be served. */
+/* Rows that arrive from other nodes at the same time must all be served, even if they exceed the
+ * server's send limit for one event loop iteration. */
 Test(http_shards, large_rows_that_arrive_together_are_all_served)
 {
     static char value[100001];
@@ -346,7 +346,7 @@ struct scan_case {
     const char *prefix;
     uint32_t rows_count;
     uint32_t value_bytes;
-    /* The interval between rows with a value of 100,000 bytes; 0 for no such rows. */
+    /* N if every Nth test row has a 100,000-byte value; 0 if no row does. */
     uint32_t large_interval;
     uint32_t limit;
 };
@@ -446,7 +446,7 @@ Test(http_shards, a_page_may_be_of_one_tablet)
 {
     add_rows(100, "k");
     fake_add_row("binary", "v", 2);
-    /* The counts for remote tablets (index 0) and local tablets (index 1). */
+    /* The number of rows scanned from remote tablets (index 0) and local tablets (index 1). */
     uint32_t counts[2] = {0};
     for (raft_group group = 1; group <= TABLETS_COUNT; group++) {
         char target[64];

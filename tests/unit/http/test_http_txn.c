@@ -140,7 +140,7 @@ Test(http_txn, conditions_that_fail_are_no_error_and_show_the_other_branch)
     add_result(&(struct txn_result){.status = KV_FOUND,
                                     .revision = 4,
                                     .version = 2,
-                                    /* The response omits this invalid content type. */
+                                    /* Invalid UTF-8, which a JSON response must omit. */
                                     .content_type = bytes_of("text/caf\xe9"),
                                     .value = bytes_of("\xff")});
     add_result(&(struct txn_result){.status = KV_NOT_FOUND});
@@ -338,14 +338,14 @@ Test(http_txn, results_that_are_not_those_of_the_operations_are_no_outcome)
 
 /* ---- large responses, which are built over several loop iterations ---- */
 
-/* A value size that is a multiple of neither the encoder's piece size nor base64's three bytes. */
+/* A large value size that leaves a partial last chunk and a partial base64 group when encoded. */
 #define LARGE_BYTES (3000001u)
 #define GET_THREE                                                               \
     "{\"then\":[{\"op\":\"get\",\"key\":\"a\"},{\"op\":\"get\",\"key\":\"b\"}," \
     "{\"op\":\"get\",\"key\":\"c\"}]}"
 
-/* Returns a large text in which escaped and multibyte characters occur at every offset from the
- * boundaries of the encoder's pieces. */
+/* Returns a large text with escapes and multibyte characters at all alignments, to test JSON
+ * encoding in chunks. */
 static struct bytes large_text(void)
 {
     static const char *const parts[] = {

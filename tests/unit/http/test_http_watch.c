@@ -67,7 +67,7 @@ Test(http_watch, invalid_requests_do_not_reach_the_node)
     expect_untouched();
 }
 
-/* Sends a request whose path or body ends with the id of a lease with the tag "a". */
+/* Sends a request whose path or body ends with the id of a lease in the tablet of the key "{a}". */
 static const struct response *use_lease(const char *method, const char *path, const char *body)
 {
     char text[256];

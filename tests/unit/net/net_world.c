@@ -97,7 +97,8 @@ uint32_t world_commit_ops(uint32_t i)
     return ops;
 }
 
-/* Fakes a log commit. Each operation reports its group number as the base index of the log. */
+/* Fakes a commit to the Raft log store. Each operation gets its Raft group number as its result, so
+ * that tests can tell the results apart. */
 enum tl_err log_store_commit(struct log_store *store, struct log_op *ops, uint32_t ops_count,
                              struct tl_fault *out_fault)
 {

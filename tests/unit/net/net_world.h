@@ -18,10 +18,10 @@ struct node {
     struct store_id store_id;
     char peer_address[32];
     /* The test sets the following fields to script the node. */
-    void (*on_turn)(struct node *node); /* an optional callback for each event loop turn */
-    /* Whether node_drain() stays unfinished until is_drained is set. */
+    void (*on_turn)(struct node *node); /* an optional hook, called whenever the node runs */
+    /* Whether the leadership handover at shutdown stays unfinished until the test completes it. */
     bool is_drain_slow;
-    /* Whether the node sends an urgent frame as soon as a Raft connection is up. */
+    /* Whether the node sends a high-priority frame as soon as a Raft connection is up. */
     bool speaks_first;
     enum tl_err frame_reply;
     bool is_misled; /* whether the node rejects all bootstrap replies as useless */
@@ -34,9 +34,9 @@ struct node {
     bool is_drained;
     bool is_inside; /* whether a node function is running; detects reentrant calls */
     uint32_t up_counts[PEER_CLASSES_COUNT];
-    /* The features announced on the latest connection of each class. */
+    /* The protocol features that the peer last announced, by connection type. */
     uint32_t features[PEER_CLASSES_COUNT];
-    /* Lost connections by class, excluding refused connections. */
+    /* The number of lost peer connections by type, excluding refused connections. */
     uint32_t down_counts[PEER_CLASSES_COUNT];
     uint32_t refused_counts[PEER_CLASSES_COUNT];
     uint32_t frames_count;

@@ -21,7 +21,7 @@ static void add_from(struct admission_entry *entry, uint32_t host)
     int fd = socket(AF_INET, SOCK_STREAM, 0);
     cr_assert_eq(bind(fd, (struct sockaddr *)&address, bytes), 0);
     cr_assert_eq(getsockname(fd, (struct sockaddr *)&address, &bytes), 0);
-    /* The socket connects to itself to get a peer address. */
+    /* Admission control needs a remote address, so connect the socket to itself. */
     cr_assert_eq(connect(fd, (struct sockaddr *)&address, bytes), 0);
     uv_loop_t loop;
     uv_tcp_t tcp;
@@ -79,8 +79,8 @@ Test(admission, the_kinds_of_one_address_take_turns)
     cr_assert_eq(admission_dequeue(&admission), &entries[3]);
 }
 
-/* Simulates loop iterations of 2 ms in which one connection uses its whole time allowance. Returns
- * the total time used. */
+/* Simulates event loop iterations of 2 ms in which an unauthenticated connection uses all the
+ * processing time that it is allowed. Returns the total time used. */
 static uint64_t run_turns(uint64_t from_ns, uint64_t to_ns)
 {
     uint64_t used_ns = 0;

@@ -1,4 +1,5 @@
-/* These tests check that the clone of a running node is refused, and that a restart is not. */
+/* Tests that peers refuse a second process with a running node's identity, but accept a restarted
+ * node. */
 
 #include <criterion/criterion.h>
 #include <unistd.h>
@@ -64,7 +65,7 @@ static void write_hello(int fd, const struct hello *hello)
 static struct hello await_hello(int fd)
 {
     struct hello hello = {.class = PEER_CLASS_RAFT};
-    struct buf *frame = hello_encode(&hello); /* All hellos have the same size. */
+    struct buf *frame = hello_encode(&hello); /* Handshake frames have a fixed size. */
     world_read(fd, frame->data, frame->count);
     cr_assert_eq(hello_decode(bytes_skip(buf_bytes(frame), FRAME_HEADER_BYTES), &hello), TL_OK);
     buf_release(frame);
@@ -73,7 +74,7 @@ static struct hello await_hello(int fd)
 
 #define LONG_SILENCE_MS 600u
 
-/* Sends the hello of node 1 or 2 to the other node, as the process with this tag. */
+/* Sends a peer handshake in the name of test node `from`. `tag` identifies the sending process. */
 static void greet_as(int fd, uint8_t from, uint32_t tag, enum peer_class class)
 {
     write_hello(fd, &(struct hello){.class = class,
@@ -83,7 +84,8 @@ static void greet_as(int fd, uint8_t from, uint32_t tag, enum peer_class class)
                                     .to = world_id(from == 1 ? 2 : 1)});
 }
 
-/* Connects to `high` as another process of the store of `low`, and returns the response. */
+/* Connects to one test node while posing as a clone of the other, and returns the handshake
+ * reply. */
 static struct hello call_as_second_process(enum peer_class class)
 {
     int fd = world_connect(ports[1]);
@@ -118,7 +120,8 @@ Test(net_duplicates, second_process_is_refused_in_each_class_and_during_a_later_
     }
 }
 
-/* The peer's address leads to the original for the Raft connection, and then to a clone. */
+/* A node opens two connections to a peer's address. If the first reaches the peer and the second
+ * reaches a clone of it, the node must refuse the clone. */
 Test(net_duplicates, second_process_is_refused_when_this_node_has_called_it)
 {
     int listener = world_listen(&ports[1]);
@@ -141,7 +144,8 @@ Test(net_duplicates, second_process_is_refused_when_this_node_has_called_it)
     (void)close(listener);
 }
 
-/* After a power cut, the connections of the previous process are open but silent. */
+/* A peer that restarts after a power cut must be accepted, although its old connections still
+ * appear to be open. */
 Test(net_duplicates, second_process_replaces_all_connections_of_a_silent_process_at_once)
 {
     join();
@@ -162,7 +166,8 @@ Test(net_duplicates, second_process_is_accepted_at_once_after_the_end_of_the_fir
     cr_assert_eq(pump_get_metrics(high)->connections_refused_count, 0);
 }
 
-/* Connects to `high` for three seconds, and tells it each time that it is a duplicate. */
+/* Connects to a test node repeatedly for three seconds, claiming in each handshake that another
+ * process already has that node's identity. */
 static void call_high_a_duplicate(void)
 {
     world_set_peers(high, 9, numbers, ports, 2);

@@ -182,7 +182,7 @@ Test(net_faults, bootstrap_question_over_a_broken_link_is_not_heard)
     world_set_peers(high, 9, numbers, ports, 2);
     world_run_for(1);
     cr_assert_eq(fault_break_link(high, name_of(ports[0])), FAULT_LINK_CHANGED);
-    /* This request gets a reply, because its sender address is not that of the broken link. */
+    /* Breaking the link to one peer must not block bootstrap requests from other addresses. */
     ask_with("127.0.0.1:1");
     cr_assert(world_run(has_reply, NULL, 5000));
     cr_assert_eq(pump_node(high)->bootstraps_count, 1);
@@ -265,7 +265,7 @@ Test(net_faults, log_commits_take_longer_until_the_fault_ends)
     fault_slow_disk(low, FAULT_SLOW_DISK_MS_MAX);
     pump_node(low)->io.log_commit(pump_node(low)->io.context, &batches[0]);
     world_wait_commits(2);
-    fault_slow_disk(low, 0); /* Ending the fault also ends the delay of the running commit. */
+    fault_slow_disk(low, 0); /* Restoring disk speed must wake a commit that is being delayed. */
     commit(&batches[1], 3);
     cr_assert_eq(commits->count, 3);
     cr_assert_lt(commits->max_us, FAULT_SLOW_DISK_MS_MAX * 1000);
@@ -285,10 +285,10 @@ Test(net_faults, loop_stands_still_once)
     cr_assert_gt(turns->count, count, "it goes on");
 }
 
-/* ---- inquiries sent to other nodes ---- */
+/* ---- queries sent to other nodes ---- */
 
 static struct {
-    size_t reply_bytes; /* the size of the reply to send, and afterwards of the reply received */
+    size_t reply_bytes; /* the size of the test reply: first as requested, then as received */
     bool has_ended;
     enum inquiry_end end;
 } inquired;

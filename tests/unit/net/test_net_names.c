@@ -46,7 +46,7 @@ TestSuite(net_names, .init = setup, .fini = teardown, .timeout = 600);
 /* These tests need the IPv6 loopback address, and main.c skips them if the machine has none. */
 TestSuite(net_ipv6, .init = setup, .fini = teardown, .timeout = 600);
 
-/* Makes the two test nodes peers, so that `low` must resolve a host name to reach `high`. */
+/* Makes the two test nodes peers, so that one must resolve a host name to reach the other. */
 static void introduce(void)
 {
     static const uint8_t numbers[2] = {1, 2};
@@ -137,7 +137,7 @@ Test(net_names, lost_connection_does_not_wait_for_a_look_up)
 {
     names_set(PEER, "127.0.0.1");
     join();
-    world_run_for(1100); /* Let the cached lookup result expire. */
+    world_run_for(1100); /* Let the cached DNS result expire. */
     names_hold();
     cut();
     cr_assert(world_run(is_up, NULL, 500), "the addresses are known");
@@ -251,13 +251,14 @@ Test(net_names, address_that_worked_is_tried_first)
     names_set(PEER, DEAD " 127.0.0.1");
     join();
     uint64_t connects_count = pump_get_metrics(low)->connects_count;
-    world_run_for(1100); /* Let the connection become stable and the cached lookup result expire. */
+    /* Let the peer connection become stable and the cached DNS result expire. */
+    world_run_for(1100);
     cut();
     cr_assert(world_run(is_up, NULL, 500));
     cr_assert_eq(pump_get_metrics(low)->connects_count, connects_count + 1);
 }
 
-/* The first address of the peer's host name belongs to a different node. */
+/* If a peer's host name resolves first to a different node, its next address must be tried. */
 Test(net_names, address_of_another_node_is_passed_over)
 {
     struct pump *other = world_open_at(3, DEAD, &ports[1]);
@@ -419,7 +420,7 @@ Test(net_names, endpoints_are_bounded)
     pump_wake(low);
     world_run_for(500);
     cr_assert_eq(node->bootstrap_refusals_count, 200, "each gets a reply");
-    ask("say"); /* This bootstrap request goes to an unknown host name. */
+    ask("say"); /* Send a bootstrap request while the peer's host name does not resolve. */
     world_run_for(100);
     names_set(PEER, "127.0.0.1");
     ask("say");
@@ -475,7 +476,7 @@ Test(net_names, address_in_use_fails_and_leaves_nothing_open)
 {
     struct listen_sockets sockets;
     struct tl_fault fault = {.group = 0};
-    names_set("own.test", "127.0.0.3 127.0.0.1"); /* The port is already in use at 127.0.0.1. */
+    names_set("own.test", "127.0.0.3 127.0.0.1");
     cr_assert_eq(listen_sockets_open("own.test", ports[0], &sockets, &fault), TL_ERR_IN_USE);
     cr_assert_neq(strstr(fault.reason, "in use"), NULL, "%s", fault.reason);
     cr_assert_not(can_connect(AF_INET, "127.0.0.3", ports[0]));
@@ -523,7 +524,7 @@ static bool misses(const char *own, const char *other)
 
 Test(net_names, own_name_that_is_loopback_here_alone_misses_members_elsewhere)
 {
-    /* Debian's /etc/hosts maps the host name to this address. */
+    /* Imitate Debian's /etc/hosts, which maps the machine's own name to 127.0.1.1. */
     names_set("own.test", "127.0.1.1");
     names_set("near.test", "127.0.0.1 ::1");
     names_set("far.test", "192.0.2.7");

@@ -122,8 +122,8 @@ Test(net_tls, a_node_with_a_secret_never_falls_back_to_plaintext)
     expect_refused();
 }
 
-/* A change of the secret replaces the TLS connection while both peers have megabytes queued and
- * keep sending. */
+/* No frame may be lost when a new cluster secret replaces a TLS connection on which both peers have
+ * megabytes queued. */
 Test(net_tls, a_new_first_line_loses_and_reorders_no_frame)
 {
     static const char *const texts[] = {SECRET_A "\nopen\n" SECRET_B, SECRET_B "\nopen\n" SECRET_A,

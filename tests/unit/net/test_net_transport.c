@@ -376,7 +376,7 @@ static void say_hello(int fd, uint8_t cluster, uint8_t from, uint8_t to, enum pe
     write_hello(fd, &hello);
 }
 
-/* Reads and decodes the hello, which is the first frame that a node sends. */
+/* Reads and decodes the handshake frame, which a node sends first on each connection. */
 static struct hello take_hello(int fd)
 {
     uint8_t bytes[1024];
@@ -422,7 +422,7 @@ Test(net_transport, wrong_hellos_are_refused_and_wrong_clusters_counted)
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 0);
 }
 
-/* A restarted peer reconnects while its old connection is still half-open. */
+/* A restarted peer must be able to reconnect while its old connection is still half-open. */
 Test(net_transport, new_connection_of_a_peer_replaces_its_old_one)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -445,7 +445,7 @@ Test(net_transport, new_connection_of_a_peer_replaces_its_old_one)
     (void)close(fresh);
 }
 
-/* A hello frame that arrives one byte at a time is reassembled. */
+/* A handshake frame that arrives one byte at a time must be reassembled. */
 Test(net_transport, hello_may_arrive_byte_by_byte)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -519,7 +519,8 @@ Test(net_transport, peer_without_a_required_feature_is_refused)
     cr_assert_eq(pump_node(high)->up_counts[PEER_CLASS_RAFT], 0);
 }
 
-/* Returns a listening socket that the node `low` takes for its peer. */
+/* Returns a listening socket, after telling a test node that its peer is at that socket's
+ * address. */
 static int listen_as_high(void)
 {
     uint16_t port = 0;
@@ -529,7 +530,7 @@ static int listen_as_high(void)
     return listener;
 }
 
-/* Accepts the next Raft connection, and closes connections of other classes without a reply.
+/* Accepts the next connection for Raft messages, and closes other peer connections without a reply.
  * Returns -1 on a timeout. */
 static int accept_raft_within(int listener, uint32_t ms, struct hello *out_hello)
 {
@@ -682,8 +683,7 @@ Test(net_transport, turn_follows_when_a_backlog_has_left)
 {
     join();
     world_run_for(20);
-    /* The frame is so large that the send queue is still over its limit at the node's first
-     * turn. */
+    /* Use a frame so large that the send queue is still over its limit when the node next runs. */
     size_t bytes = NODE_BACKLOG_BYTES_MAX + 8 * SHARE_BYTES;
     cr_assert(send_to(low, 2, PEER_CLASS_RAFT, world_frame(bytes, 1)));
     uint32_t turns_before = pump_node(low)->turns_count;
@@ -694,7 +694,7 @@ Test(net_transport, turn_follows_when_a_backlog_has_left)
     cr_assert_geq(pump_node(low)->turns_count, turns_before + 2, "one that sends, and one more");
 }
 
-/* Returns a socket that has sent its hello frame as node 1. */
+/* Returns a socket that has sent a peer handshake in the name of test node 1. */
 static int connect_as_low(void)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -791,8 +791,8 @@ Test(net_transport, frames_between_the_parts_of_another_are_handed_on_at_once)
     (void)close(fd);
 }
 
-/* An urgent frame cannot overtake bytes in the kernel's send buffer. That buffer must therefore
- * hold at most its limit and one packet, even if the peer does not read. */
+/* A high-priority frame cannot overtake bytes in the kernel's send buffer. That buffer must
+ * therefore stay small, even if the peer does not read. */
 Test(net_transport, kernel_holds_little_that_is_not_sent)
 {
     world_set_peers(high, 9, numbers, ports, 2);
@@ -818,7 +818,7 @@ static bool has_no_backlog(void *context)
     return backlog_of(high, 1) == 0;
 }
 
-/* Connects to the node `high` as node `from`, with large socket buffers. */
+/* Connects to a test node while posing as its peer `from`, with large socket buffers. */
 static int connect_wide(uint8_t from, enum peer_class class)
 {
     int fd = world_connect_with(ports[1], WIDE_BYTES);
@@ -905,7 +905,7 @@ Test(net_transport, turn_reads_a_share_and_the_rest_follows)
     widen(fd, 1, PEER_CLASS_RAFT);
     struct wanted wanted = {high, pump_node(high)->frames_count + 13};
     struct buf *frame = world_frame(60000, 1);
-    /* Send only the start of a frame, so that the first read stays below SHARE_BYTES. */
+    /* Send only the start of a frame, to stay below the read limit of an event loop iteration. */
     world_write(fd, bytes_make(frame->data, 1000));
     world_run_for(5);
     world_write(fd, bytes_make(frame->data + 1000, frame->count - 1000));
@@ -1039,8 +1039,8 @@ Test(net_transport, frame_on_another_class_is_no_sign_of_the_leader)
     (void)close(fd);
 }
 
-/* An endless frame must not count as a sign of life, or a broken leader would keep its
- * followers. */
+/* A message that trickles in forever must stop counting as a heartbeat, or a broken leader would
+ * never be replaced. */
 Test(net_transport, frame_that_dribbles_is_not_heard_for_ever)
 {
     int fd = connect_as_low();
@@ -1135,10 +1135,10 @@ static void ask(uint16_t port, const char *text)
     struct node *node = pump_node(low);
     char address[32];
     (void)snprintf(address, sizeof address, "127.0.0.1:%u", (unsigned)port);
-    node->is_inside = true; /* Detect a reply callback that runs before ask() has returned. */
+    node->is_inside = true; /* Detect a reply callback that is invoked synchronously. */
     node->io.ask(node->io.context, address, bootstrap_frame(text));
     node->is_inside = false;
-    memset(address, 'x', sizeof address); /* Check that ask() has copied the address. */
+    memset(address, 'x', sizeof address); /* Clobber the address to detect a missing copy. */
 }
 
 static bool has_bootstrap_reply(void *context)

@@ -186,7 +186,8 @@ Test(net_turn, batches_queued_during_a_commit_share_the_next_and_complete_in_ord
     cr_assert_eq(pump_get_metrics(pump)->log_commit_us.count, 5);
 }
 
-/* Batches that accumulate because of a slow disk are divided among transactions of limited size. */
+/* Raft log writes that accumulate because of a slow disk are divided among storage transactions of
+ * limited size. */
 Test(net_turn, commit_is_bounded_however_many_batches_wait)
 {
     static struct node_log_batch batches[40];

@@ -102,7 +102,8 @@ Test(tls, the_public_id_without_the_key_is_refused)
 Test(tls, a_peer_refuses_a_server_with_a_certificate)
 {
     key_files_open(&far_files, SECRET_A);
-    /* The server must be refused with and without certificate verification. */
+    /* A node must refuse a peer that presents a certificate instead of proving the cluster secret,
+     * even if certificate verification is off. */
     for (int is_verifying = 0; is_verifying <= 1; is_verifying++) {
         end_sessions();
         near = credentials_connect_peer(far_files.credentials);
@@ -210,7 +211,7 @@ Test(tls, a_flood_of_key_updates_fails_the_session)
     cr_assert_str_eq(tls_failure(far), "too many records without data");
 }
 
-/* Returns whether a client that offers only these groups can connect. */
+/* Returns whether a TLS client that offers only the given key exchange groups can connect. */
 static bool connect_with_groups(const struct credentials *credentials, int version,
                                 const char *groups)
 {

@@ -5,8 +5,8 @@
 
 #include "literal/literal.h"
 
-/* Converts a literal to the given form. Returns a static string, or NULL if the literal is
- * refused. */
+/* Converts a Python-style literal to the given output format. Returns a static string, or NULL if
+ * the literal is invalid. */
 static const char *translate(const char *source, enum literal_form form)
 {
     static struct text out;
@@ -76,7 +76,8 @@ Test(literal, floats_have_the_shortest_digits)
     expect_repr(".0001", "0.0001");
     expect_repr("0.00001", "1e-05");
     expect_repr("123.456e0", "123.456");
-    /* A power of two is a special case, because its neighbouring floats are unevenly spaced. */
+    /* Printing a power of two is a special case, because its neighbouring floats are unevenly
+     * spaced. */
     expect_repr("7.120236347223045e-307", "7.120236347223045e-307");
     expect_repr("1.7976931348623157e308", "1.7976931348623157e+308");
 }
@@ -230,8 +231,8 @@ Test(literal, values_of_other_clients)
     expect_literal("[1]", "application/jsonp", "'[1]'");
 }
 
-/* Asserts that a command argument parses as `literal` and ends at offset `end`. If `literal` is
- * NULL, expects an error at that offset. */
+/* Asserts that an argument typed in the interactive client parses as `literal` and ends at offset
+ * `end`. If `literal` is NULL, expects an error at that offset. */
 static void expect_argument(const char *source, const char *literal, size_t end)
 {
     struct text out = {.count = 0};
@@ -280,6 +281,7 @@ Test(literal, arguments_may_have_the_names_of_json)
 {
     expect_argument("true", "True", 4);
     expect_argument("{\"a\": [false, null, None]}", "{'a': [False, None, None]}", 26);
-    /* JSON's true, false and null are accepted only in command arguments. */
+    /* JSON's true, false and null are accepted in interactive commands, but not in ordinary
+     * Python-style literals. */
     expect_error("true", 0);
 }
