@@ -27,7 +27,7 @@ static struct fuzz_cluster {
     bool is_sharded;
     uv_loop_t loop;
     struct http_server *server;
-    struct inquiry_handlers inquiries; /* the callbacks that the server has given to the node */
+    struct inquiry_handlers inquiries; /* the HTTP server's callbacks for queries between nodes */
 } clusters[] = {{.is_sharded = false}, {.is_sharded = true}};
 
 /* The client's side of the request that is being served. */

@@ -12,13 +12,13 @@
 
 #include "src/trilith/backup/backup_file.h"
 
-/* The size of the reader's chunk buffers in this target, which exceeds that of every input. */
+/* The size of the backup reader's chunk buffers while fuzzing. Every fuzz input is smaller. */
 #define SMALL_CHUNK_BYTES (16u * 1024u)
 
 struct buf *__real_buf_create(size_t capacity);
 struct buf *__wrap_buf_create(size_t capacity);
 
-/* Shrinks the reader's chunk buffers, because AddressSanitizer allocates megabytes slowly. */
+/* Shrinks the backup reader's buffers, because AddressSanitizer allocates megabytes slowly. */
 struct buf *__wrap_buf_create(size_t capacity)
 {
     return __real_buf_create(capacity == SNAPSHOT_CHUNK_BYTES_MAX ? SMALL_CHUNK_BYTES : capacity);

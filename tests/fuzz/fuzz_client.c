@@ -58,8 +58,8 @@ static void try_import(struct bytes file)
     TL_ASSERT(fclose(in) == 0);
 }
 
-/* Checks that the text that the shell prints for a stored key or value denotes the literal from
- * which the key or value was made. */
+/* Checks that a Python literal typed into `trilith shell` keeps its meaning when it is stored as a
+ * key or value and printed again. */
 static void expect_same_literal(struct bytes literal, bool is_key)
 {
     struct text stored = {0}, shown = {0}, copy = {0};
@@ -79,7 +79,8 @@ static void expect_same_literal(struct bytes literal, bool is_key)
     text_clear(&copy);
 }
 
-/* Parses the input as an argument of the shell, and as a key and a JSON value from the database. */
+/* Parses the fuzz input as a command argument of `trilith shell`, and as a stored key and JSON
+ * value for that shell to print. */
 static void try_literal(struct bytes source)
 {
     struct text text = {0};
@@ -125,7 +126,7 @@ static void try_response(struct bytes source, int http_status)
     trilith_response_clear(&response);
 }
 
-/* The two pieces in which the stream of the current watch arrives. */
+/* A watch's response stream, split in two to simulate separate network reads. */
 static struct bytes stream_pieces[2];
 
 /* Replaces the network code of a watch: delivers the pieces of the stream from memory. */

@@ -52,7 +52,7 @@ static void try_entry(struct bytes source)
     if (entry_decode(source, &header) != TL_OK) {
         return;
     }
-    /* The sanitizers check that verifying the hash stays within the entry. */
+    /* The result is ignored: the call only lets sanitizers catch reads outside the log entry. */
     (void)entry_hash_is_valid(source, header.hash);
     struct buf *entry = entry_create(header.type, header.payload_bytes);
     memcpy(entry->data + ENTRY_HEADER_BYTES, source.data + ENTRY_HEADER_BYTES,
@@ -146,7 +146,7 @@ static void try_row(struct bytes source)
     size_t head_bytes = ROW_HEADER_BYTES + header.content_type_bytes;
     expect_same(bytes_make(source.data, head_bytes), bytes_make(head, head_bytes));
     if (row_decode(source, true, &header) == TL_OK) {
-        /* The sanitizers check that verifying the checksum stays within the row. */
+        /* The result is ignored: the call only lets sanitizers catch reads outside the row. */
         (void)row_value_is_valid(source, &header);
     }
 }
@@ -269,7 +269,8 @@ static void try_fetch(struct bytes source)
     }
     struct fetch_reply reply;
     if (fetch_reply_decode(source, &reply) == TL_OK && reply.err == TL_OK) {
-        /* The sanitizers check that matching a reply with each kind of request stays in bounds. */
+        /* Match the reply against each kind of request, so that sanitizers can catch invalid
+         * reads. */
         for (fetch.kind = FETCH_ROW; fetch.kind <= FETCH_LEASE; fetch.kind++) {
             (void)fetch_is_served(&fetch, &reply.result);
         }

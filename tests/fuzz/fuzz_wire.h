@@ -8,7 +8,8 @@
 
 #include "fuzz.h"
 
-/* The number of successful round trips, which shows a unit test that its inputs were decoded. */
+/* How often a fuzz input was decoded and encoded again. Unit tests read it to verify that their
+ * inputs were not all refused. */
 extern uint64_t fuzz_wire_accepted_count;
 
 #endif

@@ -17,7 +17,7 @@ fuzz.build/%.o: %.c | src/http/etcd/etcd.pb-c.c src/http/ui_files.inc
 	    $(OPENSSL_CFLAGS) -MMD -MP -c -o $@ $<
 -include $(shell find fuzz.build -name '*.d' 2>/dev/null)
 
-# The functions that each of these files replaces, if a target is linked with the file.
+# Linker options for each object file that replaces functions. A fuzz target gets the options of the files it links.
 wraps_fuzz_api.o = -Wl,--wrap=fault_fail_process
 wraps_fuzz_backup.o = -Wl,--wrap=buf_create
 wraps_fuzz_client.o = -Wl,--wrap=client_follow

@@ -112,7 +112,7 @@ int __wrap_mdb_txn_commit(MDB_txn *txn)
         return __real_mdb_txn_commit(txn);
     }
     if (fault.when == LMDB_FAULT_COMMIT_TAKES_EFFECT) {
-        /* The caller gets the injected error instead of this result. */
+        /* Commit for real, but ignore the result: the caller gets the injected error. */
         (void)__real_mdb_txn_commit(txn);
     } else {
         mdb_txn_abort(txn);

@@ -1,5 +1,5 @@
-# Helpers of the unit tests. A program that uses lmdb_fault.c or sys_fault.c has them in LDFLAGS:
-# the linker then routes the calls of the code under test through __wrap_*.
+# Linker options for unit tests that use lmdb_fault.c or sys_fault.c. In LDFLAGS, they route the calls of the code under
+# test through the __wrap_* functions that inject failures.
 LMDB_FAULT_WRAPS = -Wl,--wrap=mdb_env_create -Wl,--wrap=mdb_env_set_maxdbs \
     -Wl,--wrap=mdb_env_set_maxreaders -Wl,--wrap=mdb_env_set_mapsize -Wl,--wrap=mdb_env_open \
     -Wl,--wrap=mdb_env_sync \

@@ -40,7 +40,7 @@ struct file {
 };
 
 struct name {
-    char path[PATH_MAX]; /* empty if the slot is unused */
+    char path[PATH_MAX]; /* an empty path marks an unused slot */
     dev_t dir_dev;
     ino_t dir_ino;
 };
@@ -201,7 +201,7 @@ static void forget_file(const char *path)
 const char *sync_trace_unsynced(void)
 {
     for (uint32_t i = 0; i < files_count; i++) {
-        /* A deleted file has an empty path. */
+        /* Skip deleted files, whose path is empty, and lock files, which need not be durable. */
         if (files[i].path[0] == '\0' || is_lock(files[i].path)) continue;
         for (uint32_t k = 0; k < PAGES_MAX; k++) {
             if (files[i].pages[k] == PAGE_CLEAN) continue;

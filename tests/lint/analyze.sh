@@ -9,7 +9,7 @@
 set -euo pipefail
 export srcdir=${srcdir:-.}
 
-analyze() { # file compiler-option...
+analyze() { # Arguments: a C file below src, then the compiler options.
     local source=$srcdir/src/$1 stamp=analyze.stamps/$1.stamp checksum findings
     shift
     checksum=$({ echo "$setup" && clang-19 -E -P "$@" "$source"; } | sha256sum) || return 1

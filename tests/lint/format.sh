@@ -8,7 +8,7 @@ cd "${srcdir:-.}"
 status=0
 missing=
 
-is_installed() { # program
+is_installed() { # Argument: the name of a program.
     command -v "$1" >/dev/null || { missing="$missing $1"; return 1; }
 }
 

@@ -20,7 +20,8 @@ PAGES = ("*.md", "bench/*.md", "docs/**/*.md", "examples/*.md", "scripts/test", 
 MAKEFILES = ("Makefile.am", "bench/*.mk", "src/*/*.mk", "tests/*/*.mk")
 # Targets that only other targets use, and help itself.
 INTERNAL = {"check-sim-first", "check-sim-second", "help"}
-# Programs in tests/system that start tests, or that run in another system.
+# Programs in tests/system that the table of system tests need not list: they only start tests, or run on another
+# system.
 NOT_TESTS = {"first_tier.sh", "limits.py", "run.py", "symbolic.sh"}
 
 

@@ -7,15 +7,16 @@
 set -eu
 cd "${srcdir:-.}"
 sources=$(find src include tests bench -name '*.[ch]' | sort)
-# The folders of the larger layers, from the lowest up.
+# The subfolders of src/node, src/http, src/store and src/trilith in dependency order: none may use a later one.
 node_folders="rules host peers requests fetch outbox replica snapshot leadership cluster"
 http_folders="syntax exchange status overview kv admin compat etcd router protocol"
 store_folders="env log memtable table view"
 trilith_folders="load common literal keys cluster admin backup export shell"
 
-# A folder includes and calls only its own folder and lower ones. Calls are checked besides includes, because
-# the public header of a layer declares functions of all its folders. The first pass finds the functions.
-check_folders() { # layer folders [a folder that may also use the files at the top]
+# Checks that no subfolder of a source layer includes or calls a subfolder that is later in the dependency order.
+# Includes alone would not show this, because a layer's public header declares the functions of all its subfolders.
+# Arguments: a folder of src, its subfolders in order, and optionally a subfolder that may use all files.
+check_folders() {
     files=$(find "src/$1" -name '*.[ch]' | sort)
     # shellcheck disable=SC2086 # The list is split into files.
     awk -v folders="$2" -v top="${3:-}" '
@@ -105,10 +106,10 @@ errors=$(
         /^ \* Thread: / { has_thread = 1 }
         {
             columns = $0
-            gsub(/[\200-\277]/, "", columns) # bytes that continue a UTF-8 character
+            gsub(/[\200-\277]/, "", columns) # Drop UTF-8 continuation bytes, to count characters.
             if (length(columns) > 100) report("line exceeds 100 columns")
         }
-        /(FIXME|TODO|XXX)/ && !/XXXXXX"/ { report("unfinished mark") } # but not a template of mkstemp()
+        /(FIXME|TODO|XXX)/ && !/XXXXXX"/ { report("unfinished mark") } # A mkstemp() template is not unfinished work.
         /[^a-z_](strcpy|strcat|sprintf|gets|atoi|alloca|strtok|rand)\(/ { report("banned function") }
         /^ *(\/\/|\/\*) *(cr_(assert|expect)|TL_ASSERT)/ { report("commented-out assertion") }
         /(\.disabled|cr_skip)/ { report("skipped test") }
@@ -117,7 +118,7 @@ errors=$(
         END { file_end() }
     ' $sources
     srcdir=. tests/lint/words.sh
-    # Code that system tests share is in tests/system/lib.
+    # System tests must not import each other; shared code belongs in tests/system/lib.
     tests=$(basename -s .py tests/system/*.py | paste -sd '|' -)
     grep -nE "^ *(from +|import +([a-z0-9_. ]+, *)*)($tests)([ ,;]|\$)" tests/system/*.py tests/system/lib/*.py bench/*.py |
         sed 's/: */: /2; s/: /: an import of a test: /'

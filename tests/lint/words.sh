@@ -3,16 +3,16 @@
 set -eu
 cd "${srcdir:-.}"
 terms='answer(s|ed|ing)?|births?|newcomers?|rooms?|is_right|carry_out|given_up'
-# This error message is exempt from the list of terms, because scripts for the older APIs may depend on its text.
+# An error message that may contain a banned word, because users' scripts may depend on its exact text.
 allowed='Socket address does not answer'
 
-search() { # options and pattern for grep
+search() { # Arguments: the options and the pattern for grep.
     find src include tests bench -type f ! -name words.sh ! -path '*/corpus/*' |
         grep -E '(\.([ch]|css|html|m?js|md|mk|patch|pml|proto|py|sh|txt)|/run|/Dockerfile)$' | sort |
         LC_ALL=C xargs grep -HnE "$@"
 }
 
-report() { # message
+report() { # Argument: the message to print for each matching line.
     cut -d: -f1,2 | sed "s,\$,: $1,"
 }
 

@@ -17,8 +17,8 @@ SKIPPED = 77
 # clang is preferred, because it compiles spin's verifier in a third less time than gcc.
 COMPILER = "clang" if shutil.which("clang") else "gcc"
 
-# The parameters of each instance of the model, which commit.pml explains. Sets of tablets are bit masks: 3 means
-# tablets 0 and 1.
+# The parameters of each configuration in which spin checks commit.pml. Sets of tablets (data partitions) are bit masks:
+# 3 means tablets 0 and 1.
 SMALL = {
     "three-tablets": "TABLETS=3 USES_0=7 WRITES_0=5 PUTS=1",
     "read-only": "USES_0=3 WRITES_0=0 PUTS=2",

@@ -24,19 +24,19 @@
 /* ---- the parameters of the model ---- */
 
 #ifndef TABLETS
-#define TABLETS 2 /* the number of tablets, at most 3 */
+#define TABLETS 2 /* the number of tablets (data partitions), at most 3 */
 #endif
 #ifndef ATTEMPTS
-#define ATTEMPTS 1 /* the maximum number of attempts for each request */
+#define ATTEMPTS 1 /* how often a transaction may be tried, including retries */
 #endif
 #ifndef PUTS
-#define PUTS 0 /* the number of plain writes, to any tablets */
+#define PUTS 0 /* the total number of writes outside transactions */
 #endif
 #ifndef CHECKPOINTS
 #define CHECKPOINTS 0
 #endif
 #ifndef CLOCK_MAX
-#define CLOCK_MAX 0 /* the highest start time of an attempt; clocks may give any value up to it */
+#define CLOCK_MAX 0 /* the highest start timestamp that a transaction may get */
 #endif
 
 /*
@@ -66,25 +66,25 @@
 #define HOME(r) (USES(r) >= 4 -> 2 : 1)
 #define PARTICIPANTS(r) (USES(r) & ~BIT(HOME(r)))
 
-/* ---- the state ---- */
+/* ---- the state variables of the modeled commit protocol ---- */
 
 mtype = { IDLE, PREPARING, DECIDING, RESOLVING, HOLDING, DONE, SUCCEEDED, FAILED };
 
 typedef Tablet {
     byte value;
-    byte shared;    /* the set of attempts whose intents only read the key */
-    byte exclusive; /* the set of attempts whose intents write the key */
+    byte shared;    /* the set of prepared transactions with a read lock on the key */
+    byte exclusive; /* the set of prepared transactions with a write lock on the key */
     byte fence;
-    byte hold; /* the id of the checkpoint that holds this tablet, or 0 */
+    byte hold; /* the id of the checkpoint that pauses this partition's writes, or 0 */
 }
 
 typedef Attempt {
     byte start;
     byte prepares[TABLETS]; /* the number of PREPARE commands in flight to each tablet */
-    byte decides;           /* the number of DECIDE commands in flight */
-    byte votes[TABLETS];    /* the values that the participants have read */
-    byte finished;          /* the set of participants that have confirmed a committing FINISH */
-    bit has_record;         /* whether the home tablet has a commit record for this attempt */
+    byte decides;           /* the number of requests in flight to decide this transaction */
+    byte votes[TABLETS];    /* the value that each participant read when it prepared */
+    byte finished;          /* the set of participants that have confirmed the commit */
+    bit has_record;         /* whether the deciding partition stores a commit record */
     bit is_resolve_sent;
     bit is_commit_sent;
     bit is_abort_sent;
@@ -92,8 +92,8 @@ typedef Attempt {
 
 typedef Request {
     mtype phase = IDLE;
-    byte attempts; /* the number of attempts that were begun */
-    byte id;       /* the id of the request's current attempt */
+    byte attempts; /* how often this transaction has been tried */
+    byte id;       /* the id of the transaction's current try; each retry gets a new id */
     byte voted;    /* the set of participants whose votes have arrived */
     bit was_unknown;
     bit is_not_executed; /* whether the client was told that the request was not executed */
@@ -102,12 +102,12 @@ typedef Request {
 
 typedef Checkpoint {
     mtype phase = IDLE;
-    byte holds[TABLETS]; /* the number of HOLD commands in flight to each tablet */
-    byte draining;       /* the set of tablets that have applied HOLD and not yet responded */
-    byte drained;        /* the set of tablets that have responded to HOLD */
-    byte released;       /* the set of tablets whose RELEASE has returned */
-    byte position;       /* the values that RELEASE has returned, as a POSITION() */
-    byte moments[8];     /* the set of the sequential model's states during the checkpoint */
+    byte holds[TABLETS]; /* the number of commands to pause writes in flight to each partition */
+    byte draining;       /* the set of partitions that have paused writes but not yet responded */
+    byte drained;        /* the set of partitions that have confirmed pausing their writes */
+    byte released;       /* the set of partitions that have confirmed resuming their writes */
+    byte position;       /* each partition's value in the checkpoint, packed by POSITION() */
+    byte moments[8];     /* the states that the checkpoint may validly capture, as a bit set */
 }
 
 Tablet tablets[TABLETS];
@@ -116,11 +116,11 @@ Request requests[REQUESTS];
 #if CHECKPOINTS
 Checkpoint checkpoints[CHECKPOINTS];
 #endif
-mtype outcome; /* the home tablet's idempotency record: SUCCEEDED, FAILED or 0 */
+mtype outcome; /* the result stored under the idempotency key: SUCCEEDED, FAILED or 0 */
 byte puts_count;
 hidden byte i;
 
-/* ---- the sequential model and the properties ---- */
+/* ---- the sequential reference model, and the safety properties checked against it ---- */
 
 /* A position packs the values of all tablets into one byte, with two bits for each tablet. */
 #define POSITION(t, value) ((value) << 2 * (t))
@@ -141,10 +141,10 @@ inline note_moment(c) {
 }
 #endif
 
-/* Writes a set of tablets in the sequential model, in one moment. */
+/* Atomically increments the values of a set of partitions in the sequential reference model. */
 inline write_sequential(set) {
     for (i : 0 .. TABLETS - 1) {
-        assert(EXPECTED(i) + HAS(set, i) <= 3); /* A tablet's value must fit in two bits. */
+        assert(EXPECTED(i) + HAS(set, i) <= 3); /* Each value is packed into two bits. */
         sequential = sequential + POSITION(i, HAS(set, i))
     }
 #if CHECKPOINTS
@@ -158,7 +158,7 @@ inline write_sequential(set) {
     skip /* spin does not allow a d_step to end with a loop. */
 }
 
-/* ---- locks and holds ---- */
+/* ---- when transaction locks and checkpoints block reads and writes ---- */
 
 #define INTENTS(t) (tablets[t].shared | tablets[t].exclusive)
 #define IS_LOCKED(t, is_write) (tablets[t].exclusive || (is_write) && tablets[t].shared)
@@ -193,10 +193,8 @@ inline write_sequential(set) {
 #define CAN_DECIDE(r, t) (IS_FREE(r, t) && !tablets[t].hold)
 #endif
 
-/*
- * Executes the requests within one tablet. A linearizable read, which ignores later locks, returns
- * a value that was readable at some time during the read, so the check of CAN_READ covers it.
- */
+/* Models reads and writes that involve only one partition. A linearizable read returns a value that
+ * was unlocked at some time during the read, so it suffices to check every unlocked value. */
 proctype single_tablet(byte t) {
 end:
     do
@@ -231,8 +229,9 @@ end:
 #define DECIDE_COPIES 1
 #endif
 
-/* The home tablet's fence after a RESOLVE has found no commit record. The tablet refuses attempts
- * whose start time is below its fence. */
+/* A partition refuses to commit transactions that started before its fence, a timestamp. This is
+ * the new fence after recovery has declared transaction `a` aborted, so that `a` cannot commit
+ * late. */
 #if defined BUG_NO_FENCE
 #define RAISED_FENCE(a, t) tablets[t].fence
 #elif defined BUG_FENCE_FALLS
@@ -260,7 +259,7 @@ end:
 #define CAN_RETRY(r) (KEYED || !requests[r].was_unknown)
 #endif
 
-/* Clears an attempt's votes once no step can read them, to reduce the number of states. */
+/* Clears a transaction's votes once no step can read them, to reduce spin's state space. */
 inline drop_votes(a) {
     for (i : 0 .. TABLETS - 1) {
         attempts[a].votes[i] = (attempts[a].decides -> attempts[a].votes[i] : 0)
@@ -313,7 +312,8 @@ inline abort_attempt(r) {
     requests[r].phase = IDLE
 }
 
-/* Applies a RESOLVE that finds no commit record. Its sender then aborts the participants. */
+/* Handles a query for the outcome of a transaction (RESOLVE) that has no commit record: prevents a
+ * late commit, and tells the participants to abort. */
 inline resolve_as_aborted(a, t) {
     tablets[t].fence = RAISED_FENCE(a, t);
     printf("tablet %d: RESOLVE(%d) returns abort, fence = %d\n", t, a, tablets[t].fence);
@@ -366,7 +366,7 @@ end:
             requests[r].phase = IDLE
         fi
     }
-    /* The coordinator gets no reply to its RESOLVE. */
+    /* The coordinator's query for the transaction's outcome gets no reply. */
     :: d_step { requests[r].phase == RESOLVING -> requests[r].phase = IDLE }
     :: d_step {
         requests[r].phase != DONE ->
@@ -385,11 +385,11 @@ inline delete_intent(a, t) {
     tablets[t].exclusive = tablets[t].exclusive & ~BIT(a)
 }
 
-/* Applies the commands of one attempt at a participant. */
+/* Models a two-phase commit participant: partition t prepares, commits or aborts transaction a. */
 proctype participant(byte r; byte a; byte t) {
 end:
     do
-    /* A PREPARE is lost or refused. */
+    /* Model a PREPARE message that is lost, or that the participant refuses. */
     :: d_step { attempts[a].prepares[t] -> attempts[a].prepares[t]-- }
     :: d_step {
         /* A PREPARE is applied. The loss of its vote is not modeled separately, because the
@@ -443,18 +443,18 @@ inline commit(r, a, t) {
     write_sequential(WRITES(r));
     tablets[t].value = tablets[t].value + HAS(WRITES(r), t);
     attempts[a].has_record = true;
-    /* The coordinator or the home tablet's timer sends the committing FINISH. */
+    /* The participants are told to commit, by the coordinator or else by a recovery timer. */
     attempts[a].is_commit_sent = true;
     outcome = (KEYED -> SUCCEEDED : 0)
 }
 
-/* Applies the commands of one attempt at its home tablet, which decides the outcome. */
+/* Models a transaction's home tablet: the partition that decides and records its outcome. */
 proctype home(byte r; byte a; byte t) {
-    mtype result;     /* the outcome that DECIDE returns, or 0 if it is refused */
-    bit is_committed; /* true if this DECIDE has written a commit record */
+    mtype result;     /* the transaction's outcome, or 0 if no decision was made */
+    bit is_committed; /* true if the current step has written a commit record */
 end:
     do
-    :: atomic { /* The home tablet receives a DECIDE. */
+    :: atomic { /* Handle the coordinator's request to commit the transaction (DECIDE). */
         attempts[a].decides ->
         if
         :: printf("tablet %d: DECIDE(%d) is lost or refused\n", t, a)
@@ -476,7 +476,7 @@ end:
         }
         fi;
         if
-        :: skip /* The reply to the DECIDE is lost. */
+        :: skip /* The commit decision never reaches the coordinator. */
         :: d_step {
             IS_WAITING(r, a, DECIDING) ->
             if
@@ -500,7 +500,7 @@ end:
             is_committed = false
         }
     }
-    :: d_step { /* A RESOLVE arrives. With a commit record it would only repeat the FINISH. */
+    :: d_step { /* A query for the outcome aborts a transaction that has no commit record. */
         attempts[a].is_resolve_sent && !attempts[a].has_record &&
             (tablets[t].fence != RAISED_FENCE(a, t) || !attempts[a].is_abort_sent) ->
         resolve_as_aborted(a, t)
@@ -554,14 +554,15 @@ inline end_checkpoint(c) {
     checkpoints[c].phase = DONE
 }
 
-/* Takes one checkpoint. Checkpoints can overlap, because a deposed leader of group 0 continues. */
+/* Takes one checkpoint, a consistent cut across all partitions. Checkpoints can overlap, because a
+ * deposed leader may continue the checkpoint that it began. */
 proctype checkpointer(byte c) {
     d_step {
         for (i : 0 .. TABLETS - 1) { checkpoints[c].holds[i] = HOLD_COPIES }
         note_moment(c);
         checkpoints[c].phase = HOLDING
     }
-    d_step { /* The checkpoint completes, or ends by a timeout, a crash or a failed RELEASE. */
+    d_step { /* End the checkpoint at any time. If it is complete, it must be consistent. */
         REQUIRE(checkpoints[c].released != ALL_TABLETS ||
                 HAS(checkpoints[c].moments[checkpoints[c].position / 8],
                     checkpoints[c].position % 8),
@@ -570,11 +571,11 @@ proctype checkpointer(byte c) {
     }
 }
 
-/* Applies the commands of one checkpoint at a tablet. */
+/* Models how partition t pauses its writes for checkpoint c (HOLD) and resumes them (RELEASE). */
 proctype held_tablet(byte c; byte t) {
 end:
     do
-    /* A HOLD is lost or refused. */
+    /* A checkpoint's command to pause writes (HOLD) is lost or refused. */
     :: d_step { checkpoints[c].holds[t] -> checkpoints[c].holds[t]-- }
     :: d_step {
         checkpoints[c].holds[t] && !tablets[t].hold ->
@@ -583,7 +584,7 @@ end:
         tablets[t].hold = c + 1;
         checkpoints[c].draining = checkpoints[c].draining | (checkpoints[c].phase != DONE) << t
     }
-    :: d_step { /* A tablet responds to HOLD even if its hold has ended meanwhile. */
+    :: d_step { /* A partition confirms a write pause even if the pause has since ended. */
         HAS(checkpoints[c].draining, t) && IS_DRAINED(t) ->
         printf("tablet %d: responds to HOLD(%d)\n", t, c + 1);
         checkpoints[c].draining = checkpoints[c].draining & ~BIT(t);
@@ -597,7 +598,7 @@ end:
         checkpoints[c].position = checkpoints[c].position + POSITION(t, tablets[t].value)
     }
 #ifndef BUG_NO_HOLD_TIMER
-    :: d_step { /* The leader's timer, or a RELEASE whose reply is lost, ends the hold. */
+    :: d_step { /* Paused writes resume after a timeout, or a RELEASE whose reply is lost. */
         tablets[t].hold == c + 1 ->
         printf("tablet %d: hold %d ends\n", t, c + 1);
         tablets[t].hold = 0

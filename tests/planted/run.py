@@ -54,7 +54,7 @@ def detects(tree, name, program, *arguments):
 
 
 def plant(tree, patch):
-    """Returns whether all detectors of the bug fail while the patch is applied."""
+    """Returns whether every test that should detect a deliberately planted bug fails with the bug's patch applied."""
     apply(tree, patch)
     try:
         return all([detects(tree, patch.stem, *command) for command in detectors_of(patch)])
@@ -63,7 +63,7 @@ def plant(tree, patch):
 
 
 def sample_of(patches, count):
-    """The sample depends on the commit, so every commit checks other bugs and a failure can be repeated."""
+    """The Git commit seeds the choice of bugs to plant, so the choice varies between commits but can be repeated."""
     commit = run(HERE, "sh", "-c", "git rev-parse HEAD 2>/dev/null || echo 0").stdout
     return [patches[(int(commit, 16) + i * len(patches) // count) % len(patches)] for i in range(count)]
 

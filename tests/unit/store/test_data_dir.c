@@ -146,7 +146,7 @@ Test(data_dir, a_start_that_fails_leaves_no_files)
     make_log();
     struct store_id id = close_dir();
     open_dir();
-    /* This call must keep the identity file, which an earlier start has created. */
+    /* Discarding a data directory must keep an identity file that an earlier start created. */
     data_dir_discard(dir);
     cr_assert(store_id_equal(data_dir_store_id(dir), &id));
     (void)close_dir();
@@ -479,7 +479,7 @@ Test(data_dir, an_unknown_file_system_is_accepted_and_reported)
     cr_assert_eq(data_dir_unknown_fs(dir), 0xfedcba98u);
 }
 
-/* ---- sub-directories ---- */
+/* ---- sub-directories of the data directory ---- */
 
 Test(data_dir, sub_directories_are_made_once_and_durably)
 {
@@ -751,7 +751,8 @@ Test(data_dir, a_deleted_directory_is_not_taken_for_a_full_disk)
     cr_assert_gt(data_dir_free_bytes(dir), 0);
 }
 
-/* A new identity starts without the divergence marker, because the diverged data is gone. */
+/* A data directory that gets a new identity must lose the marker file that says its replica has
+ * diverged, because the diverged data is gone. */
 Test(data_dir, a_new_identity_has_no_mark)
 {
     raft_group group = 9;

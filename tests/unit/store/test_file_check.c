@@ -22,7 +22,7 @@ static size_t page_bytes;
 static int fd;
 static struct tl_fault fault;
 
-/* The table is filled twice, so that it has free pages. */
+/* Creates the test table, and overwrites its rows so that the LMDB file has free pages. */
 static void setup(void)
 {
     tmpdir_create(dir);
@@ -65,7 +65,7 @@ static enum tl_err check_structure(void)
     return err;
 }
 
-/* Walks a tree without defects, and returns its last item. */
+/* Walks an LMDB B-tree, asserts that it has no defects, and returns its last item. */
 static struct lmdb_item walk_all(struct lmdb_tree tree, struct lmdb_pages seen)
 {
     struct lmdb_walk walk = {.tree = tree, .seen = seen};

@@ -193,7 +193,7 @@ static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t las
 Test(history_table, a_table_keeps_the_newest_events_without_a_gap)
 {
     for (uint64_t last = 20; last <= 1000; last += 20) {
-        /* With this value size, a revision takes 1,000 bytes. */
+        /* With values of 383 bytes, each revision takes 1,000 bytes of event history. */
         add_revisions(last - 19, last, 383);
         uint64_t kept_count = last + 1 - flush_and_load(last, KEPT_BYTES, last);
         cr_assert(kept_count >= TL_MIN(last, 240u) && kept_count <= 262, "%d", (int)kept_count);
@@ -231,5 +231,5 @@ Test(history_table, the_newest_revision_is_kept_whatever_its_size)
 {
     add_revisions(1, 2, VALUE_BYTES_MAX);
     cr_assert_eq(flush_and_load(2, KEPT_BYTES, 2), 2);
-    cr_assert_eq(flush_and_load(3, KEPT_BYTES, 2), 3); /* Revision 3 has no events. */
+    cr_assert_eq(flush_and_load(3, KEPT_BYTES, 2), 3); /* Flush a revision that has no events. */
 }

@@ -223,7 +223,7 @@ Test(log_store, a_full_map_is_reported_and_latched_and_keeps_the_entries)
     model_assert_stored(model, "with a larger map");
 }
 
-/* ---- asserted preconditions ---- */
+/* ---- violated preconditions of the log store must abort the process ---- */
 
 static void commit_or_stop(struct log_op op)
 {
@@ -647,7 +647,7 @@ Test(log_store, the_configuration_in_force_outlives_its_entry)
     fixture_reopen();
     cr_assert(fixture_conf_is(1, in_force));
 
-    /* The configuration of a compacted entry must return when all later entries are truncated. */
+    /* Truncating all later entries must restore a configuration whose own entry was compacted. */
     model_append_conf(model, ENTRY_CONF, 103);
     cr_assert(fixture_conf_is(1, model->entries[model->chain.last_index]));
     replace(model, 101, 0);

@@ -263,7 +263,7 @@ Test(log_store_damage, no_entry_is_deleted_if_a_page_of_the_log_is_malformed)
     int fd = open(path, O_WRONLY);
     struct bytes entry = buf_bytes(model->entries[25]);
     size_t page_bytes = file.version.main.page_bytes;
-    /* Damage every copy of the leaf page that holds the entry. */
+    /* Damage every LMDB leaf page that holds a copy of log entry 25. */
     for (size_t at = 0; at < file.bytes; at += page_bytes) {
         if (!page_is_leaf(file.map + at) || page_nodes_count(file.map + at) < 9) continue;
         if (memmem(file.map + at, page_bytes, entry.data, entry.count) != NULL)

@@ -133,7 +133,7 @@ static uint32_t sweep_commit(enum lmdb_fault_when when, int rc, enum tl_err expe
 Test(log_store_fault, a_failed_commit_is_latched_and_leaves_all_or_nothing)
 {
     uint32_t faults_count;
-    /* The commit takes effect despite two of the failures: those of the queries for the file's
+    /* Two injected failures must leave the log write committed: they hit the queries for the file's
      * descriptor and size, which follow the LMDB commit. */
     cr_assert_eq(sweep_commit(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_IO, &faults_count), 2);
     cr_assert_geq(faults_count, 45, "%u", faults_count);

@@ -16,8 +16,8 @@ TestSuite(log_store_install, .init = fixture_setup, .fini = fixture_teardown, .t
 
 static const struct raft_hard_state raised = {.term = 5, .vote = 3, .commit = 10};
 
-/* Returns the end of a different log of the same group, as the position of a snapshot at
- * `index`. */
+/* Builds another replica's log up to `index`, and returns its end for use as a snapshot
+ * position. */
 static struct log_chain foreign_chain(raft_index index, raft_term term)
 {
     struct log_chain chain = log_chain_make(1, term);
@@ -106,7 +106,7 @@ static uint64_t table_number(raft_group group)
 Test(log_store_install, the_log_is_emptied_and_continues_after_the_base)
 {
     struct log_model *model = scene();
-    /* The snapshot ends within the local log, but in a different term. */
+    /* Install a snapshot whose last index is in the local log, but with a different term. */
     struct log_chain chain = foreign_chain(60, 4);
     struct log_install install = install_of(base_of(&chain), false);
     cr_assert_eq(commit_install(model, &install), TL_OK, "%s", fixture_fault.reason);
@@ -148,7 +148,7 @@ Test(log_store_install, the_suffix_after_a_matching_entry_stays)
     model_append(model, 3, 100);
     model_assert_stored(model, "appended");
 
-    /* Once all later entries are truncated, the snapshot's configuration is in effect. */
+    /* Truncating all entries after a snapshot must restore the snapshot's Raft configuration. */
     struct raft_hard_state hard_state = {.term = 6, .commit = 60};
     struct log_op op = {.group = 1, .truncate_from = 61, .hard_state = &hard_state};
     cr_assert_eq(model_commit(model, &op), TL_OK);

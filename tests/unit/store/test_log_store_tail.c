@@ -28,7 +28,8 @@ static void append(uint32_t number, uint32_t count, size_t payload_bytes)
     cr_assert_eq(model_commit(model, &op), TL_OK, "%s", fixture_fault.reason);
 }
 
-/* Gives each group two log entries in its own LMDB database, and three in the shared tail. */
+/* Gives each Raft group two log entries in its own LMDB database, and three in the database that
+ * all groups share for their newest entries (the tail). */
 static void begin(void)
 {
     fixture_setup();
@@ -55,7 +56,7 @@ static void expect_stored(const char *when)
     log_reader_destroy(reader);
 }
 
-/* ---- direct LMDB access to the shared tail of a closed log ---- */
+/* ---- direct access to the LMDB database of all groups' newest log entries (the tail) ---- */
 
 static struct {
     MDB_env *env;
@@ -90,8 +91,8 @@ static size_t count_tail(void)
     return stat.ms_entries;
 }
 
-/* Flips a bit at offset `at` of the log tail's last record, counting through its key and then its
- * value. Returns false if the offset is past the end. */
+/* Flips a bit in the last LMDB record of the newest log entries. The offset `at` counts through the
+ * record's key and then its value. Returns false if the offset is past the end. */
 static bool flip_last(size_t at)
 {
     raw_begin();
@@ -110,7 +111,7 @@ static bool flip_last(size_t at)
     return at < TAIL_KEY_BYTES + value.mv_size;
 }
 
-/* ---- tests of the shared tail ---- */
+/* ---- tests of storing the newest log entries of all Raft groups together ---- */
 
 Test(log_store_tail, short_entries_stay_in_the_tail_until_it_is_full)
 {
@@ -237,8 +238,8 @@ Test(log_store_tail, a_failed_drain_has_no_effect)
     expect_stored("drained");
 }
 
-/* The test damages every byte of the last record except the first four, which only order the
- * records. */
+/* Damage to the log's last record must be reported as corruption. The record's first four bytes are
+ * not tested, because they only order the records. */
 Test(log_store_tail, damage_of_the_last_record_is_never_the_end_of_its_log)
 {
     for (size_t at = 4; flip_last(at); at++) {

@@ -270,7 +270,7 @@ Test(memtable, freeze_captures_the_final_state_and_configuration)
 {
     put_text(11, "rk", "v");
     memtable_publish(memtable, 11);
-    memtable_publish(memtable, 12); /* Log entry 12 writes nothing. */
+    memtable_publish(memtable, 12); /* Advance to a log entry that writes no rows. */
     struct group_state final = {.index = 12, .term = 3, .revision = 7};
     char conf[] = "conf";
     memtable_freeze(memtable, &final, bytes_of(conf));

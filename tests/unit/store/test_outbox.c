@@ -38,7 +38,7 @@ static void commit(struct outbox_op *op)
     cr_assert_eq(err, TL_OK, "%s", fixture_fault.reason);
 }
 
-/* Simulates a restart by discarding the outbox and loading it from the disk. */
+/* Simulates a restart: reloads the outbox (writes accepted without a quorum) from the disk. */
 static void restart(void)
 {
     outbox_clear(&outbox);
@@ -134,7 +134,8 @@ Test(outbox, a_decided_entry_leaves_its_row_to_the_next)
     expect(NULL, 0);
 }
 
-/* Outbox changes and log entries in the same commit must not affect each other. */
+/* Writes accepted without a quorum (the outbox) share a file with the Raft log. Changes to both in
+ * one commit must not affect each other. */
 Test(outbox, shares_a_commit_with_the_log)
 {
     struct log_model *model = model_create(1);
@@ -211,7 +212,7 @@ Test(outbox, keys_differ_by_store_and_number)
     cr_assert_not(hash_equal(outbox_key(&one, 3), outbox_key(&other, 3)));
 }
 
-/* ---- damaged outbox records ---- */
+/* ---- damaged records of writes accepted without a quorum ---- */
 
 static void put_raw(uint64_t key, const void *data, size_t bytes)
 {
@@ -243,7 +244,7 @@ Test(outbox, damage_is_told_and_nothing_of_it_used)
         struct outbox_op op = {.added = outbox.first, .added_count = 1};
         commit(&op);
         outbox_clear(&outbox);
-        /* Overwrite one of the outbox's records with zeros, or add an unexpected record. */
+        /* Damage the stored queue of writes: zero one record, or add an unexpected record. */
         put_raw(key, zeros, sizeof zeros);
         outbox = (struct outbox){.count = 0};
         cr_assert_eq(log_store_outbox(fixture_store, &outbox, &fixture_fault), TL_ERR_CORRUPT);

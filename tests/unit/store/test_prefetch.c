@@ -30,7 +30,7 @@ int __wrap_madvise(void *address, size_t bytes, int advice)
     (void)advice;
     uintptr_t offset = (uintptr_t)address - (uintptr_t)tree.map;
     cr_assert_eq((uintptr_t)address % (uintptr_t)sysconf(_SC_PAGESIZE), 0);
-    /* Addresses outside the table's file belong to memtable values. */
+    /* Ignore addresses outside the table's mapped file, which belong to memtable values. */
     if (offset >= tree.pages_count * tree.page_bytes) return 0;
     cr_assert_leq(offset + bytes, tree.pages_count * tree.page_bytes);
     for (size_t page = offset / tree.page_bytes; page * tree.page_bytes < offset + bytes; page++) {
@@ -186,7 +186,7 @@ Test(prefetch, a_scan_is_prefetched_up_to_its_limits_without_counting_deleted_ro
     for (uint32_t row = 200; row < 500; row++) cr_assert(was_requested(row_of(2 * row)));
     cr_assert(!was_requested(row_of(2 * 1500)));
 
-    page.bytes_max = 1000; /* The scan's size limit is smaller than the first row. */
+    page.bytes_max = 1000; /* Limit the scan to fewer bytes than its first row has. */
     cr_assert_eq(prefetch_page(&page), 1);
 
     forget_requests();
@@ -204,7 +204,7 @@ Test(prefetch, a_unit_is_limited_and_large_units_are_deferred_once_much_has_been
     cr_assert(prefetch_select(prefetch, views));
     for (uint32_t unit = 0; unit < 3; unit++) {
         cr_assert_eq(prefetch_begin_unit(prefetch), unit);
-        prefetch_add_rows(prefetch, all); /* The rows of the whole table take 7 MB. */
+        prefetch_add_rows(prefetch, all); /* Prefetch all rows of the table, which take 7 MB. */
     }
     uint32_t large = prefetch_begin_unit(prefetch);
     prefetch_add_key(prefetch, key_of(80));

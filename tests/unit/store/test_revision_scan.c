@@ -230,7 +230,7 @@ Test(revision_scan, a_single_key_needs_no_event_after_its_first)
         change(5, false, false);
         publish();
     }
-    bool is_done; /* whether the scan finished within one time slice of about eight steps */
+    bool is_done; /* whether the scan has finished */
     cr_assert(run_slice(&changed, &is_done) == TL_OK && is_done);
     cr_assert(run_slice(&unchanged, &is_done) == TL_OK && is_done);
     cr_assert(seen.revisions[5] == changed.revision && seen.revisions[6] == changed.revision);

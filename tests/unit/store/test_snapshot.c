@@ -220,7 +220,7 @@ Test(snapshot, chunks_keep_to_their_limit_unless_one_item_is_larger)
     }
     cr_assert_eq(larger_count, 0);
     struct snapshot_cut_options options = *cut_options();
-    /* Use the smallest chunk size, which the rows of 1,000 bytes exceed. */
+    /* Use the smallest snapshot chunk size, so that rows of 1,000 bytes exceed a chunk. */
     options.chunk_limit = SNAPSHOT_CHUNK_LIMIT_MIN;
     snapshot_destroy(TL_TAKE(&snapshot));
     release_chunks();
@@ -604,7 +604,7 @@ static void change_items_count_to_none(struct snapshot_chunk *chunk, uint8_t *pa
 static void change_key(struct snapshot_chunk *chunk, uint8_t *payload)
 {
     (void)chunk;
-    payload[SNAPSHOT_ITEM_HEAD_BYTES + 1] = 'A'; /* Make the key sort before the preceding keys. */
+    payload[SNAPSHOT_ITEM_HEAD_BYTES + 1] = 'A'; /* Break the key order of the snapshot chunk. */
 }
 
 static void change_kind(struct snapshot_chunk *chunk, uint8_t *payload)
@@ -741,7 +741,7 @@ static enum tl_err stage_all(void)
 static uint32_t sweep_stage(void (*arm)(uint32_t n), bool (*disarm)(void),
                             const char *(*call)(void))
 {
-    /* After the 60th call, fail only every 37th call, because most are similar puts. */
+    /* To save time, inject a failure into only every 37th call after the 60th: most are alike. */
     uint32_t step = 1;
     for (uint32_t n = 1;; n += step) {
         if (n == 60) step = 37;

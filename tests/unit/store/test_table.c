@@ -579,8 +579,8 @@ static uint32_t sweep_flush(enum lmdb_fault_when when, int rc, enum tl_err expec
 Test(table, a_failed_flush_leaves_the_old_state_and_latches)
 {
     uint32_t faults_count;
-    /* The flush takes effect despite two of the failures: those of the queries for the file's
-     * descriptor and size, which follow the LMDB commit. */
+    /* Two injected failures must leave the memtable flush committed: they hit the queries for the
+     * file's descriptor and size, which follow the LMDB commit. */
     cr_assert_eq(sweep_flush(LMDB_FAULT_WITHOUT_EFFECT, EIO, TL_ERR_IO, &faults_count), 2);
     /* A flush makes 15 LMDB calls: begin, cursor open, five cursor moves, three row changes, the
      * state row, stat, commit, and the queries for size and descriptor. */

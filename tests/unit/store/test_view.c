@@ -377,7 +377,7 @@ static const char *const happenings[] = {"", "a", "aza", "f", "fdca", "azafdca",
 #define HAPPENINGS_COUNT TL_COUNT_OF(happenings)
 #define STEPS_COUNT 5
 
-/* The events to run at each step of a read; NULL once they have run. */
+/* For each step of a read, the writes and flushes to inject there; NULL once they have run. */
 static const char *plan[STEPS_COUNT];
 static uint32_t rounds_count;
 static bool is_flushed; /* whether a memtable has been flushed but not yet dropped */

@@ -258,7 +258,7 @@ static void install_at(int step)
     view_begin_hook = NULL;
     views_install(views, tables[1]);
     views_collect(views);
-    /* This call also closes idle read transactions on the replaced table. */
+    /* Taking the replaced table closes the idle read transactions that still use it. */
     (void)views_take_retired(views);
 }
 

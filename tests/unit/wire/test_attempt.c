@@ -44,7 +44,8 @@ Test(attempt, a_verdict_must_fit_its_part)
     struct attempt_step steps[6];
     for (size_t i = 0; i < TL_COUNT_OF(steps); i++) steps[i] = attempt_step_of(&command);
     steps[1].verdicts[TXN_THEN].positions.count = 0;
-    steps[2].verdicts[TXN_THEN].writers = 1; /* Bit 0 stands for group 0, which is not a tablet. */
+    /* Invalid: the metadata group (bit 0) cannot be among a transaction's writers. */
+    steps[2].verdicts[TXN_THEN].writers = 1;
     steps[3].verdicts[TXN_THEN].effect_bytes = TXN_EFFECT_BYTES_MAX + 1;
     steps[4].verdicts[TXN_ELSE].status = KV_LOCKED;
     steps[5].id.start_us = ATTEMPT_START_LIMIT;

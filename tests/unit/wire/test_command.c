@@ -114,7 +114,7 @@ Test(command, lengths_at_their_limits_are_accepted_and_beyond_refused)
     cr_assert(encodes(&command));
     free(buffer);
 
-    /* Change the lengths of the command's fields so that their sum stays the same. */
+    /* A command with an empty key must be refused even if its field lengths add up correctly. */
     struct buf *entry = command_encode(&sample_command_value);
     uint8_t *head = entry->data + ENTRY_HEADER_BYTES;
     put_u16(head + 4, 0);
@@ -156,7 +156,7 @@ Test(command, encoding_an_empty_key_stops_the_process, .signal = SIGABRT)
     (void)command_encode(&command);
 }
 
-/* ---- fingerprints of commands ---- */
+/* ---- fingerprints (hashes) of commands ---- */
 
 static bool same_fingerprint(const struct command *other)
 {

@@ -90,9 +90,9 @@ Test(conf_entry, what_cannot_be_a_configuration_is_refused)
     assert_refused_with(2, 255);
     assert_refused_with(7, 1);
     assert_refused_with(7, 1);
-    assert_refused_with(16, 0); /* A voter has the invalid id 0. */
-    assert_refused_with(24, 1); /* A voter is listed twice. */
-    assert_refused_with(48, 3); /* A node is both a voter and a learner. */
+    assert_refused_with(16, 0); /* A voter with id 0 must be refused. */
+    assert_refused_with(24, 1); /* A voter that is listed twice must be refused. */
+    assert_refused_with(48, 3); /* A node must not be both a voter and a learner. */
 }
 
 /* Returns a joint configuration of CLUSTER_MEMBERS_MAX members that demotes all its voters. */
@@ -129,7 +129,7 @@ Test(conf_entry, too_many_members_or_voters_are_refused)
     conf.outgoing[0] = CLUSTER_MEMBERS_MAX + 1;
     cr_assert_not(raft_conf_is_valid(&conf), "a further outgoing voter");
 
-    /* Keep the number of ids consistent with the counts, so that only the limit is violated. */
+    /* Turn a learner into a 17th voter, so that the configuration violates only the voter limit. */
     conf = largest_conf();
     conf.outgoing_count = 0;
     struct buf *entry = conf_entry_create(&conf);

@@ -248,7 +248,7 @@ Test(fetch_reply, an_error_has_no_result)
         cr_assert_eq(fetch_reply_decode(payload_of(frame), &reply), TL_ERR_INVALID, "byte %zu", at);
         frame->data[FRAME_HEADER_BYTES + at] = 0;
     }
-    /* An error code that only a later version knows. */
+    /* An error code from a later version must be decoded as TL_ERR_UNKNOWN. */
     put_u32(frame->data + FRAME_HEADER_BYTES + 8, (uint32_t)-1000);
     cr_assert_eq(fetch_reply_decode(payload_of(frame), &reply), TL_OK);
     cr_assert_eq(reply.err, TL_ERR_UNKNOWN);

@@ -253,7 +253,7 @@ Test(forward, a_command_that_could_not_be_applied_is_refused)
     struct buf *frame = sample_forward();
     assert_refuses_prefixes(payload_of(frame), accepts_forward);
     assert_refuses_one_byte_more(payload_of(frame), accepts_forward);
-    frame->data[FRAME_HEADER_BYTES + 16 + 1] = 0; /* Make the command type invalid. */
+    frame->data[FRAME_HEADER_BYTES + 16 + 1] = 0; /* Give the forwarded command an invalid type. */
     cr_assert_not(accepts_forward(payload_of(frame)));
     buf_release(frame);
 }

@@ -116,7 +116,7 @@ Test(frame_parts, memory_grows_with_what_has_arrived)
     buf_release(frame);
 }
 
-/* ---- invalid parts from a malicious sender ---- */
+/* ---- invalid fragments of a large frame from a malicious peer ---- */
 
 static enum tl_err add_bytes(enum frame_type type, struct bytes part)
 {
@@ -152,7 +152,8 @@ Test(frame_parts, first_part_must_begin_a_frame_that_needs_parts)
     cr_assert_eq(add_bytes(FRAME_PART_FIRST, bytes_make(frame->data, 10)), TL_ERR_INVALID);
     cr_assert_eq(add_bytes(FRAME_PART_FIRST, buf_bytes(frame)), TL_ERR_INVALID, "a whole frame");
     cr_assert_eq(add_bytes(FRAME_PART_FIRST, bytes_make(frame->data + 1, 100)), TL_ERR_INVALID);
-    frame->data[4] = FRAME_PART_FIRST; /* A split frame must not itself be a part of a frame. */
+    /* Fragmentation must not nest: a reassembled frame must not itself be a fragment. */
+    frame->data[4] = FRAME_PART_FIRST;
     cr_assert_eq(add_bytes(FRAME_PART_FIRST, bytes_make(frame->data, 100)), TL_ERR_INVALID);
     frame->data[4] = FRAME_RAFT;
     put_u32(frame->data + 8, FRAME_PAYLOAD_BYTES_MAX + 1);

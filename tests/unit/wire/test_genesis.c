@@ -87,8 +87,8 @@ Test(genesis, every_prefix_and_longer_source_is_refused)
     buf_release(payload);
 }
 
-/* The offset of member i in the sample genesis, which has a 40-byte header and 36 bytes per
- * member. */
+/* The offset of member i in the sample of a cluster's founding record (genesis), which has a
+ * 40-byte header and 36 bytes per member. */
 #define MEMBER_AT(i) (40u + 36u * (i))
 
 static void assert_refused_with(size_t at, uint8_t value)
@@ -105,12 +105,16 @@ Test(genesis, values_that_mean_nothing_are_refused)
     assert_refused_with(1, 1);
     assert_refused_with(3, 1);
     assert_refused_with(12, 1);
-    assert_refused_with(4, 1);                      /* A group count of 1 leaves no data group. */
-    assert_refused_with(4, GENESIS_GROUPS_MAX + 1); /* The group count exceeds a node's limit. */
+    /* A cluster needs a Raft group for data besides the one for metadata. */
+    assert_refused_with(4, 1);
+    /* More Raft groups than a node supports must be refused. */
+    assert_refused_with(4, GENESIS_GROUPS_MAX + 1);
     assert_refused_with(8, 0);
     assert_refused_with(8, RAFT_MEMBERS_MAX + 1);
     assert_refused_with(39,
-                        0x40); /* The start time is so large that log timestamps could overflow. */
+                        /* A cluster start time that could make timestamps overflow must be
+                         * refused. */
+                        0x40);
 }
 
 Test(genesis, addresses_that_are_no_visible_text_are_refused)
@@ -124,7 +128,8 @@ Test(genesis, addresses_that_are_no_visible_text_are_refused)
 
 Test(genesis, members_that_share_an_id_or_an_address_are_refused)
 {
-    /* Two store ids that differ only in their last byte give the same Raft id. */
+    /* Members whose store ids differ only in the last byte are refused: their Raft ids are
+     * equal. */
     assert_refused_with(MEMBER_AT(1), 1);
     assert_refused_with(MEMBER_AT(1) + 20, 'a');
     assert_refused_with(MEMBER_AT(1) + 30, 'a');
@@ -146,7 +151,7 @@ Test(genesis, encoding_members_that_share_an_id_stops_the_process, .signal = SIG
     (void)genesis_encode(&genesis);
 }
 
-/* ---- a genesis with shards ---- */
+/* ---- the founding record (genesis) of a sharded cluster ---- */
 
 Test(genesis_sharded, encoding_is_the_documented_one)
 {
@@ -196,7 +201,7 @@ Test(genesis_sharded, what_cannot_be_is_not_right)
     cr_assert_not(genesis_is_valid(&genesis), "a replica could have the id 0");
 }
 
-/* Returns a sharded genesis whose first `voters_count` members vote. */
+/* Returns the founding record of a sharded cluster whose first `voters_count` members vote. */
 static struct genesis large_genesis(uint32_t members_count, uint32_t voters_count)
 {
     struct genesis genesis = sample_genesis_sharded_value;
@@ -253,7 +258,7 @@ Test(genesis_sharded, size_is_limited)
     cr_assert_not(genesis_is_valid(&genesis));
 }
 
-/* ---- a genesis with zones and non-voting members ---- */
+/* ---- the founding record (genesis) of a cluster with zones and non-voting members ---- */
 
 Test(zone, is_a_short_name)
 {
@@ -359,7 +364,7 @@ Test(seeds_hash, covers_order_and_numbers)
     }
 }
 
-/* ---- the identities of stores ---- */
+/* ---- store ids, which identify the nodes' data directories ---- */
 
 Test(store_id, is_formatted_compared_and_shortened)
 {

@@ -1,4 +1,5 @@
-/* Tests of the encoding and validation of inquiries between nodes and of cluster events. */
+/* Tests of the encoding and validation of queries between nodes (inquiries) and of cluster
+ * events. */
 
 #include <criterion/criterion.h>
 

@@ -116,7 +116,7 @@ Test(placement, encoding_what_is_not_right_stops_the_process, .signal = SIGABRT)
     (void)placement_encode(&placement);
 }
 
-/* ---- a placement with shards ---- */
+/* ---- the assignment of replicas to members in a sharded cluster ---- */
 
 Test(placement_sharded, encoding_is_the_documented_one)
 {
@@ -148,7 +148,8 @@ Test(placement_sharded, all_fields_are_read_back)
     buf_release(buf);
 }
 
-/* Loads the sample sharded placement, and returns its last tablet for the test to modify. */
+/* Loads a sample assignment of replicas to members, and returns the entry of its last partition for
+ * the test to modify. */
 static struct tablet *start_sharded(void)
 {
     sample_placement_sharded_value(&placement);
@@ -210,7 +211,7 @@ static struct placement_member longest_member(uint32_t i)
     return result;
 }
 
-/* Builds the largest possible placement, in which every list has its maximum length. */
+/* Builds the largest assignment of replicas to members: every list has its maximum length. */
 Test(placement_sharded, the_largest_is_within_its_limit)
 {
     struct genesis genesis = sample_genesis_sharded_value;
@@ -286,7 +287,7 @@ Test(placement_sharded, other_groups_begin_with_the_genesis)
     expect_genesis_entry(&sample_genesis_sharded_value, 0);
 }
 
-/* ---- the extended encoding of a placement ---- */
+/* ---- the extended encoding of replica placement: zones, non-voters and more members ---- */
 
 static struct buf *extended_sample(void)
 {
@@ -357,7 +358,8 @@ Test(placement_extended, invalid_extensions_are_refused)
     buf_release(plain);
 }
 
-/* The plain encoding holds at most 16 members, at most 15 of them with the role MEMBER_ACTIVE. */
+/* A replica placement needs the extended encoding if it has zones, non-voting members, more than 16
+ * members, or more than 15 with the role MEMBER_ACTIVE. */
 Test(placement_extended, is_needed_exactly_for_what_the_plain_encoding_lacks)
 {
     (void)start_sharded();

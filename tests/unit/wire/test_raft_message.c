@@ -131,8 +131,8 @@ Test(raft_message, values_that_mean_nothing_are_refused)
     assert_refused_with(1, 4);
     assert_refused_with(2, RAFT_REJECT_CHAIN_MISMATCH + 1);
     assert_refused_with(3, 1);
-    assert_refused_with(8, 0);  /* The sender has the invalid id 0. */
-    assert_refused_with(16, 0); /* The receiver has the invalid id 0. */
+    assert_refused_with(8, 0);  /* A message from node id 0 must be refused. */
+    assert_refused_with(16, 0); /* A message to node id 0 must be refused. */
 }
 
 Test(raft_message, entries_outside_an_append_are_refused)
@@ -165,8 +165,10 @@ Test(raft_message, a_gap_between_entries_is_refused)
 
 Test(raft_message, falling_terms_are_refused)
 {
-    assert_refused_with(40, 3); /* The first entry's term is below the message's log_term. */
-    /* The second entry's term is below that of the first entry. */
+    /* An append message must be refused if its first entry's term is below the previous log
+     * term. */
+    assert_refused_with(40, 3);
+    /* An append message must be refused if the terms of its entries decrease. */
     assert_refused_with(RAFT_MESSAGE_HEAD_BYTES + 64 + 5 + 24, 1);
 }
 

@@ -83,7 +83,7 @@ Test(snapshot_chunk, impossible_totals_are_refused)
                                   bytes_make(wrong[i].conf, wrong[i].conf_bytes));
     }
     wrong[6].id.low++;
-    wrong[7].state.revision++; /* The state no longer matches the snapshot's id. */
+    wrong[7].state.revision++; /* Make the snapshot's state disagree with the snapshot's id. */
     for (size_t i = 0; i < TL_COUNT_OF(wrong); i++) {
         struct buf *buf = snapshot_info_encode(&wrong[i], 0);
         cr_assert_eq(snapshot_info_decode(buf_bytes(buf), &info), TL_ERR_INVALID, "case %zu", i);

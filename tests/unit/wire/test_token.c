@@ -25,7 +25,8 @@ Test(token, the_encoding_is_that_of_the_format)
     for (size_t count = 0; count < value->count; count++) {
         cr_assert_eq(token_decode(bytes_make(value->data, count), &decoded), TL_ERR_INVALID);
     }
-    /* The offsets at which a changed byte gives an unknown code or a wrong length. */
+    /* Offsets in an encoded access token where a bit flip gives an unknown code or a wrong
+     * length. */
     static const size_t places[] = {0, 1, 2, 35, 36, 37};
     for (size_t i = 0; i < TL_COUNT_OF(places); i++) {
         value->data[places[i]] ^= 8;
@@ -53,7 +54,8 @@ Test(token, times_follow_the_grants_in_format_2)
     for (size_t count = 0; count < value->count; count++) {
         cr_assert_eq(token_decode(bytes_make(value->data, count), &decoded), TL_ERR_INVALID);
     }
-    /* The offsets at which a changed byte gives a time after the year 9999 or a wrong count. */
+    /* Offsets in an encoded access token where a bit flip gives a time after the year 9999 or a
+     * wrong count. */
     static const size_t places[] = {46, 54, 55, 95};
     for (size_t i = 0; i < TL_COUNT_OF(places); i++) {
         value->data[places[i]] ^= 8;
@@ -73,12 +75,14 @@ Test(token, a_rotation_never_extends_the_life_of_a_text)
     while (token.earlier_count < TOKEN_EARLIER_MAX) cr_assert(token_retire_text(&token, 100, 1000));
     cr_assert_not(token_retire_text(&token, 149, 10));
     cr_assert(token.earlier[0].end_ms == 150 && token.earlier[1].end_ms == 1100);
-    /* One of the token's earlier secrets has expired, so another rotation is allowed. */
+    /* An access token keeps a limited number of old secrets. Once one expires, the token can be
+     * rotated again. */
     cr_assert(token_retire_text(&token, 150, 10));
     cr_assert(token.earlier_count == TOKEN_EARLIER_MAX && token_overlap_end_ms(&token, 150) == 160);
     cr_assert(token_retire_text(&token, 151, 0) && token.earlier_count == 0);
     cr_assert(token_retire_text(&token, 200, 1000));
-    /* A token's expiry also ends its earlier secrets, and a renewal must not revive them. */
+    /* When an access token expires, its secrets from before a rotation expire with it, and a
+     * renewal must not revive them. */
     token.expires_ms = 300;
     cr_assert_eq(token_overlap_end_ms(&token, 200), 300);
     cr_assert(token_retire_text(&token, 300, 1000) && token.earlier_count == 0);

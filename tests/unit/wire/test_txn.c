@@ -120,7 +120,8 @@ Test(txn, as_many_operations_as_there_may_be_are_accepted_and_no_more)
     cr_assert(accepts_txn(buf_bytes(buf)));
     struct buf *longer = buf_create(buf->count + 21);
     write_bytes(longer, buf_bytes(buf));
-    write_bytes(longer, bytes_make(buf->data + 8, 21)); /* Append a copy of the first operation. */
+    /* Exceed the transaction's limit on operations by repeating the first one. */
+    write_bytes(longer, bytes_make(buf->data + 8, 21));
     put_u16(longer->data + 2, TXN_COMPOUND_LIST_MAX + 1);
     cr_assert_not(accepts_txn(buf_bytes(longer)));
     buf_release(longer);
@@ -159,7 +160,7 @@ Test(txn, a_key_is_written_once_in_a_branch)
     struct txn txn = sample_txn_value();
     txn.ops[TXN_THEN][1].key = bytes_of("b");
     struct buf *twice = txn_encode(&txn);
-    /* Change the increment's key to a key that the branch already writes. */
+    /* Make the encoded transaction write the key "a" twice, which the decoder must refuse. */
     twice->data[twice->count - 21 - 1] = 'a';
     cr_assert_not(accepts_txn(buf_bytes(twice)));
     buf_release(twice);
@@ -317,7 +318,8 @@ Test(txn, a_command_holds_one_that_decodes_and_no_key)
     entry->data[ENTRY_HEADER_BYTES + 2] = CONDITION_EXISTS;
     cr_assert_eq(command_decode(entry_payload(entry), &received), TL_ERR_INVALID);
     entry->data[ENTRY_HEADER_BYTES + 2] = CONDITION_NONE;
-    entry->data[entry->count - body->count + 8] = 0; /* Make the first condition's type invalid. */
+    /* Give the transaction's first condition an invalid type. */
+    entry->data[entry->count - body->count + 8] = 0;
     cr_assert_eq(command_decode(entry_payload(entry), &received), TL_ERR_INVALID);
     buf_release(entry);
     buf_release(body);

@@ -347,7 +347,7 @@ void sample_placement_sharded_value(struct placement *out_placement)
         out_placement->tablets[i] =
             (struct tablet){.shard = shard, .replicas_count = 1, .replicas = {{.store = store}}};
     }
-    /* The last tablet is being moved, so its old replica is still listed. */
+    /* Show the last partition in the middle of a move, with both its old and its new replica. */
     struct tablet *last = &out_placement->tablets[TABLETS_COUNT - 1];
     last->replicas[1] = (struct tablet_replica){.store = last->replicas[0].store, .joined = 4};
     last->replicas[0] = out_placement->tablets[0].replicas[0];

@@ -25,18 +25,20 @@ struct buf *sample_command(void); /* Returns a command without its log entry hea
 struct buf *sample_txn(void);
 struct buf *sample_compound_txn(void);
 struct buf *sample_txn_result(void);
-struct buf *sample_decide(void); /* Returns a DECIDE command without its log entry header. */
+/* Returns the command that decides a two-phase commit, without its log entry header. */
+struct buf *sample_decide(void);
 struct buf *sample_votes(void);
 struct buf *sample_kv_result(void);
 struct buf *sample_row(void);
 struct buf *sample_record(void);
 struct buf *sample_queue_item(void);
 struct buf *sample_group_state(void);
-struct buf *sample_genesis(void); /* Returns a genesis record without its log entry header. */
-struct buf *sample_conf(void);    /* Returns a Raft configuration without its log entry header. */
+/* Returns a cluster's founding record (genesis) without its log entry header. */
+struct buf *sample_genesis(void);
+struct buf *sample_conf(void); /* Returns a Raft configuration without its log entry header. */
 struct buf *sample_bootstrap_message(void);
 struct buf *sample_placement(void);
-/* Returns a sharded cluster's genesis record without its log entry header. */
+/* Returns a sharded cluster's founding record (genesis) without its log entry header. */
 struct buf *sample_genesis_sharded(void);
 struct buf *sample_placement_sharded(void);
 struct buf *sample_inquiry(void);
@@ -61,7 +63,8 @@ struct buf *sample_snapshot_info(void);
 struct buf *sample_snapshot_chunk(void);
 
 /* The following are the decoded values from which the encoded samples are built. */
-struct raft_message sample_raft_message_value(void); /* The returned message owns its entries. */
+/* The caller must release the log entries of the returned Raft message. */
+struct raft_message sample_raft_message_value(void);
 /* Returns the sample transaction. Its lists are static, and each call resets them. */
 struct txn sample_txn_value(void);
 extern const struct txn_result sample_txn_result_value;
@@ -73,7 +76,7 @@ extern const struct queue_item sample_queue_item_value;
 extern const struct group_state sample_group_state_value;
 extern const struct genesis sample_genesis_value;
 extern const struct genesis sample_genesis_sharded_value;
-/* Fills in a sample placement with two shards of one member each. */
+/* Fills in a sample assignment of replicas to members, with two shards of one member each. */
 void sample_placement_sharded_value(struct placement *out_placement);
 extern const struct raft_conf sample_conf_value; /* a sample joint Raft configuration */
 
