@@ -1,5 +1,5 @@
-/* bandwidth.c - the transmission time of frames. Each direction of a link has the rate of its
- * class, and a bounded queue of bytes that wait to be sent.
+/* bandwidth.c - simulates the transmission time of network frames. Each direction of a connection
+ * has a fixed rate, and a bounded queue of bytes that wait to be sent.
  */
 
 #include "sim_internal.h"

@@ -1,5 +1,5 @@
-/* clocks.c - wrong wall clocks, suspended machines, requests that are repeated late, and the checks
- * of log time. The checks do not use the code that they check.
+/* clocks.c - simulates wrong wall clocks, suspended machines and late retries, and checks log time
+ * (the timestamps that leaders assign to log entries) independently of the server's code.
  *
  * Real time is the time of a correct monotonic clock: virtual time plus the time spent suspended.
  * These invariants of docs/testing/simulator.md are checked:
@@ -26,9 +26,10 @@
 #define CHAIN_SLACK_US 3000000u
 /* The documented time for which a node remembers the result of a write with an Idempotency-Key. */
 #define KEEP_NS (150 * SIM_S)
-/* The shorter retention time that applies when the table of idempotency records is full. */
+/* How long a node remembers an Idempotency-Key when its table of such keys is full. */
 #define KEEP_FULL_NS (30 * SIM_S)
-/* The tolerance for entries that the simulator sees late because log commits hang. */
+/* The tolerance in measuring how long an Idempotency-Key is remembered. The simulator sees entries
+ * late while log commits hang. */
 #define KEEP_SLACK_NS (20 * SIM_S)
 
 uint64_t clocks_real_ns(const struct sim *sim)
@@ -114,7 +115,7 @@ void clocks_jump(struct sim *sim, struct sim_node *node)
     node->clock_stopped_us = 0;
     switch (prng_below(&clocks->random, was_stopped ? 4 : 6)) {
     case 0:
-        node->clock_offset_us = 0; /* the wall clock is corrected */
+        node->clock_offset_us = 0;
         break;
     case 1:
         node->clock_offset_us = clocks->jump_max_us;
@@ -174,8 +175,8 @@ void clocks_disturb(struct sim *sim, struct command *command)
     if (prng_chance(&clocks->random, 500000)) {
         clocks_sleep(sim);
     } else {
-        /* The causal token is later than every log entry, so the request is refused or has to
-         * wait. */
+        /* Move the causal token (the newest timestamp that the client claims to have seen) into the
+         * future, so that the request is refused or has to wait. */
         uint64_t ahead_us = prng_chance(&clocks->random, 500000) ? 30000000 : 2000000;
         command->causal_token_us += prng_below(&clocks->random, ahead_us);
     }
@@ -245,7 +246,8 @@ static void judge_effect(struct sim *sim, const struct command *command, uint64_
         sim_trace(sim, "a request takes effect again");
         uint64_t records_max =
             command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
-        /* A session's idempotency record may be evicted before other records of the same second. */
+        /* Writes in a client session get the shorter guarantee against duplicates, because their
+         * idempotency records may be evicted before other records of the same second. */
         bool is_newest = number - item->number < records_plain_max(records_max) &&
                          (command->sequence == 0 || command->records_max == 0);
         uint64_t keep_ns = is_newest ? KEEP_NS : KEEP_FULL_NS;
@@ -304,7 +306,8 @@ void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
     struct clock_lead *lead = &node->groups[group].lead;
     if (status->role != RAFT_LEADER || status->conf_index == status->last) return;
     if (sim->clocks.paused_in_turn == node) {
-        /* The node may have created its newest entries before it was paused. */
+        /* Restart the measurement of the leader's clock rate, because its newest entries may date
+         * from before a pause. */
         *lead = (struct clock_lead){.time_us = status->last_time_us};
     }
     if (lead->term == 0 && status->last_time_us == lead->time_us) return;
@@ -326,7 +329,8 @@ void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
                      (double)elapsed_us / 1e6);
         }
     }
-    /* A node may be paused between winning an election and its next event loop iteration. */
+    /* Allow for time that the node has led unobserved, paused between winning its election and its
+     * next event loop iteration. */
     bool was_paused = status->term != lead->term && node->paused_until_ns > node->turn_ns;
     *lead = (struct clock_lead){.term = status->term,
                                 .time_us = status->last_time_us,

@@ -57,7 +57,7 @@ def simulate(source, directory):
 
 
 def uncounted(path):
-    """Returns the numbers of the lines whose branches do not count."""
+    """Returns the numbers of the lines of assertions, which branch coverage excludes."""
     lines = set()
     depth = 0
     for number, line in enumerate(open(path, encoding="utf-8"), 1):

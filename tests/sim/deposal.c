@@ -1,11 +1,11 @@
-/* deposal.c - isolates these nodes at critical moments:
+/* deposal.c - cuts nodes off from the network at critical moments:
  *
- *   - a leader in the turn in which it is elected, while its first proposals are being sent;
+ *   - a newly elected leader, while its first proposals are being sent;
  *   - a leader that transfers leadership, so that it does not learn of its successor;
  *   - the receiver of a snapshot, for longer than the sender waits for a reply.
  *
  * Earlier partitions are healed first. So many leaders follow one another, and each may commit or
- * replace entries of the previous ones.
+ * replace entries of its predecessors.
  */
 
 #include "sim_internal.h"

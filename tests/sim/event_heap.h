@@ -19,7 +19,7 @@ struct sim_event {
     uint64_t sequence; /* the insertion order, which event_heap_push() assigns */
     uint32_t kind;
     uint32_t node;        /* the node that the event concerns, or SIM_WORLD for no node */
-    uint32_t incarnation; /* the run of the node's process in which the event was created */
+    uint32_t incarnation; /* identifies the node's process, which changes with each restart */
     uint32_t peer;
     uint64_t a;
     uint64_t b;

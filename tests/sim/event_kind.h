@@ -19,7 +19,7 @@ enum event_kind {
     EVENT_PREFETCH, /* runs the prefetch job in `data` */
     EVENT_SNAPSHOT, /* runs the first of a node's queued snapshot jobs */
     EVENT_SNAPSHOT_DONE,
-    /* Delivers the frame in `data`; `a` is the link's generation, `b` its enum peer_class. */
+    /* Delivers the network frame in `data`; `a` identifies the connection, and `b` is its kind. */
     EVENT_FRAME,
     EVENT_BOOTSTRAP_ASK,
     EVENT_BOOTSTRAP_REPLY,
@@ -41,7 +41,7 @@ enum event_kind {
     EVENT_OPERATOR,
     EVENT_ROLLBACK, /* continues the `a`-th replacement of a disk by an older copy */
     EVENT_HUNG,     /* checks that a leader whose log commits hang has stepped down */
-    EVENT_DEPOSAL,  /* isolates the node `peer`; `a` is an enum deposal */
+    EVENT_DEPOSAL,  /* cuts the node `peer` off from the network; `a` is the reason */
     EVENT_MOMENT,   /* injects fault `a` into the node `peer`, if it still runs process `b` */
     EVENT_MOMENT_NEXT,
     EVENT_SPACE, /* ends period number `a` of full file systems */

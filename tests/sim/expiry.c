@@ -1,11 +1,10 @@
-/* expiry.c - the checks of the lease clock, in real time (clocks.c). They see the stamps of the
- * committed log and the turns of the nodes, but never a node's lease clock. These invariants of
- * docs/testing/simulator.md are checked:
+/* expiry.c - checks the lease clock, the replicated clock by which keys and leases expire. Its
+ * readings in the committed log are compared with simulated real time, for these invariants of
+ * docs/testing/simulator.md:
  *
  *   97  Nothing expires less than its TTL after the request that set or renewed it was sent.
- *   98  Between two stamps the lease time rises by no more than the led time. That is the real time
- *       which lies at most an election timeout before a turn of a replica that is in contact with
- *       a leader or a quorum. It excludes most of a time without a leader or with all nodes paused.
+ *   98  The clock rises by no more than the time for which the group had a leader. A moment counts
+ *       if, within an election timeout, a replica runs in contact with a leader or a quorum.
  *   99  A leader that no fault delays expires what is due. It records its clock after its first
  *       second and then every 5 s, so that a TTL does not begin again with each restart.
  */
@@ -135,7 +134,7 @@ void expiry_after_turn(struct sim *sim, const struct sim_node *node)
     }
 }
 
-/* ---- the committed log ---- */
+/* ---- checks of expiry in the committed log ---- */
 
 /* Returns the most that the fastest simulated monotonic clock advances in the given real time. */
 static uint64_t fastest_us(const struct sim *sim, uint64_t real_ns)
@@ -146,8 +145,9 @@ static uint64_t fastest_us(const struct sim *sim, uint64_t real_ns)
     return (real_ns + real_ns / 1000 * (uint64_t)ppm / 1000) / 1000;
 }
 
-/* Checks that the lease clock in a committed entry has advanced by no more than the time for which
- * the group had a leader, compared with every earlier entry (invariant 98). */
+/* Checks that the lease clock (which measures TTLs) in a committed entry has advanced by no more
+ * than the time for which the group had a leader, compared with every earlier entry (invariant
+ * 98). */
 static void check_stamp(struct sim *sim, raft_group group, const struct proposal *proposal)
 {
     struct sim_expiry *expiry = &sim->expiries[group];
@@ -221,7 +221,7 @@ void expiry_on_committed(struct sim *sim, raft_group group, const struct buf *en
     raft_term term = entry_term(entry);
     const struct model_step *step = model_step(&sim->models[group], index);
     count_command(sim, &command, &step->result);
-    /* The lease clock stops while no key or lease has a deadline. */
+    /* The clock that measures TTLs stops while no key or lease has a deadline. */
     if (step->deadlines_count == 0) expiry->steady_term = 0;
     if (!command.is_timed) return;
     sim_trace(sim, "g%" PRIu32 " entry %" PRIu64 " of type %d has the stamp %" PRIu64, group, index,

@@ -179,8 +179,8 @@ struct sim_node *full_fill_leader(struct sim *sim)
     return NULL;
 }
 
-/* Checks that a write which adds no data was not refused for lack of space. In runs that require
- * punctual expiry, a disk keeps half of its reserve, which is enough for such a write. */
+/* Checks that a write which adds no data, such as a lease renewal, was not refused for lack of
+ * space. Applies only to runs whose disks always keep enough space for such writes. */
 void full_judge_shrinking(struct sim *sim, enum command_type type, enum tl_err err)
 {
     if (!sim->swarm.is_punctual) return;
@@ -192,7 +192,8 @@ void full_judge_shrinking(struct sim *sim, enum command_type type, enum tl_err e
              (int)type);
 }
 
-/* Checks only writes that began after every node must have detected the lack of space. */
+/* Fails the run if a write was executed although all disks were full. Ignores writes that began
+ * before every node must have detected the lack of space. */
 void full_judge_write(struct sim *sim, const struct attempt *attempt)
 {
     const struct sim_full *full = &sim->full;

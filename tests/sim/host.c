@@ -49,7 +49,7 @@ void host_wake(struct sim *sim, struct sim_node *node)
     push(sim, node, prng_below(&sim->disk_random, sim->swarm.turn_delay_ns), EVENT_TURN, NULL);
 }
 
-/* ---- node_io ---- */
+/* ---- the I/O callbacks of a simulated node ---- */
 
 static uint64_t io_now_ns(void *context)
 {
@@ -265,8 +265,8 @@ static void io_fail(void *context, int exit_code, const struct tl_fault *fault)
     }
     sim_trace(sim, "n%u must end: %d %s", node->number, exit_code, fault->reason);
     const struct node_group *group = node_find_group(node->node, fault->group);
-    /* A node that finds damage in a log query exits after a delay, and may apply entries
-     * meanwhile. */
+    /* A node that finds damage while a client queries its log exits only after a delay, so it may
+     * have applied the damaged entry meanwhile. */
     uint64_t damage_ns = node->node->log_queries.damage_ns;
     bool is_delayed = damage_ns != 0 && node->node->now_ns >= damage_ns;
     if (group != NULL && !is_delayed && fault->index != 0 &&
@@ -296,8 +296,8 @@ static void io_log(void *context, enum log_level level, const char *event, const
     if (format != NULL) (void)vsnprintf(text, sizeof text, format, args);
     sim_trace(sim_of, "n%u log %d %s %s", node->number, (int)level, event, text);
     if (strcmp(event, "tentative_write_dropped") == 0) tentative_on_log(sim_of, node, text);
-    /* After the simulator has altered a log entry on one disk, healthy nodes may be the first to
-     * report the mismatch (invariant 26). */
+    /* Reports of diverged replicas are expected from any node once the simulator has altered a log
+     * entry. Otherwise they violate invariant 26. */
     if (sim_of->result->counters.entries_altered > 0) return;
     if (strcmp(event, "diverged") == 0 || strcmp(event, "digests_differ") == 0) {
         sim_fail(sim_of, "[26] node %u: %s %s", node->number, event, text);
@@ -482,7 +482,7 @@ static void add_store(struct sim *sim, struct sim_node *node)
     struct sim_store *store = &sim->stores[sim->stores_count++];
     *store = (struct sim_store){.id = node->id, .node = node->number, .disk = node->disk};
     for (raft_group g = 0; g < SIM_GROUPS_MAX; g++) {
-        /* A disk that was restored from an older copy may already contain groups. */
+        /* Take over the disk's record of destroyed replicas, as the disk may be a restored copy. */
         const struct mem_log *log = &node->disk->logs[g];
         store->past[g].has_destroyed = log->has_destroyed;
         store->past[g].destroyed = log->destroyed;
@@ -586,7 +586,7 @@ static void fill_options(struct sim *sim, struct sim_node *node, struct member *
         .election_timeout_ns = sim->swarm.election_timeout_ns,
         .heartbeat_interval_ns = sim->swarm.election_timeout_ns / 6,
         .memtable_age_ns = sim->swarm.memtable_age_ns,
-        /* A short interval, so that even short runs compare many state digests. */
+        /* Compare the replicas' state hashes often, so that even short runs do so many times. */
         .digest_interval = 16,
         .memtable_rows_max = sim->swarm.memtable_rows_max,
         .log_cache_bytes = sim->swarm.log_cache_bytes,
@@ -807,7 +807,7 @@ void host_deinit(struct sim *sim)
     }
 }
 
-/* ---- events ---- */
+/* ---- handling a node's simulation events ---- */
 
 /* Fails a log commit, after which the process must exit. */
 static void fail_commit(struct sim *sim, struct sim_node *node, struct node_log_batch *batch,

@@ -1,14 +1,13 @@
-/* lasting.c - checks that a cluster heals while its faults last, as TigerBeetle's liveness mode
- * does.
+/* lasting.c - checks that a cluster heals despite permanent faults (TigerBeetle's liveness mode).
  *
- * The stage has several rounds. A round gives one or two machines a permanent fault, provided that
- * every group keeps a quorum of healthy machines. Some rounds instead add a machine or repair one,
- * and some also restart all machines. A round ends when all groups have the best possible
- * tolerance, and their configurations have stopped changing. Clients must make progress all the
- * time.
+ * The test has several rounds. A round gives one or two machines a permanent fault, provided that
+ * every Raft group keeps a quorum of healthy machines. Some rounds instead add or repair a machine,
+ * and some also restart all machines. A round ends when all groups can survive as many further
+ * failures as possible, and their configurations have stopped changing. Clients must make progress
+ * all the time.
  *
- * A cluster without shards does not heal by itself, so its configurations must not change.
- * Sets of machines are bit masks.
+ * A cluster without shards does not heal by itself, so its configurations must not change. Sets of
+ * machines are bit masks.
  */
 
 #include "lasting.h"
@@ -17,13 +16,14 @@
 #include <stdio.h>
 
 #define ROUNDS_COUNT 4u
-/* The time limit of a round. It allows for the delay by an outage, and for several probations. */
+/* The time in which the cluster must heal after a permanent fault. The cluster waits longer when
+ * many members are down, and before it trusts a member that has returned. */
 #define ROUND_NS (180 * SIM_S)
-/* The time without changes that ends a round, and the same for the last round. The latter is longer
- * than the period of any fault. */
+/* How long the Raft configurations must stay unchanged to count as stable. The final wait of a run
+ * is longer than the period of any recurring fault. */
 #define QUIET_NS (2 * SIM_S)
 #define QUIET_LAST_NS (18 * SIM_S)
-/* The shortest round in which a fault begins or ends. */
+/* The minimum time for which the cluster is observed after a fault begins or ends. */
 #define EXPOSURE_NS (10 * SIM_S)
 /* The longest time in which clients may see no new write in a group that they use. */
 #define PROGRESS_NS (15 * SIM_S)
@@ -35,9 +35,11 @@ enum lasting_fault {
     LASTING_DEAD,
     LASTING_ISOLATED,
     LASTING_CRASH_LOOP,
-    LASTING_FULL_DISK,   /* the process exits at its first write, and is restarted */
-    LASTING_STALLS,      /* log commits hang most of the time */
-    LASTING_FLAPPING,    /* the machine is down until it is replaced, and up until it is healthy */
+    LASTING_FULL_DISK, /* the process exits at its first write, and is restarted */
+    LASTING_STALLS,    /* log commits hang most of the time */
+    /* The machine is repeatedly down long enough to be replaced, then up long enough to count as
+     * healthy. */
+    LASTING_FLAPPING,
     LASTING_BROKEN_LINK, /* the machine cannot reach one other machine */
     LASTING_FAULTS_COUNT,
 };
@@ -47,29 +49,29 @@ struct machine {
     uint32_t partition; /* the partition that isolates the machine or breaks its link */
     uint64_t next_ns;   /* the time of the next crash, start or stall */
     uint64_t failed_ns; /* when the machine was last down, or had a hanging commit */
-    uint32_t shard;     /* the machine's shard when the round began, or 0 if it may leave */
+    uint32_t shard;     /* the shard that this healthy machine must stay in, or 0 if it may leave */
 };
 
 struct group {
     uint32_t size_max;  /* the most voters that the group is configured to have */
     size_t confs_count; /* the number of committed configurations at the last check */
     raft_index acked;   /* the highest log index in a response to a client */
-    uint64_t acked_ns;  /* when that index last rose */
+    uint64_t acked_ns;  /* when clients last saw a new write in the group */
 };
 
-/* The state of the stage. Only one simulation runs at a time. */
+/* The state of the test with permanent faults; global, as only one simulation runs at a time. */
 static struct lasting {
     struct prng random;
-    uint32_t round;      /* 0 while the cluster recovers from the random faults */
-    uint64_t round_ns;   /* when the round began */
-    uint64_t exposed_ns; /* the earliest end of the round */
+    uint32_t round;      /* the number of the test round; 0 before the first permanent fault */
+    uint64_t round_ns;   /* when the current round of fault injection and healing began */
+    uint64_t exposed_ns; /* the earliest time at which to check that the cluster has healed */
     uint64_t changed_ns; /* when a configuration last changed */
-    uint32_t far_end;    /* the set with the other end of the only broken link, or the empty set */
+    uint32_t far_end;    /* the bit of the machine at the far end of a broken link, or 0 */
     struct machine machines[SIM_NODES_MAX];
     struct group groups[SIM_GROUPS_MAX];
 } lasting;
 
-/* ---- faults ---- */
+/* ---- injecting and repairing permanent faults ---- */
 
 static uint32_t find_members_with(const struct sim *sim, enum lasting_fault fault)
 {
@@ -80,8 +82,8 @@ static uint32_t find_members_with(const struct sim *sim, enum lasting_fault faul
     return found;
 }
 
-/* Returns the healthy members if a broken link is blamed on its far end. The cluster cannot tell
- * which end is at fault. */
+/* Returns the set of healthy members, with a broken network link blamed on the machine at its other
+ * end. The cluster cannot tell which end is at fault, so either view is valid. */
 static uint32_t blame_far_end(const struct sim *sim, uint32_t healthy)
 {
     return (healthy | find_members_with(sim, LASTING_BROKEN_LINK)) & ~lasting.far_end;
@@ -94,7 +96,7 @@ static uint32_t draw_machine(uint32_t set)
     return (uint32_t)__builtin_ctz(set);
 }
 
-/* Returns the healthy members without which all groups keep a quorum of healthy members. */
+/* Returns the healthy members of which any one can fail without costing a Raft group its quorum. */
 static uint32_t find_dispensable(struct sim *sim)
 {
     uint32_t healthy = find_members_with(sim, LASTING_NONE);
@@ -162,7 +164,7 @@ static void continue_fault(struct sim *sim, struct sim_node *node)
     uint64_t wait_ns = prng_between(&lasting.random, SIM_S / 4, 3 * SIM_S / 2);
     if (is_down) host_start(sim, node);
     if (machine->fault == LASTING_NONE) {
-        /* A joining machine may have asked a faulty member, and asks another after a restart. */
+        /* Restart a machine that has not joined yet, in case it has contacted a faulty member. */
         if (!is_down && !host_has(node, 0)) host_crash(sim, node);
         wait_ns = JOIN_RETRY_NS;
     } else if (machine->fault == LASTING_STALLS) {
@@ -210,7 +212,7 @@ static bool add_machine(struct sim *sim)
     return false;
 }
 
-/* ---- checks ---- */
+/* ---- checks that the cluster heals and makes progress ---- */
 
 static void check_progress(struct sim *sim)
 {
@@ -225,8 +227,8 @@ static void check_progress(struct sim *sim)
     }
 }
 
-/* Records changes of configurations. A member that is healthy from time to time gets its vote in
- * the metadata group back each time, which moves no data and does not count as a change. */
+/* Records when a Raft configuration last changed. Ignores the metadata group while a member fails
+ * intermittently, because that member keeps losing and regaining its vote. */
 static void check_changes(struct sim *sim)
 {
     uint32_t unsteady =
@@ -240,7 +242,7 @@ static void check_changes(struct sim *sim)
     }
 }
 
-/* Checks that no member leaves its shard that has been healthy since the round began. */
+/* Checks that automatic healing does not take a healthy member out of its shard. */
 static void check_shards(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
@@ -274,7 +276,8 @@ static struct tolerance find_required(const struct sim *sim, raft_group group)
     return tolerance_is_below(one, other) ? one : other;
 }
 
-/* Describes why the group has not healed, possibly in `text`. Returns NULL if it has healed. */
+/* Returns NULL if the Raft group has regained the best possible fault tolerance. Otherwise returns
+ * the reason, which may be stored in `text`. */
 static const char *find_unhealed(struct sim *sim, raft_group group, char *text, size_t text_bytes)
 {
     const struct sim_node *leader = NULL;
@@ -294,10 +297,10 @@ static const char *find_unhealed(struct sim *sim, raft_group group, char *text, 
     return text;
 }
 
-/* ---- rounds ---- */
+/* ---- rounds of fault injection and healing ---- */
 
-/* Records the sizes of the groups that the operator has chosen. They remain 0 without shards, so
- * that only a quorum is required. */
+/* Records the intended number of voters of each Raft group of a sharded cluster, which limits the
+ * fault tolerance that healing can restore. */
 static void record_sizes(const struct sim *sim)
 {
     const struct placement *placement = sim->placement;
@@ -347,7 +350,7 @@ void lasting_begin(struct sim *sim)
     prng_init(&lasting.random, sim->options.seed ^ 0x6c617374);
     /* Cancel the scheduled ends of earlier faults, and allow full disks to end processes. */
     sim->full = (struct sim_full){.number = sim->full.number + 1};
-    /* Clients must not spend most of their time waiting for faulty machines. */
+    /* Use a short timeout, so that clients do not mostly wait for faulty machines. */
     sim->swarm.request_timeout_ns = 300 * SIM_MS;
 }
 

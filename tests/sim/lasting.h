@@ -1,4 +1,4 @@
-/* lasting.h - the last stage of the profile `lasting`, in which faults do not end.
+/* lasting.h - the simulator's test of whether a cluster heals while faults persist.
  *
  * Role:       lasting.c injects the faults, and oracle_tolerance.c judges the cluster's reaction.
  * Thread:     one.
@@ -16,18 +16,18 @@ struct tolerance {
     int32_t nodes_count;
 };
 
-/* Returns whether `a` is worse than `b`. Zones count more than machines. */
+/* Returns whether `a` survives fewer failures than `b`, comparing zones before machines. */
 bool tolerance_is_below(struct tolerance a, struct tolerance b);
-/* Returns the tolerance of the group's committed configuration if only the machines in the bit mask
+/* Returns how many more failures the Raft group can survive if only the machines in the bit mask
  * `working` vote. */
 struct tolerance tolerance_of_group(struct sim *sim, raft_group group, uint32_t working);
-/* Returns the best tolerance of all groups of at most size_max machines from the bit mask
- * `healthy`. */
+/* Returns the best fault tolerance that a Raft group of at most size_max voters can have, if they
+ * are chosen from the bit mask `healthy`. */
 struct tolerance tolerance_find_best(const struct sim *sim, uint32_t healthy, uint32_t size_max);
 
 void lasting_begin(struct sim *sim);
-/* Continues the faults and checks the cluster. Must be called regularly, and finally ends the
- * run. */
+/* Keeps the permanent faults active, and checks that the cluster heals. Must be called regularly;
+ * ends the simulation when the test is complete. */
 void lasting_check(struct sim *sim);
 
 #endif

@@ -1,9 +1,9 @@
-/* liveness.c - checks that the cluster recovers after the storm, when all faults are healed.
+/* liveness.c - checks that the cluster recovers once all faults are healed. The stages are:
  *
  *   SETTLE   The load continues for a second. Then clients start no new operations.
  *   RECOVER  Within RECOVER_NS every client has its response, all members of a group know the same
  *            leader, and all replicas have applied the whole log (oracle.c compares their states).
- *            A checkpoint has succeeded, and no intent, commit record or hold is left.
+ *            A checkpoint has succeeded, and no two-phase commit or checkpoint is unfinished.
  *   YIELD    Only in runs with full disks: the leader's disk is filled, and the leader must hand
  *            over within YIELD_NS. Then the space is freed, and RECOVER is repeated.
  *   PROBE    One write and one read through every node must succeed at the first attempt.
@@ -23,7 +23,7 @@
 /* The longer recovery limit for runs that change members; a node whose disk was lost stays a member
  * for ten seconds. */
 #define RECOVER_MEMBERS_NS (60 * SIM_S)
-/* When all disks but one are emptied, the downtime of the node that keeps its data. */
+/* The downtime of the only node that keeps its data, in the test that empties all other disks. */
 #define MOST_ALONE_NS (12 * SIM_S)
 #define MOST_NS (30 * SIM_S)
 #define REST_NS (3 * SIM_S)

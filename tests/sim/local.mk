@@ -24,7 +24,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clock
     src/store/view/view_walk.c src/store/view/prefetch.c src/store/env/lmdb_tree.c
 libsim_a_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(LMDB_CFLAGS)
 
-# This library is the LMDB log store under other names, so that it can run beside the memory model.
+# The real LMDB log store with renamed symbols, so that it links beside the simulated log store.
 check_LIBRARIES += libsimlog.a
 libsimlog_a_SOURCES = tests/sim/mirror_store.h src/store/env/lmdb_env.c src/store/log/log_store.c \
     src/store/log/log_store_commit.c src/store/log/log_store_file.c \

@@ -1,14 +1,13 @@
-/* main.c - trilith-sim: runs seeds.
+/* main.c - trilith-sim, which runs one cluster simulation for each random seed.
  *
  * Usage: trilith-sim [--seed N] [--seeds COUNT] [--profile NAME] [--nodes COUNT] [--trace]
  *                    [--verbose]
  *
  * --nodes sets the size of the cluster in the profile `zones`.
  *
- * Every 20th seed is run twice, and its traces are compared. That begins with the first seed,
- * except in the profiles `zones` and `lasting`, whose runs are long. The exit code is 0 without a
- * violation, 1
- * with a violation, and 2 for wrong arguments.
+ * Every 20th seed is run twice to check that it is deterministic. That begins with the first seed,
+ * except in the profiles `zones` and `lasting`, whose runs are long. The exit code is 0 if all
+ * checks pass, 1 if a check fails, and 2 for wrong arguments.
  */
 
 #include <inttypes.h>

@@ -155,8 +155,8 @@ enum tl_err data_dir_refused(const struct data_dir *dir, struct tl_fault *out_fa
     return dir->disk->is_refused ? TL_OK : TL_ERR_NOT_FOUND;
 }
 
-/* Leaves no record of the damage. Only the real server moves a damaged data directory aside; in the
- * simulator, the operator empties the disk instead. */
+/* Does not mark a simulated data directory as damaged. The real server moves such a directory
+ * aside; the simulated operator empties the disk instead. */
 enum tl_err data_dir_mark_damaged(const struct data_dir *dir,
                                   const struct data_dir_members *members,
                                   struct tl_fault *out_fault)

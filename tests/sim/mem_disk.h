@@ -83,8 +83,8 @@ struct mem_disk {
     bool is_damage_found;
     /* True if the simulator has changed the last entry of a log and given it a valid hash. */
     bool is_altered;
-    raft_index altered_index; /* the index of the altered entry in the data group's log */
-    /* True if the altered entry is no longer on the disk; it may still be in memory. */
+    raft_index altered_index; /* the index of the data log entry that the simulator has falsified */
+    /* True if the falsified log entry is no longer on the disk; it may still be in memory. */
     bool is_alteration_gone;
     struct store_id store_id;
     char address[ADDRESS_BYTES_MAX];
@@ -155,7 +155,7 @@ bool mem_disk_has_damage(const struct mem_disk *disk);
 /* Returns the newest Raft configuration of the log in encoded form, or empty bytes if the log has
  * no configuration. */
 struct bytes mem_log_conf(const struct mem_log *log);
-/* Copies all entries of `outbox` into the outbox `copy`, which must not have them yet. */
+/* Copies all entries of a queue of writes that await a quorum. `copy` must not have them yet. */
 void mem_outbox_copy(struct outbox *copy, const struct outbox *outbox);
 void mem_log_apply(struct mem_disk *disk, struct log_op *op, uint64_t retain_bytes);
 

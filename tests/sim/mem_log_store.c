@@ -160,8 +160,8 @@ static void log_retain(struct mem_disk *disk, struct mem_log *log, struct log_op
     }
 }
 
-/* Deletes the log up to the entry after a damaged entry, but only entries that were already applied
- * and flushed to the table. */
+/* Removes a damaged entry by deleting the start of the log through the entry after it. Entries that
+ * are not yet applied and flushed are kept. */
 static void log_drop(struct mem_log *log, struct log_op *op)
 {
     if (op->damaged_index <= log->base.index) return;
@@ -245,7 +245,7 @@ static void log_change_replica(struct mem_disk *disk, struct mem_log *log, const
     log->table_number = op->table_number;
 }
 
-/* ---- the outbox ---- */
+/* ---- the outbox: a durable queue of writes accepted without a quorum ---- */
 
 static void outbox_copy_entry(struct outbox *copy, const struct outbox_entry *entry)
 {

@@ -405,7 +405,7 @@ enum tl_err table_get(struct table_reader *reader, struct bytes env_key, struct 
     return get(reader, env_key, false, out_value, out_fault);
 }
 
-/* ---- table_internal.h ---- */
+/* ---- the simulated implementation of table_internal.h ---- */
 
 struct table *table_reader_table(const struct table_reader *reader)
 {

@@ -1,9 +1,9 @@
-/* members.c - an operator that adds and removes machines and empties disks, and the check that the
- * cluster finally has the wanted members.
+/* members.c - a simulated operator that adds and removes machines and empties disks, and the check
+ * that the cluster finally has the wanted members.
  *
- * A machine is wanted from when it is started to join, until the committed placement does not
- * contain its address any more. The result of a change is read from the placement, because the
- * response to the request may be lost.
+ * A machine is wanted from when it is started to join, until its address leaves the committed
+ * placement (the record of members and replicas). The result of a change is read from the
+ * placement, because the response to the request may be lost.
  */
 
 #include "sim_internal.h"
@@ -35,7 +35,7 @@ void members_deinit(struct sim *sim)
     free(TL_TAKE(&sim->placement));
 }
 
-/* ---- the committed placement ---- */
+/* ---- the committed list of members and their replicas ---- */
 
 static bool has_seat(const struct sim *sim, const struct sim_node *node)
 {
@@ -69,7 +69,7 @@ bool members_has_removed(const struct sim *sim, raft_id id)
 bool members_is_to_vote(const struct sim *sim, const struct sim_node *node)
 {
     if (!sim_is_sharded(sim)) return !node->is_non_voting;
-    /* In a small cluster, only automatic healing takes a member's vote. */
+    /* All members of a small cluster vote, unless failed members are replaced automatically. */
     if (sim->swarm.nodes_count <= GROUP_0_VOTERS_MAX && sim->swarm.replace_after_ns == 0)
         return true;
     const struct placement_member *member = placement_find(sim->placement, node->id);
@@ -136,7 +136,8 @@ void members_on_committed(struct sim *sim, const struct buf *entry)
     sim->result->counters.placements++;
     sim_trace(sim, "placement %" PRIu64 ": %u members, %u removed", placement->epoch,
               placement->members_count, placement->removed_count);
-    /* Healing moves each tablet separately, so its result is checked when the run ends. */
+    /* Automatic replacement of members moves tablets one by one, so with it their assignment is
+     * checked only when the run ends. */
     if (sim->swarm.replace_after_ns == 0) tablets_check_placement(sim);
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
@@ -300,7 +301,7 @@ bool members_wipe_most(struct sim *sim)
     return true;
 }
 
-/* ---- the operator ---- */
+/* ---- the simulated operator's membership changes ---- */
 
 static void on_changed(struct node_change *change, enum tl_err err)
 {

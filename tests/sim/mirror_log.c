@@ -1,10 +1,10 @@
-/* mirror_log.c - compares the LMDB log store with the memory model.
+/* mirror_log.c - compares the real LMDB log store with the simulated, in-memory log store.
  *
  * In this file, the names of log_store.h refer to the LMDB store (see mirror_store.h).
  *
- * The model measures its retention in bytes and the LMDB store in pages, so they would delete
- * different entries. A mirror therefore has no retention of its own, and may delete only entries
- * that the model has deleted. Its base is never above the base of the model.
+ * The simulated store measures its retention in bytes and the LMDB store in pages, so they would
+ * delete different entries. The LMDB store therefore has no retention of its own, and may delete
+ * only entries that the simulated store has deleted.
  */
 
 #include "mirror_store.h" /* included first, because it renames declarations of the other headers */
@@ -92,7 +92,7 @@ static raft_index first_in_tail(const struct mirror_log *mirror, raft_group grou
     return log_state_last_drained(&found->durable) + 1;
 }
 
-/* ---- comparisons ---- */
+/* ---- comparing simulated logs with real LMDB logs ---- */
 
 /* Compares the states of the simulated log and the LMDB log. Returns the name of the first field
  * that differs, or NULL. */
@@ -249,13 +249,13 @@ struct mirror_log *mirror_log_open(const struct mem_disk *disk)
 void mirror_log_close(struct mirror_log *mirror)
 {
     if (mirror == NULL) return;
-    /* After a failed commit, the state of a store is defined only when it is opened again. */
+    /* Do not compare a log whose commit has failed: its state is undefined until it is reopened. */
     if (is_in_use(mirror) && mirror->store->latched == TL_OK) compare_all(mirror);
     log_reader_destroy(TL_TAKE(&mirror->reader));
     log_store_close(TL_TAKE(&mirror->store));
 }
 
-/* ---- commits ---- */
+/* ---- repeating commits on the real LMDB log ---- */
 
 bool mirror_is_drain_point(const char *name)
 {

@@ -1,9 +1,8 @@
-/* mirror_log.h - runs the LMDB log store beside the memory model of a simulated disk.
+/* mirror_log.h - runs a real LMDB log store, called a mirror, beside each simulated log store.
  *
- * Role:       The memory model (mem_log_store.c) has no shared tail. A mirror is a real log store
- *             in a temporary directory that gets the same commits as the model. It is closed and
- *             opened with the model, and each difference between the two is reported. The node
- *             sees only the results of the model.
+ * Role:       Tests code that the simulated store (mem_log_store.c) lacks. A mirror lives in a
+ *             temporary directory, gets the same commits, and is closed and opened with the
+ *             simulated store. Each difference is reported. The node sees only simulated results.
  * Thread:     one; the mirrors are global, like the disks.
  * Limits:     Only log_store_commit() may change the log of a mirrored disk. So a run with mirrors
  *             must not damage disks or replace them by older copies.

@@ -38,7 +38,8 @@
 #define fsync(fd) ((void)(fd), 0)
 #define fdatasync(fd) ((void)(fd), 0)
 
-/* Commits the transaction, or aborts it and returns EIO if the simulated disk is cut off. */
+/* Commits an LMDB transaction, or aborts it and returns EIO after a simulated crash or disk
+ * failure. */
 int mirror_store_txn_commit(MDB_txn *txn);
 #define mdb_txn_commit(txn) mirror_store_txn_commit(txn)
 

@@ -9,7 +9,7 @@
 
 #include "trilith/wire/formats.h"
 
-#define MODEL_RESULTS_BYTES_MAX 65536u /* far more than a simulated transaction returns */
+#define MODEL_RESULTS_BYTES_MAX 65536u /* a size limit that no simulated result reaches */
 
 void model_init(struct model *model)
 {
@@ -452,7 +452,7 @@ static bool is_blocked(const struct model *model, const struct command *command)
     return model->hold_id != 0;
 }
 
-/* ---- ranges, leases and ticks ---- */
+/* ---- range deletions, leases and expiry ---- */
 
 /* The keys that one log entry deletes. A run has too few keys to reach the server's limit. */
 struct deletion {
@@ -685,7 +685,7 @@ static bool model_satisfies(const struct model *model, const struct txn_conditio
 struct path {
     uint32_t count;
     const struct txn_op *ops[TXN_COMPOUND_LIST_MAX];
-    enum txn_branch branches[TXN_COMPOUND_LIST_MAX]; /* the branch of each nested transaction */
+    enum txn_branch branches[TXN_COMPOUND_LIST_MAX]; /* "then" or "else", per nested transaction */
 };
 
 static enum txn_branch find_path(const struct model *model, const struct txn *txn, raft_index index,
@@ -798,7 +798,7 @@ static struct kv_result run_txn(struct model *model, const struct command *comma
     return result;
 }
 
-/* ---- transactions across tablets, and holds ---- */
+/* ---- two-phase commits and checkpoints ---- */
 
 static struct model_attempt *find_attempt(struct model_attempt *attempts, size_t count,
                                           struct attempt_id id)
@@ -969,7 +969,7 @@ void model_predict(const struct model *models, raft_group home, const struct com
     txn_destroy(txn);
 }
 
-/* ---- any command ---- */
+/* ---- applying a command of any type ---- */
 
 static struct kv_result run_any(struct model *model, const struct command *command,
                                 raft_index index, struct model_step *step)
@@ -1012,7 +1012,7 @@ static struct kv_result run_any(struct model *model, const struct command *comma
 
 /* ---- idempotency records ---- */
 
-/* Returns the hash that identifies a retried command. A DECIDE carries its transaction's hash. */
+/* Returns the hash that identifies a retried command. A commit decision uses its transaction's. */
 static struct hash128 fingerprint_of(const struct command *command)
 {
     return command->type == COMMAND_DECIDE ? command->fingerprint : command_fingerprint(command);

@@ -174,8 +174,8 @@ const struct model_lease *model_find_lease(const struct model *model, uint64_t i
 size_t model_events_after(const struct model *model, uint64_t revision);
 /* Returns whether a stored row's header matches the model's version of the key. */
 bool model_has_header(const struct model_version *version, const struct row_header *header);
-/* Returns the kind of lock that a command needs on the key. Extended transactions are not
- * supported. */
+/* Returns the kind of lock that a command needs on the key. Does not support transactions with the
+ * extensions for etcd's API. */
 enum model_lock model_lock_needed(const struct command *command, struct bytes key);
 /* Computes the outcome of a transaction across tablets, without changing `models`, which is indexed
  * by tablet. The tablet that records the decision is read as it was before its last entry. */

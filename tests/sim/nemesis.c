@@ -43,7 +43,9 @@ static void push_fault(struct sim *sim)
 void nemesis_init(struct sim *sim)
 {
     push_fault(sim);
-    if (sim->swarm.outages_count > 0) return; /* the fault phase ends after the last outage */
+    /* Runs with planned outages stop injecting faults after the last outage, not at a fixed
+     * time. */
+    if (sim->swarm.outages_count > 0) return;
     struct sim_event end = {.kind = EVENT_STORM_END, .node = SIM_WORLD};
     sim_push(sim, sim->swarm.storm_ns, &end);
 }
@@ -94,7 +96,7 @@ static bool keep_leaders(struct sim *sim)
     for (raft_group g = 0; g < sim->groups_count; g++) {
         const struct ghost_log *ghost = &sim->ghosts[g];
         bool is_led = ghost->leader_term_max > 0 && sim->now_ns - ghost->leader_since_ns > SIM_S;
-        if (!is_led) return false; /* a change of leader may already be in progress */
+        if (!is_led) return false;
     }
     for (raft_group g = 0; g < sim->groups_count; g++) {
         sim->ghosts[g].kept_term = sim->ghosts[g].leader_term_max;
@@ -171,15 +173,16 @@ static bool is_in_shape(enum cut_shape shape, uint32_t victim, uint64_t side, ui
            (to == victim && from == (victim + 1) % SIM_SMALL_NODES_MAX);
 }
 
-/* Returns whether the victim may be isolated: it leads no group, and no other node is isolated. */
+/* Returns whether a node may be partitioned away: it leads no group, and no other node is
+ * isolated. */
 static bool may_isolate(struct sim *sim, const struct sim_node *victim)
 {
     bool is_over = sim->now_ns >= sim->isolated_until_ns + ISOLATED_APART_NS;
     return is_over && !leads_any(sim, victim) && keep_leaders(sim);
 }
 
-/* Returns the classes of connections that a partition cuts, as bits. A pulled cable cuts all
- * classes; a firewall rule or a hanging connection cuts only some. */
+/* Returns a bit mask of the kinds of peer connections that a partition cuts. A pulled cable cuts
+ * all kinds; a firewall rule or a hanging connection cuts only some. */
 static uint8_t draw_classes(struct sim *sim)
 {
     if (!prng_chance(&sim->more_random, sim->swarm.class_cut_ppm)) return ALL_CLASSES;
@@ -438,7 +441,7 @@ void nemesis_calm(struct sim *sim)
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         struct sim_node *node = &sim->nodes[i];
         node->hangs_until_ns = 0;
-        /* The member that a joining node contacts may have been removed meanwhile. */
+        /* Restart a node that is still joining, as the member it contacts may have been removed. */
         if (node->is_wanted && !node->is_founder && !host_has_cluster(node)) host_crash(sim, node);
         struct sim_event event = {.kind = EVENT_START, .node = i};
         sim_push(sim, sim->now_ns + SIM_MS, &event);

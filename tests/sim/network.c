@@ -54,7 +54,7 @@ static uint64_t stores_of(const struct sim *sim, uint32_t from, uint32_t to)
     return (uint64_t)sim->nodes[from].stores_count << 32 | sim->nodes[to].stores_count;
 }
 
-/* ---- links ---- */
+/* ---- opening and breaking connections ---- */
 
 static void push_maintenance(struct sim *sim, uint32_t a, uint32_t b)
 {
@@ -250,7 +250,7 @@ void network_on_crash(struct sim *sim, struct sim_node *node)
     }
 }
 
-/* ---- frames ---- */
+/* ---- sending and delivering frames ---- */
 
 /* Returns whether a frame may be lost, duplicated or reordered. Frames that are sent only once per
  * connection always travel as over TCP. */

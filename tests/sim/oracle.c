@@ -406,7 +406,7 @@ static bool has_entry(void *context, raft_id id)
     for (uint32_t i = 0; i < sim->stores_count; i++) {
         if (tablets_replica_on(&sim->stores[i], holding->group) != id) continue;
         const struct mem_log *log = &sim->stores[i].disk->logs[holding->group];
-        /* The entry was flushed to the table and deleted from the log. */
+        /* An entry that was applied, flushed and deleted from the log still counts as stored. */
         if (holding->index <= log->base.index) return true;
         const struct buf *entry = mem_log_entry(log, holding->index);
         if (entry != NULL && hash_equal(entry_hash(entry), entry_hash(holding->entry))) return true;
@@ -726,7 +726,7 @@ void oracle_observe(struct sim *sim, struct sim_node *node)
         clocks_observe(sim, node, g, &status.raft);
         if (node->disk->is_altered) {
             rot_observe(sim, node, g, &status.raft);
-            /* The simulator has altered this log entry in a way that the node cannot detect. */
+            /* A log that the simulator has falsified cannot match the committed log. */
             continue;
         }
         check_prefix(sim, node, g, &status.raft);
@@ -803,7 +803,7 @@ void oracle_observe_message(struct sim *sim, struct sim_node *from, struct bytes
     if (err != TL_OK) sim_fail(sim, "node %u sends what does not decode", from->number);
 }
 
-/* ---- responses ---- */
+/* ---- checks of responses to clients ---- */
 
 void oracle_judge(struct sim *sim, const struct judgement *judgement)
 {
@@ -987,7 +987,7 @@ static void judge_read(struct sim *sim, const struct judgement *judgement)
         sim_fail(sim, "[19] the causal read %" PRIu64 " at %" PRIu64 " does not cover its token",
                  judgement->attempt, applied);
     }
-    /* A tentative write is not committed, so the reference model does not have its value. */
+    /* The reference model lacks the value of an uncommitted write accepted without a quorum. */
     if (judgement->is_kept) return;
     for (uint32_t i = 0; i < judgement->keys_count; i++) judge_read_key(sim, judgement, i);
     if (judgement->is_count) {

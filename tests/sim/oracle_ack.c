@@ -1,6 +1,6 @@
-/* oracle_ack.c - checks the acknowledgements before and after a snapshot is installed. The core's
- * assertions cover only its own log. The acknowledgements that other nodes have received are known
- * only here, from the frames that were sent and delivered.
+/* oracle_ack.c - checks that installing a snapshot loses no log entries that a follower has
+ * acknowledged. The Raft code cannot assert that by itself, so the simulator tracks the
+ * acknowledgements in the frames that were sent and delivered.
  */
 
 #include "sim_internal.h"

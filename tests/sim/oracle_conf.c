@@ -1,7 +1,7 @@
-/* oracle_conf.c - the checks of configurations. Quorums are counted without the core's code.
- * Quorums of successive configurations must intersect. A configuration may be proposed only when
- * the previous one and an entry of the term are committed. The core must use the newest one in its
- * log.
+/* oracle_conf.c - checks Raft membership changes, counting quorums independently of the Raft code.
+ * Quorums of successive configurations must intersect. A leader may propose a configuration only
+ * when the previous one and an entry of its term are committed. A replica must use the newest
+ * configuration in its log.
  */
 
 #include "sim_internal.h"

@@ -1,9 +1,10 @@
-/* oracle_replace.c - the checks of the automatic replacement of dead members.
+/* oracle_replace.c - checks the automatic replacement of dead members.
  *
- * A replacement is recognized by the difference between two placements. Which members are down is
- * decided from the simulated processes and links, not from the state of the nodes. The rules are
- * checked when the leader of group 0 writes its proposal, because a member may return before the
- * proposal is committed. A broken rule is a violation only if the proposal takes effect.
+ * A replacement is recognized by a change of the placement (the record of members and replicas).
+ * Which members are down is decided from the simulated processes and links, not from the state of
+ * the nodes. The rules are checked when the leader of the metadata group writes its proposal,
+ * because a member may return before the commit. A broken rule counts only if the proposal takes
+ * effect.
  */
 
 #include "sim_internal.h"
@@ -18,12 +19,13 @@
 #define KNOWN_UP_NS SIM_S
 #define KNOWN_SILENT_NS (8 * SIM_S)
 #define KNOWN_ENDED_NS (3 * SIM_S)
-#define DECISION_NS SIM_S /* the interval at which the leader checks the members */
+#define DECISION_NS SIM_S /* how often the leader looks for dead members to replace */
 /* The tolerance for the simulator's sampling interval and for clock drift. */
 #define TOLERANCE_NS (100 * SIM_MS)
-/* The longest delay of a replacement by an outage, as a multiple of replace_after_ns. */
+/* How long the cluster may postpone replacing dead members while many are down at once, as a
+ * multiple of the normal delay. */
 #define OUTAGE_DELAY_FACTOR 12u
-/* The time for which a member still reports that its disk has stalled. */
+/* How long after a disk stall a member keeps reporting the stall. */
 #define STALL_REPORTED_NS (3 * SIM_S)
 
 /* ---- the state of the machines ---- */
@@ -39,7 +41,7 @@ void replace_init(struct sim *sim)
     if (sim->swarm.outages_count > 0) push_survey(sim);
 }
 
-/* Records that the machine has a fault now. */
+/* Updates a machine's health history when the machine is seen to have a fault. */
 static void note_fault(const struct sim *sim, struct sim_presence *presence)
 {
     uint64_t working_ns = sim->now_ns - presence->unreached_ns;
@@ -118,8 +120,7 @@ void replace_on_event(struct sim *sim)
         const struct sim_presence *presence = &sim->replace.presences[i];
         bool is_down = sim->now_ns >= presence->heard_ns + KNOWN_SILENT_NS ||
                        sim->now_ns >= presence->unrefused_ns + KNOWN_ENDED_NS;
-        /* A dead member without replicas is not counted as down, because it may have failed long
-         * ago. */
+        /* Only members with replicas count towards a mass outage; others may be long dead. */
         down_count += is_down && replace_has_replica(sim->placement, sim->nodes[i].id);
     }
     if (down_count > 1 && 4 * down_count >= sim->placement->members_count) {
@@ -143,7 +144,7 @@ static bool is_filling(struct sim *sim, const struct sim_node *leader, raft_grou
     return false;
 }
 
-/* ---- placements ---- */
+/* ---- checks of changes to the assignment of replicas ---- */
 
 static uint32_t count_vacancies(const struct placement *placement)
 {
@@ -158,8 +159,8 @@ static bool loses_replica(const struct sim *sim, const struct placement *next, r
     return is_holder(sim->placement, group, store) && !is_holder(next, group, store);
 }
 
-/* Returns whether even a healthy member may lose its replica: its zone has another replica of the
- * tablet, or it is a guest that makes way for a member of the tablet's shard. */
+/* Returns whether even a healthy member may lose its replica of a tablet: its zone has another
+ * replica, or it was only standing in for a member of the tablet's own shard. */
 static bool may_make_way(const struct sim *sim, const struct placement *next, raft_group group,
                          const struct placement_member *member)
 {
@@ -178,8 +179,8 @@ static bool may_make_way(const struct sim *sim, const struct placement *next, ra
     return false;
 }
 
-/* Returns whether the placement `next` treats the machine as lost, by taking it out of its shard or
- * by taking away a replica. */
+/* Returns whether the new replica assignment `next` treats the machine as lost, by taking it out of
+ * its shard or by taking away a replica. */
 static bool is_replaced(const struct sim *sim, const struct placement *next,
                         const struct sim_node *node)
 {
@@ -194,8 +195,8 @@ static bool is_replaced(const struct sim *sim, const struct placement *next,
     return false;
 }
 
-/* Describes the rule that forbids what the placement `next` takes from the machine. Returns NULL if
- * no rule is broken. */
+/* Returns why the new replica assignment `next` must not replace the machine or take away its
+ * replicas, or NULL if the change is allowed. */
 static const char *find_broken_rule(struct sim *sim, const struct sim_node *leader,
                                     const struct placement *next, const struct sim_node *node)
 {
@@ -259,8 +260,8 @@ bool replace_may_follow(const struct sim *sim, uint64_t calm_ns)
 {
     if (sim->swarm.outages_count == 0) return false;
     uint64_t due_ns = TL_MAX(sim->replace.changed_ns, calm_ns);
-    /* A member gets replicas again after a probation, which may double with each loss. A new leader
-     * starts all probations again. */
+    /* A returning member must stay healthy for a while before it gets replicas again. That wait may
+     * double with each failure, and restarts under a new leader. */
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
         const struct sim_presence *presence = &sim->replace.presences[i];
         uint64_t since_ns = TL_MAX(presence->unreached_ns, sim->ghosts[0].leader_since_ns);

@@ -12,7 +12,8 @@ bool tolerance_is_below(struct tolerance a, struct tolerance b)
     return a.nodes_count < b.nodes_count;
 }
 
-/* Returns the tolerance of a group with voters_count voters, of which those in `working` work. */
+/* Returns how many more failures a group of voters_count voters can survive, given the bit mask of
+ * its working voters. */
 static struct tolerance measure(const struct sim *sim, uint32_t voters_count, uint32_t working)
 {
     int32_t quorum = (int32_t)voters_count / 2 + 1;

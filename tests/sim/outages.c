@@ -1,12 +1,11 @@
-/* outages.c - the faults of a large cluster: lost zones, lost voters of group 0, and members that
- * are away for about as long as the cluster waits before it replaces them.
+/* outages.c - the faults of a large cluster: lost zones, lost voters of the metadata group, and
+ * members that are away for about as long as the cluster waits before it replaces them.
  *
- * * Random faults would rarely last long enough, so a run has a few outages, one after the other.
- * Consecutive seeds take the kinds of outages in turn. Each outage begins in a settled cluster, and
- * has a function that is called periodically until it returns true. Some outages wait for a
- * reaction of the cluster, and it is a violation if the reaction does not come. In a rough run
- * other faults may prevent the reaction, so the outage then just ends. oracle_replace.c checks in
- * all runs that the cluster does not react too early.
+ * Random faults would rarely last long enough, so a run has a few planned outages, one after the
+ * other. Consecutive seeds cycle through the kinds of outages. Each outage begins in a stable
+ * cluster, and has a function that is called periodically until it returns true. Some outages wait
+ * for a reaction of the cluster, and fail the run if none comes, unless random faults may have
+ * prevented it. oracle_replace.c checks that the cluster does not react too early.
  */
 
 #include "sim_internal.h"
@@ -26,11 +25,11 @@
 #define CUT_DETECTION_NS (8 * SIM_S)
 /* The uptime after which the cluster must have noticed a member's return. */
 #define PRESENT_NS (2 * SIM_S)
-/* The time for which the disks of new replicas hang after two members were lost. */
+/* How long to stall the disks that receive replacement replicas, so that two moves overlap. */
 #define FILLING_NS (2 * SIM_S)
 #define REQUEST_NS (3 * SIM_S)
 
-/* ---- steps ---- */
+/* ---- advancing a simulated outage step by step ---- */
 
 static void push_step(struct sim *sim)
 {
@@ -68,7 +67,7 @@ static bool await(struct sim *sim, const char *missing, uint64_t limit_ns)
     return false;
 }
 
-/* ---- victims ---- */
+/* ---- choosing the machines to take down ---- */
 
 static struct sim_node *find_leader(struct sim *sim)
 {
@@ -303,7 +302,7 @@ static bool lose_voters(struct sim *sim)
 
 /* ---- the loss of single members ---- */
 
-/* A member returns just after its replacement was committed, while its replicas are being moved. */
+/* Brings a member back just after its replacement was committed, while its replicas are moving. */
 static bool return_during_replacement(struct sim *sim)
 {
     if (sim->outages.step == 1) {
@@ -316,8 +315,8 @@ static bool return_during_replacement(struct sim *sim)
     return has_waited(sim);
 }
 
-/* Takes a member down three times, each time for less than replace_after_ns. The first return is
- * long enough to make the member healthy again, and the second is not. */
+/* Takes a member down three times, each time too briefly to be replaced. The first uptime in
+ * between is long enough for the member to count as healthy again, and the second is not. */
 static bool come_and_go(struct sim *sim)
 {
     uint32_t step = sim->outages.step;
@@ -333,8 +332,8 @@ static bool come_and_go(struct sim *sim)
     return advance(sim, present_ns, present_ns);
 }
 
-/* Adds a second member of the last victim's shard to the machines that the outage takes down.
- * Returns false if a tablet would lose its quorum. */
+/* Chooses another machine to take down, from the same shard as the machine chosen last. Returns
+ * false if a tablet would lose its quorum. */
 static bool add_neighbor(struct sim *sim)
 {
     uint32_t shard = placement_find(sim->placement, sim->nodes[sim->outages.victim].id)->shard;
@@ -377,7 +376,7 @@ static bool hide_from_leader(struct sim *sim)
     return advance(sim, due_ns(sim), due_ns(sim));
 }
 
-/* The leader of the metadata group restarts shortly before it would replace a member. */
+/* Restarts the leader of the metadata group shortly before it would replace a dead member. */
 static bool lose_with_election(struct sim *sim)
 {
     if (sim->outages.step == 1) {
@@ -414,8 +413,8 @@ static void request_pause(struct sim *sim, uint32_t length_s)
         .on_done = on_paused,
         .context = sim,
     };
-    /* A pause of automatic replacement ends by the wall clock, which is wrong only in runs with
-     * random faults. */
+    /* A pause of automatic member replacement ends by the wall clock, so its end is unpredictable
+     * in runs whose random faults disturb the clocks. */
     outages->pause_ends_ns =
         sim->swarm.is_rough ? 0 : sim->now_ns + length_s * SIM_S - 200 * SIM_MS;
     outages->is_pausing = true;
@@ -465,7 +464,7 @@ static bool change_zone(struct sim *sim)
     return advance(sim, 0, 0);
 }
 
-/* ---- the sequence ---- */
+/* ---- running the planned outages in sequence ---- */
 
 static const struct outage {
     const char *name;
@@ -530,8 +529,8 @@ static void start_spares(struct sim *sim)
     }
 }
 
-/* Returns true when all machines are connected members, and all groups have a leader and the
- * configuration that the placement wants. */
+/* Returns true when all machines are connected members, and all groups have a leader and their
+ * intended members. */
 static bool await_settled(struct sim *sim)
 {
     const char *missing = NULL;

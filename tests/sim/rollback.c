@@ -1,14 +1,13 @@
-/* rollback.c - replaces disks by an older copy of themselves, like a restored backup.
+/* rollback.c - replaces a node's disk by an older copy of itself, like a restored backup.
  *
- * Such a store has lost votes and acknowledgements, but has the same id. A member to which the
- * store had promised more detects that, and refuses the store. Until then the store can do harm:
- * with its vote a candidate that lacks committed entries may win. So a disk is replaced only when a
- * running member can detect it and no other fault is present. No other fault is injected until the
- * store is refused, which must happen soon. Then the disk is emptied, and a new store takes its
- * place.
+ * The node keeps its id, but forgets votes and acknowledgements. A peer that has received them
+ * detects that, and rejects the node. Until then, the node's vote may elect a candidate that lacks
+ * committed entries. So a disk is replaced only when a running peer can detect it and no other
+ * fault is present. No other fault is injected until the node is rejected, which must happen soon.
+ * Then the disk is emptied, and the node rejoins as a new member.
  *
- * Whether a member can detect the copy is decided from the delivered messages, not from the state
- * of the nodes.
+ * Whether a peer can detect the copy is decided from the delivered messages, not from the state of
+ * the nodes.
  */
 
 #include "sim_internal.h"

@@ -1,18 +1,17 @@
-/* rot.c - disks that return other bytes than those written.
+/* rot.c - simulates silent disk corruption of two kinds:
  *
- *   damage      A bit is flipped in a log record, in an item of the table in use, or in the hard
- *               state, so that a checksum fails.
- *   alteration  The last entry of a log has other bytes and a valid chain hash, as after a memory
- *               error during encoding. Only a comparison with other replicas detects that.
+ *   damage      A bit is flipped in a log record, in an item of the key/value table, or in the
+ *               stored term and vote, so that a checksum fails.
+ *   alteration  The last entry of a log has other bytes and a valid hash, as after a memory error
+ *               during encoding. Only a comparison with other replicas detects that.
  *
  * Only one disk is damaged at a time, and only while the others have all acknowledged data. A
- * replica whose table is damaged must be repaired by a peer, at the latest after a scrub. A damaged
- * entry that the table contains is deleted. A process that reads other damaged bytes of a log or of
- * group 0 must exit with code 4, without serving, applying, sending or truncating them.
- * After a restart it must exit again. After its disk was
- * emptied, the node replaces its old store. Damage that is never read is not found. So at the end
- * all nodes are restarted and check their logs, and the operator empties the remaining damaged
- * disks.
+ * damaged table must be repaired from a peer, at the latest after a full check of the data. A
+ * damaged log entry that is already flushed to the table is deleted. A process that reads other
+ * damaged bytes of a log or of the metadata group must exit with code 4, without serving, applying,
+ * sending or truncating them, and must do so after each restart until its disk is emptied. Damage
+ * that is never read is not found. So at the end all nodes are restarted and check their logs, and
+ * the operator empties the remaining damaged disks.
  */
 
 #include "sim_internal.h"
@@ -40,7 +39,7 @@ static struct sim_node *find_rotten(struct sim *sim)
     return NULL;
 }
 
-/* ---- damage ---- */
+/* ---- injecting disk corruption ---- */
 
 static struct buf *flip_bit(struct sim *sim, const struct buf *buf)
 {

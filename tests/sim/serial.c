@@ -1,19 +1,20 @@
-/* serial.c - checks that the history of all tablets together is strictly serializable.
+/* serial.c - checks that the history of all tablets (key partitions, each with its own Raft log)
+ * together is strictly serializable.
  *
- * The order in which entries join the ghost logs agrees with real time. Each request has its point
- * in that order: a command within one tablet at its entry, and a transaction across tablets at its
- * DECIDE. There the client's whole transaction is executed on the models of all tablets, without
- * regard to votes or locks. Its changes in the participants are pending until their FINISH.
+ * Requests are serialized in the order in which their log entries are committed. A two-phase commit
+ * takes its place at its DECIDE entry, where the whole transaction is executed on the reference
+ * models, without regard to votes or locks. Its changes in a participant are pending until that
+ * tablet's FINISH entry. These invariants are checked:
  *
  *   105  A DECIDE has the outcome of the whole transaction, and so has the client's response.
- *   106  The entries of an attempt make exactly the changes of that outcome, each of them once.
- *        Its commit record is kept while one of them is pending.
+ *   106  A two-phase commit makes exactly the changes of that outcome, each of them once. The
+ *        record of its decision is kept while a change is pending.
  *   107  No command uses a key with a pending change, and a linearizable read includes the changes
  *        that were pending when it was sent.
  *   108  A checkpoint has exactly the changes up to one point, which is after its request was sent.
- *        Each tablet was held and had no intents at the checkpoint's entry.
+ *        At that point each tablet was blocked by a HOLD entry and had no prepared transactions.
  *   109  No PREPARE, DECIDE or HOLD is committed again after it was executed.
- *   110  Without faults no attempt needs a recovery, and no request fails because of a lock.
+ *   110  Without faults no transaction needs a recovery, and no request fails because of a lock.
  */
 
 #include "sim_internal.h"
@@ -84,7 +85,7 @@ static size_t add_change(struct sim_serial *serial, struct serial_change change)
     return ++serial->changes_count;
 }
 
-/* ---- the committed logs ---- */
+/* ---- serializability checks of committed entries ---- */
 
 /* Checks that a command uses no key whose change is decided but not yet applied (invariant 107).
  * Covers the keys of one tablet, or all keys if the tablet is 0. */
@@ -158,7 +159,7 @@ static void execute(struct sim *sim, struct decision *decision)
     counters->cross_else += whole.result.status == KV_TXN && whole.result.flags != 0;
     counters->cross_failed += whole.result.status != KV_TXN;
     counters->cross_read_only += !whole.may_write;
-    /* The coordinator may repeat a transaction that only reads. */
+    /* Only transactions that write must execute at most once; read-only ones may be repeated. */
     if (whole.may_write) oracle_note_executed(sim, decision->home, decision->result.index);
 }
 
@@ -314,7 +315,7 @@ void serial_judge_error(struct sim *sim, uint64_t attempt, enum tl_err err)
              attempt);
 }
 
-/* ---- reads ---- */
+/* ---- checks that reads see committed transactions ---- */
 
 void serial_begin_read(const struct sim *sim, struct judgement *judgement)
 {

@@ -2,8 +2,7 @@
  * and checks, in virtual time (docs/testing/simulator.md).
  *
  * Role:       Runs one seed. The first phase, the storm, injects faults and checks only safety.
- * Then
- *             all faults are healed, and the cluster must recover. The same seed and options
+ *             Then all faults are healed, and the cluster must recover. The same seed and options
  *             produce the same trace.
  * Thread:     one at a time in a process.
  */
@@ -215,7 +214,7 @@
     X(at_destroy_before_commit) \
     X(at_destroy_after_commit)
 
-/* The event counters of the profile `zones`, which runs only on request. */
+/* The event counters for simulations of large clusters with zones, which run only on request. */
 #define SIM_ZONES_COUNTERS(X) \
     X(zones_lost)             \
     X(zones_changed)          \
@@ -227,7 +226,7 @@
     X(replacements_paused)    \
     X(vacancies_filled)
 
-/* The smallest and largest number of machines in the profile `zones`. */
+/* The smallest and largest number of machines in a simulation of zone outages. */
 #define SIM_ZONES_NODES_MIN 12u
 #define SIM_NODES_MAX 128u
 

@@ -27,7 +27,7 @@
 #include "trilith/wire/formats.h"
 #include "trilith/wire/member_set.h"
 
-#define SIM_SMALL_NODES_MAX 6u /* the most machines in all profiles but `zones` and `lasting` */
+#define SIM_SMALL_NODES_MAX 6u /* the most machines in a simulation of a small cluster */
 /* The most data directories that one run creates. Only small clusters lose disks and need more than
  * one per machine. */
 #define SIM_SMALL_STORES_MAX 48u
@@ -52,7 +52,7 @@
 #define SIM_MAP_HEADROOM_BYTES (1u << 20)
 /* The delay until a node is notified that a disk operation is complete. Pauses are longer. */
 #define SIM_TELL_DELAY_NS (100 * SIM_US)
-#define SIM_ZONE_FORMAT "zone-%u" /* the name of a zone, from its number */
+#define SIM_ZONE_FORMAT "zone-%u" /* the printf format of an availability zone's name */
 #define SIM_NEVER UINT64_MAX
 #define SIM_VALUE_BYTES_MAX 4096u
 #define SIM_US 1000ull
@@ -96,8 +96,7 @@ struct swarm {
     /* The time for which inputs accumulate before a node's event loop runs. */
     uint64_t turn_delay_ns;
     int32_t clock_ppm_max;
-    /* The mean time between faults. Each weight below is the relative frequency of a kind of
-     * fault. */
+    /* The mean time between faults. The *_weight fields set the relative frequency of each kind. */
     uint64_t fault_mean_ns;
     uint32_t crash_weight;
     uint32_t crash_all_weight;
@@ -138,8 +137,8 @@ struct swarm {
     uint32_t crash_at_point_ppm; /* the chance of a crash at each CRASH_POINT */
     /* The chance of a crash at each CRASH_POINT of the real LMDB log. */
     uint32_t crash_in_drain_ppm;
-    /* The tail_bytes option of the real LMDB logs that run beside the simulated logs
-     * (mirror_log.h); 0 to run without them. */
+    /* The size limit of the shared database of recent entries in the real LMDB logs that run beside
+     * the simulated logs; 0 to run without real logs. */
     uint64_t mirror_tail_bytes;
     uint64_t down_mean_ns;
     uint64_t partition_mean_ns;
@@ -147,7 +146,7 @@ struct swarm {
     uint64_t think_mean_ns;
     uint32_t keyed_ppm;
     uint32_t read_ppm;
-    uint32_t causal_ppm; /* the share of simple requests that use the causal APIs */
+    uint32_t causal_ppm; /* the share of simple requests that use causal consistency */
     uint64_t request_timeout_ns;
     uint32_t records_max;
     uint32_t future_token_ppm; /* the share of writes with a causal token from the future */
@@ -221,11 +220,11 @@ struct sim_look {
 };
 
 struct sim_node_group {
-    /* The number of the last table whose installation moved the applied state back. */
+    /* The number of the last repaired or compacted table that set the replica's state back. */
     uint64_t rewound_table;
-    raft_index rewound_from; /* Raft's applied index when the state was last moved back */
+    raft_index rewound_from; /* Raft's applied index when a new table last set the state back */
     struct sim_look look;
-    raft_id replica;   /* the replica that these fields describe */
+    raft_id replica;   /* the Raft id of the observed replica */
     raft_index commit; /* the highest commit index since the process started */
     raft_index applied;
     raft_index verified; /* the index up to which the replica's log is known to be correct */
@@ -337,10 +336,10 @@ struct attempt {
     raft_index first_index; /* the log index at which the request was first committed, or 0 */
     uint32_t node;
     struct buf *cross_entry; /* an owned copy of a transaction across tablets, or NULL */
-    /* The remaining fields concern requests of the older causal APIs. */
+    /* The remaining fields concern requests with causal instead of linearizable consistency. */
     bool is_causal;
     uint8_t key;
-    uint64_t outbox_number; /* the write's number in the node's queue of tentative writes, or 0 */
+    uint64_t outbox_number; /* the sequence number of a write accepted without a quorum, or 0 */
     uint32_t store;
     uint64_t kept_ns;
     uint32_t effects_count;
@@ -375,8 +374,8 @@ struct client {
     struct buf *txn;  /* the transaction that the command's value points to, or NULL */
     raft_index floor; /* the lowest log index that the response may reflect */
     uint64_t causal_token_us;
-    bool is_causal;   /* true if the operation uses the older causal APIs */
-    uint64_t seen_us; /* the newest timestamp that the client got from the causal APIs */
+    bool is_causal;   /* true if the operation asks only for causal consistency */
+    uint64_t seen_us; /* the newest timestamp that the client has seen */
     uint64_t ops_count;
     uint64_t responses_count;
 };
@@ -408,7 +407,7 @@ struct ghost_log {
     raft_term kept_term;      /* the term of a leader that must not be deposed, or 0 */
     struct ghost_conf *confs;
     size_t confs_count;
-    struct buf *newest_payload; /* the payload that newest_conf was decoded from, or NULL */
+    struct buf *newest_payload; /* the encoded form of the cached Raft configuration, or NULL */
     struct raft_conf newest_conf;
 };
 
@@ -440,7 +439,7 @@ enum sim_moment {
     MOMENTS_COUNT,
 };
 
-/* The event that triggers the next fault of moments.c. */
+/* The state of the fault injector that waits for an event, such as a vote or a flush. */
 struct sim_trigger {
     /* The kind of event that triggers the next fault, or MOMENT_NONE. */
     enum sim_moment moment;
@@ -455,7 +454,7 @@ struct sim_rollback {
     struct sim_node *node; /* the machine whose disk is being rolled back, or NULL */
     uint64_t number;
     bool is_done;         /* true once the older copy has replaced the machine's disk */
-    uint64_t incarnation; /* the number of the process on the old disk; 0 until it sends a frame */
+    uint64_t incarnation; /* identifies the process on the outdated disk; 0 until it sends */
     bool knows_better[SIM_SMALL_NODES_MAX];
 };
 
@@ -490,7 +489,7 @@ struct judgement {
     bool is_last_page;
     bool is_of_altered; /* true if the responding node has an altered log entry */
     bool is_causal;
-    bool is_kept;   /* true if the read returned a tentative, uncommitted write */
+    bool is_kept;   /* true if the read saw a write accepted without a quorum */
     bool is_absent; /* true for a "not found" response, which names no log index */
     bool is_count;  /* true if the scan only counts its rows, in rows_count */
     bool is_past;   /* true if the read asks for a past revision */
@@ -498,14 +497,14 @@ struct judgement {
     /* An owned copy of the results of a transaction's operations. */
     struct buf *results;
     bool is_cross;
-    /* Each key's decided but unapplied change at the time when the read was sent. */
+    /* For each key, the committed but unapplied transaction write that the read must see. */
     size_t pending[SIM_KEYS_MAX];
     /* True if the response is a checkpoint, which is then stored in `results`. */
     bool is_checkpoint;
     size_t changes_before; /* the number of key changes in all tablets when the request was sent */
 };
 
-/* ---- clocks.c ---- */
+/* ---- clock faults and timestamp checks (clocks.c) ---- */
 
 struct clock_item {
     bool is_used;
@@ -523,7 +522,7 @@ struct clock_map {
 /* The upper limit for the timestamps of committed log entries, which rises with real time. */
 struct clock_chain {
     uint64_t limit_us;
-    uint64_t real_ns; /* the real time for which limit_us holds; 0 before the first commit */
+    uint64_t real_ns; /* when the timestamp limit was computed; 0 before the first commit */
 };
 
 struct sim_past {
@@ -548,14 +547,14 @@ struct sim_clocks {
     struct buf *repeated[SIM_CLIENTS_MAX];
 };
 
-/* ---- expiry.c ---- */
+/* ---- checks of key and lease expiry (expiry.c) ---- */
 
 /* The time at which a log entry was proposed, to within one iteration of the leader's event
  * loop. */
 struct proposal {
     raft_term term;   /* the entry's term; 0 if the time of its proposal is unknown */
     uint64_t real_ns; /* the latest real time at which the entry can have been proposed */
-    /* The bounds on how long the group had had a leader when the entry was proposed. */
+    /* The bounds on the group's total time with a leader, as of a log entry's proposal. */
     uint64_t led_first_ns;
     uint64_t led_last_ns;
 };
@@ -572,12 +571,12 @@ struct sim_expiry {
     bool had_quorum;
     raft_index last_before_turn;
     uint64_t led_before_turn_ns;
-    /* The upper bound of the lease clock: at most limit_us when the group has had a leader for
-     * limit_led_ns. */
+    /* The upper bound of the clock that measures TTLs: at most limit_us when the group has had a
+     * leader for limit_led_ns. */
     bool has_limit;
     uint64_t limit_us;
     uint64_t limit_led_ns;
-    raft_term tick_term; /* the term of the last entry that advanced the lease clock */
+    raft_term tick_term; /* the term of the last entry that advanced the TTL clock */
     /* The term of a leader that has had expiring keys and no fault since steady_ns, or 0. That
      * leader's lease clock was at least floor_us at the time floor_ns. */
     raft_term steady_term;
@@ -586,13 +585,13 @@ struct sim_expiry {
     uint64_t floor_ns;
 };
 
-/* ---- upgrade.c ---- */
+/* ---- upgrades of the cluster's format (upgrade.c) ---- */
 
 struct sim_upgrade {
     struct node_write write;
 };
 
-/* ---- serial.c ---- */
+/* ---- serializability checks (serial.c) ---- */
 
 struct sim_serial {
     uint64_t point; /* the total number of commands committed in all tablets */
@@ -605,13 +604,13 @@ struct sim_serial {
     struct executed_step *steps;
     size_t steps_count;
     size_t steps_capacity;
-    /* For each key, the position plus 1 of its decided but unapplied change, or 0. */
+    /* For each key, the position plus 1 of a committed but unapplied transaction write, or 0. */
     size_t pending[SIM_KEYS_MAX];
-    /* The number of each tablet's events that were copied to `changes`. */
+    /* How many of each tablet's key changes were copied to the history of all tablets. */
     size_t events_counts[SIM_GROUPS_MAX];
 };
 
-/* ---- checkpoints.c ---- */
+/* ---- clients that request checkpoints (checkpoints.c) ---- */
 
 struct checkpoint_client {
     struct sim *sim;
@@ -627,7 +626,7 @@ struct sim_checkpoints {
     bool has_recovered; /* true if a checkpoint has succeeded after the fault phase */
 };
 
-/* ---- outages.c ---- */
+/* ---- planned losses of zones and members (outages.c) ---- */
 
 struct sim_outages {
     struct prng random;
@@ -637,7 +636,7 @@ struct sim_outages {
     uint64_t wait_ns;          /* the random duration of the outage's current step */
     struct member_set victims; /* the machines that the outage takes down */
     uint32_t victim;           /* the machine that was last chosen to be taken down */
-    bool is_cut;               /* true if the outage has a partition */
+    bool is_cut;               /* true if the simulated outage uses a network partition */
     uint32_t partition;
     bool has_changed_zones; /* true if a machine has moved to another zone */
     /* A bit for each group that has served requests since a zone was lost. */
@@ -645,11 +644,11 @@ struct sim_outages {
     raft_index lost_at[SIM_GROUPS_MAX]; /* the committed indexes when the zone was lost */
     struct node_change pause;
     bool is_pausing;        /* true while a request to pause automatic replacement is in progress */
-    uint64_t pause_ends_ns; /* the earliest end of the last requested pause of replacements */
-    uint64_t paused_until_ns; /* the earliest end of the last confirmed pause of replacements */
+    uint64_t pause_ends_ns; /* the earliest end of a requested pause in replacing members */
+    uint64_t paused_until_ns; /* the earliest end of a confirmed pause in replacing members */
 };
 
-/* ---- oracle_replace.c ---- */
+/* ---- checks of the replacement of dead members (oracle_replace.c) ---- */
 
 /* The state of a machine, as the voters of the metadata group can see it. */
 struct sim_presence {
@@ -662,10 +661,10 @@ struct sim_presence {
     /* When the machine last ran or was partitioned; after that, connections to it are refused. */
     uint64_t unrefused_ns;
     /* The start of the machine's last unhealthy period, and the number of its absences in that
-     * period. A period ends when the machine has been reachable for the probation time. */
+     * period. A period ends when the machine has been reachable for long enough to be trusted. */
     uint64_t unhealthy_ns;
     uint32_t absences_count;
-    uint32_t losses_count; /* the number of unhealthy periods that lasted for replace_after_ns */
+    uint32_t losses_count; /* how often the machine was unhealthy long enough to be replaced */
 };
 
 struct sim_replace {
@@ -721,7 +720,7 @@ struct sim {
     struct sim_link links[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT];
     /* The number of partitions that block each direction, indexed [from][to][enum peer_class]. */
     uint32_t blocked[SIM_NODES_MAX][SIM_NODES_MAX][PEER_CLASSES_COUNT];
-    /* For each partition, a bit mask of the connection classes that it cuts between each pair of
+    /* For each partition, a bit mask of the kinds of connections that it cuts between each pair of
      * machines. */
     uint8_t cuts[64][SIM_NODES_MAX][SIM_NODES_MAX];
     uint32_t partitions_count;
@@ -760,21 +759,21 @@ struct sim {
     raft_id settled_leader[SIM_GROUPS_MAX];
     uint32_t probes_count;
     bool has_probed;
-    /* Client 0's response count before its current request to the recovered cluster. */
+    /* The response count of the client that probes the recovered cluster, before its request. */
     uint64_t probe_responses_count;
 };
 
-/* ---- sim.c ---- */
+/* ---- the simulator's main loop (sim.c) ---- */
 void sim_push(struct sim *sim, uint64_t time_ns, const struct sim_event *event);
 __attribute__((format(printf, 2, 3))) void sim_fail(struct sim *sim, const char *format, ...);
 __attribute__((format(printf, 2, 3))) void sim_trace(struct sim *sim, const char *format, ...);
 /* Returns an exponentially distributed time with this mean, capped at ten times the mean. */
 uint64_t sim_exponential(struct prng *prng, uint64_t mean_ns);
 
-/* ---- swarm.c ---- */
+/* ---- the random parameters of a run (swarm.c) ---- */
 void swarm_draw(struct swarm *swarm, const struct sim_options *options);
 
-/* ---- host.c ---- */
+/* ---- simulated machines and processes (host.c) ---- */
 void host_init(struct sim *sim);
 void host_deinit(struct sim *sim);
 void host_start(struct sim *sim, struct sim_node *node);
@@ -817,7 +816,7 @@ bool host_leads(const struct sim *sim, const struct sim_node *node, raft_group g
 /* Returns whether the node leads any data group. */
 bool host_leads_data(const struct sim *sim, const struct sim_node *node);
 
-/* ---- network.c ---- */
+/* ---- simulated connections (network.c) ---- */
 void network_init(struct sim *sim);
 bool network_send(struct sim *sim, struct sim_node *from, raft_id to, enum peer_class class,
                   bool is_urgent, struct buf *frame);
@@ -836,7 +835,7 @@ void network_on_crash(struct sim *sim, struct sim_node *node);
 void network_reset_link(struct sim *sim, uint32_t a, uint32_t b, enum peer_class class);
 void network_on_event(struct sim *sim, const struct sim_event *event);
 
-/* ---- bandwidth.c ---- */
+/* ---- transmission times (bandwidth.c) ---- */
 /* Returns the time when a frame's last byte is sent, after the bytes in the queue, or SIM_NEVER if
  * the queue is full. */
 uint64_t bandwidth_leave(struct sim *sim, uint64_t *free_ns, enum peer_class class, bool is_urgent,
@@ -844,7 +843,7 @@ uint64_t bandwidth_leave(struct sim *sim, uint64_t *free_ns, enum peer_class cla
 /* Returns the number of unsent bytes in the send queue of one side of a link. */
 uint64_t bandwidth_waiting(const struct sim *sim, uint64_t free_ns, enum peer_class class);
 
-/* ---- nemesis.c ---- */
+/* ---- random fault injection (nemesis.c) ---- */
 void nemesis_init(struct sim *sim);
 void nemesis_on_event(struct sim *sim, const struct sim_event *event);
 /* Ends all faults, so that the cluster can recover. */
@@ -854,21 +853,21 @@ void nemesis_on_end(struct sim *sim, struct sim_node *node);
 void nemesis_maybe_crash_in(struct sim *sim, struct sim_node *node, uint32_t ppm,
                             uint64_t latency_ns);
 
-/* Heals all partitions and isolates the victim. With `is_deaf_only`, blocks only frames to the
- * victim. */
+/* Heals all partitions, then isolates one node. With `is_deaf_only`, blocks only frames to that
+ * node. */
 void nemesis_cut_off(struct sim *sim, uint32_t victim, bool is_deaf_only, uint64_t length_ns);
 /* Cuts all connections between two sets of machines. Returns the partition's number, which
  * nemesis_heal() takes. */
 uint32_t nemesis_separate(struct sim *sim, struct member_set some, struct member_set others);
 void nemesis_heal(struct sim *sim, uint32_t number);
 
-/* ---- outages.c ---- */
+/* ---- planned losses of zones and members (outages.c) ---- */
 void outages_init(struct sim *sim);
 void outages_on_event(struct sim *sim);
-/* Called when the cluster commits the placement `next`, which replaces a dead member. */
+/* Called when the cluster commits the replica assignment `next`, which replaces a dead member. */
 void outages_on_replaced(struct sim *sim, const struct placement *next);
 
-/* ---- oracle_replace.c ---- */
+/* ---- checks of the replacement of dead members (oracle_replace.c) ---- */
 void replace_init(struct sim *sim);
 void replace_on_event(struct sim *sim);
 /* Returns whether the cluster may still replace a member, given that the last fault was at
@@ -876,12 +875,12 @@ void replace_on_event(struct sim *sim);
 bool replace_may_follow(const struct sim *sim, uint64_t calm_ns);
 /* Called when the node begins to write an entry of the metadata group to its log. */
 void replace_on_written(struct sim *sim, const struct sim_node *node, const struct buf *entry);
-/* Checks that a newly committed placement obeys the rules for replacing dead members. */
+/* Checks that a newly committed replica assignment obeys the rules for replacing dead members. */
 void replace_on_committed(struct sim *sim, const struct buf *entry, const struct placement *next);
-/* Returns whether the placement assigns any replica to the member. */
+/* Returns whether any replica is assigned to the member. */
 bool replace_has_replica(const struct placement *placement, raft_id store);
 
-/* ---- deposal.c ---- */
+/* ---- isolating leaders and snapshot receivers (deposal.c) ---- */
 /* May isolate a leader that has just been elected. */
 void deposal_on_leader(struct sim *sim, const struct sim_node *node);
 void deposal_on_sent(struct sim *sim, const struct sim_node *from,
@@ -895,7 +894,7 @@ void nemesis_pause(struct sim *sim, struct sim_node *node);
 /* Makes the node's log commits hang for a while. */
 void nemesis_hang(struct sim *sim, struct sim_node *node);
 
-/* ---- moments.c ---- */
+/* ---- faults triggered by events (moments.c) ---- */
 void moments_init(struct sim *sim);
 /* Counts an event, such as a vote or a flush, that may trigger a fault within the next 2 ms. */
 void moments_note(struct sim *sim, const struct sim_node *node, enum sim_moment moment);
@@ -906,12 +905,12 @@ void moments_note_ops(struct sim *sim, const struct sim_node *node, const struct
 void moments_note_step(struct sim *sim, const struct sim_node *leader, uint64_t origin);
 void moments_on_event(struct sim *sim, const struct sim_event *event);
 
-/* ---- full.c ---- */
+/* ---- full disks (full.c) ---- */
 void full_inject(struct sim *sim, struct sim_node *node);
 void full_on_event(struct sim *sim, const struct sim_event *event);
 void full_calm(struct sim *sim);
-/* These two functions return an error if the disk or map has no space for the write. The process
- * must then exit. */
+/* Return an error if a log commit or a flush does not fit on the simulated disk or in its LMDB map.
+ * The process must then exit. */
 enum tl_err full_stops_log(struct sim *sim, struct sim_node *node,
                            const struct node_log_batch *batch);
 enum tl_err full_stops_flush(struct sim *sim, struct sim_node *node);
@@ -923,7 +922,7 @@ void full_judge_write(struct sim *sim, const struct attempt *attempt);
 /* Checks that a write which needs no space was not refused for lack of space. */
 void full_judge_shrinking(struct sim *sim, enum command_type type, enum tl_err err);
 
-/* ---- rot.c ---- */
+/* ---- disk corruption (rot.c) ---- */
 /* Damages the node's disk, if the cluster can survive its loss. */
 void rot_inject(struct sim *sim, struct sim_node *node);
 /* Sometimes alters the last log entry of a process that has ended. */
@@ -943,7 +942,7 @@ void rot_calm(struct sim *sim);
 /* Describes the remaining damage of the node's disk. Returns NULL if there is none. */
 const char *rot_find_left(struct sim *sim, struct sim_node *node);
 
-/* ---- workload.c ---- */
+/* ---- simulated clients (workload.c) ---- */
 void workload_init(struct sim *sim);
 void workload_on_event(struct sim *sim, const struct sim_event *event);
 /* Frees the data of a client event that will not run. */
@@ -954,27 +953,27 @@ size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[16])
 /* Makes client 0 send one write or linearizable read to the node. All clients must be idle. */
 void workload_probe(struct sim *sim, uint32_t node, bool is_read);
 
-/* ---- oracle.c ---- */
+/* ---- safety checks (oracle.c) ---- */
 void oracle_init(struct sim *sim);
 void oracle_deinit(struct sim *sim);
 void oracle_on_start(struct sim *sim, struct sim_node *node);
 void oracle_observe(struct sim *sim, struct sim_node *node);
 void oracle_observe_message(struct sim *sim, struct sim_node *from, struct bytes frame);
-/* Checks a response, now or when the reference log has caught up. Takes ownership of the buffers in
- * `judgement`. */
+/* Checks a response to a client, as soon as the simulator knows the committed entries behind it.
+ * Takes ownership of the buffers in `judgement`. */
 void oracle_judge(struct sim *sim, const struct judgement *judgement);
 void oracle_on_attempt_done(struct sim *sim, uint64_t attempt, enum attempt_state state);
 /* Records that this log entry has executed the client request that it came from. */
 void oracle_note_executed(struct sim *sim, raft_group group, raft_index index);
 
-/* ---- serial.c ---- */
+/* ---- serializability checks (serial.c) ---- */
 void serial_deinit(struct sim *sim);
 /* Checks that a committed command is serializable with those of all tablets. Called in log order,
  * after the reference model has applied the command. */
 void serial_on_committed(struct sim *sim, raft_group group, const struct command *command);
 /* Records which decided transactions a read that is sent now must see. */
 void serial_begin_read(const struct sim *sim, struct judgement *judgement);
-/* Returns the lowest index that is allowed for the response to a read. */
+/* Returns the lowest log index that a read may reflect without missing a committed transaction. */
 raft_index serial_read_floor(struct sim *sim, const struct judgement *judgement);
 /* Checks that no request fails because of a lock in a run without faults. */
 void serial_judge_error(struct sim *sim, uint64_t attempt, enum tl_err err);
@@ -984,13 +983,13 @@ void serial_judge_checkpoint(struct sim *sim, const struct judgement *judgement)
  * none. */
 const char *serial_find_unsettled(const struct sim *sim, raft_group group);
 
-/* ---- checkpoints.c ---- */
+/* ---- clients that request checkpoints (checkpoints.c) ---- */
 void checkpoints_init(struct sim *sim);
 void checkpoints_on_event(struct sim *sim, const struct sim_event *event);
 /* Returns whether a checkpoint has succeeded after the fault phase, and no request is open. */
 bool checkpoints_are_over(const struct sim *sim);
 
-/* ---- clocks.c ---- */
+/* ---- clock faults and timestamp checks (clocks.c) ---- */
 void clocks_init(struct sim *sim);
 void clocks_deinit(struct sim *sim);
 /* Returns the simulated real time: virtual time plus the time spent suspended. */
@@ -1000,14 +999,14 @@ void clocks_sleep(struct sim *sim);
 /* Called when a node reads its monotonic clock in its event loop. May suspend all machines
  * first. */
 void clocks_maybe_pause_in_turn(struct sim *sim, struct sim_node *node);
-/* Gives a new write a causal token from the future, or suspends all machines. */
+/* May make a new write depend on a future timestamp, or suspend all machines. */
 void clocks_disturb(struct sim *sim, struct command *command);
 /* Records a finished write with an Idempotency-Key, so that a client can retry it much later. */
 void clocks_note_past(struct sim *sim, const struct client *client);
 /* Sometimes makes the client's next write a repetition of an earlier write, and then returns true.
  */
 bool clocks_draw_repeat(struct sim *sim, struct client *client);
-/* Records when an entry was created or first seen. */
+/* Records when a log entry was created or first seen, to check its timestamp later. */
 void clocks_on_made(struct sim *sim, const struct buf *entry);
 /* Checks the timestamp and the idempotency of each committed entry, after the reference model has
  * applied it. */
@@ -1015,7 +1014,7 @@ void clocks_on_committed(struct sim *sim, raft_group group, const struct buf *en
 void clocks_observe(struct sim *sim, struct sim_node *node, raft_group group,
                     const struct raft_status *status);
 
-/* ---- oracle_ack.c ---- */
+/* ---- checks of Raft acknowledgements (oracle_ack.c) ---- */
 /* Called before a switch to a snapshot becomes durable. */
 void ack_on_install(struct sim *sim, uint32_t node, const struct mem_log *log,
                     const struct log_op *op);
@@ -1023,7 +1022,7 @@ void ack_on_sent(struct sim *sim, const struct sim_node *from, const struct raft
 /* Called before a Raft frame is delivered to the node. */
 void ack_on_frame(struct sim *sim, const struct sim_node *to, struct bytes payload);
 
-/* ---- oracle_conf.c ---- */
+/* ---- checks of Raft configurations (oracle_conf.c) ---- */
 /* Returns whether the predicate `holds` is true for a quorum of the configuration. The count is
  * independent of the Raft code under test. */
 bool conf_holds(const struct raft_conf *conf, bool (*holds)(void *context, raft_id id),
@@ -1040,7 +1039,7 @@ void conf_observe(struct sim *sim, const struct sim_node *node, const struct raf
 /* Checks after an event loop iteration that the node does not keep leading without a quorum. */
 void conf_on_turn(struct sim *sim, struct sim_node *node);
 
-/* ---- members.c ---- */
+/* ---- membership changes (members.c) ---- */
 void members_init(struct sim *sim);
 void members_deinit(struct sim *sim);
 void members_on_event(struct sim *sim, const struct sim_event *event);
@@ -1056,18 +1055,18 @@ void members_empty_disk(struct sim *sim, struct sim_node *node);
 bool members_wipe_most(struct sim *sim);
 /* Asks `node` to transfer the leadership of a random group to `target`. */
 void members_transfer(struct sim *sim, struct sim_node *node, const struct sim_node *target);
-/* Called when a node reports that its store was removed from the cluster. */
+/* Called when a node reports that it was removed from the cluster. */
 void members_on_expelled(struct sim *sim, struct sim_node *node);
 bool members_has_removed(const struct sim *sim, raft_id id);
 /* Returns whether the machine should be a voter of the metadata group. */
 bool members_is_to_vote(const struct sim *sim, const struct sim_node *node);
-/* Returns the placement that an entry of the metadata group writes, if its epoch follows that of
- * the committed placement, and otherwise NULL. The caller frees the result. */
+/* Returns the replica assignment that a metadata log entry writes, or NULL unless it directly
+ * succeeds the committed assignment. The caller frees the result. */
 struct placement *members_decode_next(const struct sim *sim, const struct buf *entry);
 /* Describes how the group differs from the wanted membership. Returns NULL if it does not. */
 const char *members_find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node);
 
-/* ---- rollback.c ---- */
+/* ---- replacing disks by older copies (rollback.c) ---- */
 /* Copies the node's disk, or begins a rollback to the copy if the cluster can survive that. */
 void rollback_inject(struct sim *sim, struct sim_node *node);
 void rollback_on_event(struct sim *sim, const struct sim_event *event);
@@ -1087,7 +1086,7 @@ void rollback_on_taken(struct sim *sim, const struct sim_node *by, struct bytes 
 /* Returns whether the injection of faults is suspended. */
 bool sim_is_quiet(const struct sim *sim);
 
-/* ---- tablets.c ---- */
+/* ---- sharding (tablets.c) ---- */
 struct key_range {
     uint32_t first;
     uint32_t count;
@@ -1098,19 +1097,19 @@ raft_group tablets_group_of(const struct sim *sim, uint32_t key);
 struct key_range tablets_keys_with(const struct sim *sim, uint32_t key);
 /* Derives the initial assignment of tablets to members from the cluster's first log entry. */
 void tablets_on_genesis(struct sim *sim, const struct buf *entry);
-/* Returns whether the committed placement gives the machine a replica of the group. */
+/* Returns whether the cluster has assigned a replica of the group to the machine. */
 bool tablets_are_to_have(const struct sim *sim, const struct sim_node *node, raft_group group);
 /* Returns whether the replica is the tablet's preferred leader. */
 bool tablets_prefer(const struct sim *sim, raft_group group, raft_id replica);
-/* Returns the Raft id of the store's replica of the group, or RAFT_ID_NONE. */
+/* Returns the Raft id of a member's replica of the group, or RAFT_ID_NONE. */
 raft_id tablets_replica_on(const struct sim_store *store, raft_group group);
 /* Checks an operation that is about to create or destroy a whole replica. */
 void tablets_on_log_op(struct sim *sim, uint32_t node, const struct log_op *op);
 /* Checks that a committed configuration names no destroyed replica. */
 void tablets_check_conf(struct sim *sim, raft_group group, const struct raft_conf *conf);
-/* Checks that the committed placement gives each tablet the right members. */
+/* Checks that the cluster has assigned each tablet to the members of its shard. */
 void tablets_check_placement(struct sim *sim);
-/* Describes how the group's replicas differ from the placement. Returns NULL if they do not. */
+/* Describes how the group's actual replicas differ from those assigned, or returns NULL. */
 const char *tablets_find_unsettled(struct sim *sim, raft_group group, uint32_t *out_node);
 /* Checks that every key of the command belongs to the group. */
 void tablets_check_command(struct sim *sim, raft_group group, const struct buf *entry);
@@ -1120,27 +1119,27 @@ void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint
 /* Sometimes changes a read so that it asks for a recent past revision. */
 void tablets_maybe_read_past(const struct sim *sim, struct judgement *judgement,
                              struct fetch *fetch);
-/* Stores the result of a fetch in `judgement`. `err` is TL_OK, or TL_ERR_NOT_FOUND for an absent
- * row. */
+/* Stores the result of a possibly forwarded read for checking. `err` is TL_OK, or TL_ERR_NOT_FOUND
+ * for an absent row. */
 void tablets_take_result(struct sim *sim, const struct fetch *fetch, enum tl_err err,
                          const struct fetch_result *result, struct judgement *judgement);
 
-/* ---- tentative.c ---- */
+/* ---- checks of writes accepted without a quorum (tentative.c) ---- */
 /* Records that the node has accepted request `number` as a tentative write, without a quorum. */
 void tentative_on_kept(struct sim *sim, const struct sim_node *node, uint64_t number,
                        uint64_t outbox_number);
 void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *text);
-/* Checks that a committed tentative write takes effect once and overwrites no later write. */
+/* Checks that a write accepted without a quorum takes effect once and overwrites no later write. */
 void tentative_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
-/* Checks that every tentative write was either committed once or dropped. All outboxes must be
- * empty. */
+/* Checks that every write accepted without a quorum was either committed once or dropped. No such
+ * write may still be queued. */
 void tentative_judge_all(struct sim *sim);
 
-/* ---- upgrade.c ---- */
+/* ---- upgrades of the cluster's format (upgrade.c) ---- */
 void upgrade_init(struct sim *sim);
 void upgrade_on_event(struct sim *sim);
 
-/* ---- watchers.c ---- */
+/* ---- clients that watch keys (watchers.c) ---- */
 void watchers_init(struct sim *sim);
 /* Frees the watching clients. All nodes must be closed first. */
 void watchers_deinit(struct sim *sim);
@@ -1152,20 +1151,20 @@ void watchers_begin_rest(struct sim *sim);
 /* Checks that every watching client has received all events up to the cluster's recovery. */
 void watchers_check_caught_up(struct sim *sim);
 
-/* ---- expiry.c ---- */
+/* ---- checks of key and lease expiry (expiry.c) ---- */
 void expiry_deinit(struct sim *sim);
 void expiry_before_turn(struct sim *sim, const struct sim_node *node);
 void expiry_after_turn(struct sim *sim, const struct sim_node *node);
-/* Checks the lease clock and the expired keys of each committed command, after the reference model
+/* Checks the TTL clock and the expired keys of each committed command, after the reference model
  * has applied it. */
 void expiry_on_committed(struct sim *sim, raft_group group, const struct buf *entry);
 
-/* ---- reading.c ---- */
+/* ---- executing client reads (reading.c) ---- */
 /* Reads the requested keys from the node's replica into `judgement`. Returns false if the replica
  * has no readable state. */
 bool reading_read(struct sim *sim, struct sim_node *node, struct judgement *judgement);
 
-/* ---- liveness.c ---- */
+/* ---- checks of recovery after faults (liveness.c) ---- */
 void liveness_begin(struct sim *sim);
 void liveness_check(struct sim *sim);
 

@@ -268,7 +268,7 @@ static void make_healthy(struct swarm *swarm)
     swarm->crash_weight = swarm->crash_all_weight = swarm->stop_weight = swarm->hang_weight = 0;
     swarm->partition_weight = swarm->pause_weight = swarm->clock_weight = swarm->reset_weight = 0;
     swarm->wipe_weight = swarm->transfer_weight = 0;
-    swarm->future_token_ppm = 0; /* this also disables the suspension of machines */
+    swarm->future_token_ppm = 0; /* no future timestamps from clients, and no suspended machines */
     swarm->class_cut_ppm = 0;
     swarm->moment_mean_ns = 0;
     swarm->rot_weight = swarm->full_weight = 0;
@@ -503,7 +503,7 @@ static void profile_shards(struct swarm *swarm)
         swarm->replicas_count = (uint16_t)(1 + swarm->keys_count / 2 % 3);
     }
     swarm->keys_count = SIM_KEYS_MAX; /* enough keys to use several tablets */
-    /* In a sharded run with snapshots, many tablets need a snapshot at the same time. */
+    /* Keep almost no log, so that many tablets need a snapshot at the same time. */
     if (swarm->has_snapshots) {
         swarm->log_retain_bytes = 0;
         swarm->log_cache_bytes = 1;
@@ -521,15 +521,15 @@ static void profile_shards(struct swarm *swarm)
     swarm->reset_weight = TL_MAX(swarm->reset_weight, 1);
     swarm->operator_mean_ns = 0;
     swarm->wipe_weight = swarm->rollback_weight = swarm->rot_weight = swarm->full_weight = 0;
-    /* Send no causal tokens from the future: they do not advance a sharded cluster's timestamps. */
+    /* Clients send no future timestamps, which would not advance a sharded cluster's clocks. */
     swarm->future_token_ppm = 0;
     swarm->limits_divisor = 1;
     /* The bandwidth is unlimited, because the many tablets send many heartbeats. */
     memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
 }
 
-/* Nodes lose their quorum for so long that they accept tentative writes. Clients of the causal APIs
- * write the same few keys on both sides of the partition. */
+/* Configures a run with partitions so long that nodes accept writes without a quorum. Causally
+ * consistent clients write the same few keys on both sides. */
 static void profile_tentative(struct swarm *swarm)
 {
     profile_calm(swarm);
@@ -596,7 +596,7 @@ static void profile_rebalance(struct swarm *swarm)
     swarm->snapshot_mean_ns = TL_MIN(swarm->snapshot_mean_ns, 5 * SIM_MS);
 }
 
-/* The operator reshards back and forth without faults, while scans take several seconds. */
+/* Configures a run without faults that reshards back and forth while slow scans are in progress. */
 static void profile_reshards(struct swarm *swarm)
 {
     profile_rebalance(swarm);
@@ -655,7 +655,7 @@ static void make_expiring(struct swarm *swarm)
     swarm->crash_all_weight = 1;
 }
 
-/* Keys and leases expire while leaders change, processes pause and clocks are wrong. */
+/* Configures a run in which keys and leases expire despite elections, pauses and wrong clocks. */
 static void profile_expiry(struct swarm *swarm)
 {
     make_expiring(swarm);
@@ -791,8 +791,8 @@ static void make_steady(struct swarm *swarm)
     swarm->turn_delay_ns = 500 * SIM_US;
 }
 
-/* A large sharded cluster with zones and spares has a few outages (outages.c), and replaces its
- * dead members. In a quarter of the seeds random faults accompany the outages. */
+/* Configures a large sharded cluster with zones and spare machines, which must replace the members
+ * lost in a few planned outages. A quarter of the seeds add random faults. */
 static void profile_zones(struct swarm *swarm)
 {
     static const uint32_t zones_counts[] = {3, 6, 4, 3};
@@ -815,11 +815,11 @@ static void profile_zones(struct swarm *swarm)
     if (!swarm->is_rough) swarm->fault_mean_ns = 1000000 * SIM_S;
 }
 
-/* Configures a small cluster that first has an operator, full disks, long downtimes and restarts of
- * all nodes, and then faults that never end (lasting.c). */
+/* Configures a small cluster that first has membership changes, full disks, long downtimes and
+ * restarts of all nodes, and then faults that never end (lasting.c). */
 static void profile_lasting(struct swarm *swarm)
 {
-    /* The time of the upgrade is random, and serves as the seed of the layout. */
+    /* Reuse the randomly drawn upgrade time as the seed for choosing the cluster's layout. */
     struct draw draw;
     prng_init(&draw.prng, swarm->upgrade_ns);
     profile_shards(swarm);
@@ -863,9 +863,9 @@ static void profile_calm(struct swarm *swarm)
     swarm->moment_mean_ns = 0;
 }
 
-/* The number of profiles among which a seed chooses first, if no profile is requested. Further
- * profiles are chosen by separate random draws, so that recorded seeds keep their behaviour, or run
- * only on request. */
+/* The number of profiles (predefined mixes of faults) in a seed's first random choice. Other
+ * profiles use separate random draws, so that recorded seeds keep their behaviour, or run only on
+ * request. */
 #define PROFILES_DRAWN 11u
 #define PROFILES_DRAWN_LATER 3u
 #define PROFILES_DRAWN_LAST 7u
@@ -912,7 +912,7 @@ bool sim_profile_exists(const char *name)
     return find_profile(name) != NULL;
 }
 
-/* Sometimes gives a run without a profile a sharded cluster, or writes without a quorum. */
+/* Sometimes enables sharding, or writes without a quorum, in a run with a random mix of faults. */
 static void maybe_shard(struct swarm *swarm, uint64_t seed)
 {
     static void (*const applied[])(struct swarm *) = {
@@ -936,8 +936,8 @@ static void maybe_cross(struct swarm *swarm, uint64_t seed)
 }
 
 /* Sometimes runs real LMDB logs beside the simulated logs of a sharded cluster, to test the tail
- * database that tablets share. A small tail is emptied often; a large tail keeps entries until a
- * truncation, a snapshot or a deletion affects them. */
+ * (the database of recent entries that all tablets share). A small tail is emptied often; a large
+ * tail keeps entries until a truncation, a snapshot or a deletion affects them. */
 static void maybe_mirror(struct swarm *swarm, uint64_t seed)
 {
     bool has_tablets = swarm->shards_count > 0 || swarm->replicas_count > 0;
@@ -946,7 +946,8 @@ static void maybe_mirror(struct swarm *swarm, uint64_t seed)
     prng_init(&draw.prng, seed ^ 0x6d6972726f72);
     /* Real LMDB logs for a large cluster would need too much memory and too many files. */
     if (swarm->nodes_count > SIM_SMALL_NODES_MAX) return;
-    if (swarm->has_lasting_faults) return; /* these runs are long enough without real logs */
+    /* Runs with permanent faults are too long to add real LMDB logs. */
+    if (swarm->has_lasting_faults) return;
     if (!has_tablets || changes_disks || !prng_chance(&draw.prng, MIRROR_PPM)) return;
     swarm->mirror_tail_bytes = PICK(&draw, 8192, 16384, 65536, 1048576);
     if (swarm->crash_at_point_ppm > 0) {

@@ -1,8 +1,7 @@
 /* tablets.c - sharded clusters: which keys are in which tablet, which machines must hold each
- * tablet, and reads that a node forwards to another node.
- *
- * All tablets exist, but only those of the clients' keys have traffic. The checks use the committed
- * placement, so they follow every change of it.
+ * tablet, and reads that a node forwards to another node. All tablets exist, but only those of the
+ * clients' keys have traffic. The checks use the committed assignment of replicas, so they follow
+ * every change of it.
  */
 
 #include "sim_internal.h"
@@ -15,7 +14,7 @@
 
 #define TABLET_KEYS 2u /* the number of consecutive keys that share a hash tag, and so a tablet */
 
-/* ---- keys ---- */
+/* ---- mapping keys to tablets ---- */
 
 bool sim_is_sharded(const struct sim *sim)
 {
@@ -50,7 +49,7 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
     if (!sim_is_sharded(sim) || entry_type_of(entry) != ENTRY_COMMAND) return;
     enum tl_err err = command_decode(entry_payload(entry), &command);
     TL_ASSERT(err == TL_OK);
-    /* The bounds of a range need not be keys of this tablet. */
+    /* Skip range deletions, whose bounds may be keys of other tablets. */
     if (command.type == COMMAND_DELETE_RANGE) return;
     struct txn *txn = txn_of_command(&command);
     bool is_valid = command.key.count == 0 || is_of_group(command.key, group);
@@ -74,7 +73,7 @@ void tablets_check_command(struct sim *sim, raft_group group, const struct buf *
              group, entry_index(entry));
 }
 
-/* ---- replicas ---- */
+/* ---- checks of which machines hold which replicas ---- */
 
 void tablets_on_genesis(struct sim *sim, const struct buf *entry)
 {
@@ -88,7 +87,7 @@ void tablets_on_genesis(struct sim *sim, const struct buf *entry)
     placement_plan_first(sim->placement, &genesis);
 }
 
-/* Returns the replica that the placement assigns to the machine, or RAFT_ID_NONE. */
+/* Returns the id of the replica that is assigned to the machine, or RAFT_ID_NONE. */
 static raft_id find_replica(const struct sim *sim, const struct sim_node *node, raft_group group)
 {
     if (sim->placement == NULL) return RAFT_ID_NONE;
@@ -276,7 +275,7 @@ void tablets_maybe_read_past(const struct sim *sim, struct judgement *judgement,
                              struct fetch *fetch)
 {
     const struct model *model = &sim->models[judgement->group];
-    uint64_t age = judgement->attempt / 4 % 32; /* how many log entries the read goes back */
+    uint64_t age = judgement->attempt / 4 % 32; /* the age of the state to read, in log entries */
     if (judgement->attempt % 4 != 0 || model->steps_count <= age) return;
     /* Reads that test the recovered cluster must succeed, so they avoid past revisions, which may
      * be compacted. */

@@ -26,7 +26,7 @@ void tentative_on_kept(struct sim *sim, const struct sim_node *node, uint64_t nu
     sim->result->counters.writes_kept++;
 }
 
-/* Records that a node has dropped a tentative write, if its log message says so. */
+/* Parses a node's log message for a report that it dropped a write accepted without a quorum. */
 void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *text)
 {
     uint64_t number = 0;
@@ -41,7 +41,8 @@ void tentative_on_log(struct sim *sim, const struct sim_node *node, const char *
     if (attempt != NULL) attempt->is_dropped = true;
 }
 
-/* Returns whether one tentative write was queued as the direct successor of the other. */
+/* Returns whether, of two writes accepted without a quorum, one was queued to directly follow the
+ * other. */
 static bool follows(const struct sim *sim, const struct attempt *attempt,
                     const struct attempt *other)
 {

@@ -1,8 +1,8 @@
 /* watchers.c - clients that watch a key or a range on any node, and the checks of their events.
  *
- * A watcher keeps its positions when its watch ends, and resumes from them on another node. After
- * `compacted`, and sometimes at random, it restarts with another range. These invariants of
- * docs/testing/simulator.md are checked:
+ * A watcher keeps its positions when its watch ends, and resumes from them on another node. If its
+ * events were compacted, and sometimes at random, it restarts with another range. These invariants
+ * of docs/testing/simulator.md are checked:
  *
  *   93  a watch receives the model's events of each group once, in order, and in whole revisions
  *   94  its position never decreases, and never passes an event that it has not received
@@ -10,8 +10,8 @@
  *       or while the replicas must be able to prove that there were none
  *   96  it does not stall: it ends on an isolated node, and catches up in a recovered cluster
  *
- * A node may apply an entry in the turn in which the entry is committed, before the model has it.
- * So the callbacks only record the events, and watchers_observe() checks them after the turn.
+ * A node may apply an entry before the reference model has it. So the callbacks only record the
+ * events, and watchers_observe() checks them after the node's event loop iteration.
  */
 
 #include "sim_internal.h"
@@ -62,7 +62,8 @@ struct watcher {
     bool is_opened_at_rest;
     /* The error that ended the watch; TL_OK if the watch is running or its node has exited. */
     enum tl_err end;
-    /* When the watch began, or its node last got a frame, was paused or needed no peers. */
+    /* The time from which the watch's node counts as isolated: when the watch began, or the node
+     * last got a frame, was paused or needed no peers. */
     uint64_t excused_ns;
     uint64_t installs_count;
     uint64_t proofs_count;
@@ -94,7 +95,7 @@ static bool has_altered_disk(const struct sim *sim)
     return false;
 }
 
-/* ---- the checks ---- */
+/* ---- checks of the events that watches deliver ---- */
 
 /* Returns the first event from position *number on whose key the client watches, or NULL. */
 static const struct model_event *next_selected(const struct watcher *watcher,
@@ -341,7 +342,7 @@ void watchers_observe(struct sim *sim, const struct sim_node *node)
     }
 }
 
-/* ---- the callbacks ---- */
+/* ---- callbacks that record a watch's events and its end ---- */
 
 static void push_resume(struct watcher *watcher)
 {

@@ -344,7 +344,7 @@ static void draw_cross_txn(struct sim *sim, struct client *client)
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
             struct txn_op *op = &txn->ops[branch][i];
-            /* Use a TTL instead, because a transaction across tablets cannot use leases. */
+            /* Replace leases by TTLs, because a transaction across tablets cannot use leases. */
             if (op->lease != 0) op->ttl_s = 1;
             op->lease = 0;
             if (is_read_only) *op = (struct txn_op){.type = COMMAND_GET, .key = op->key};
@@ -467,7 +467,7 @@ static void draw_extended(struct sim *sim, struct client *client, uint32_t key)
     set_txn(sim, client, draw_level(&draw, 1));
 }
 
-/* ---- the next operation ---- */
+/* ---- choosing a client's next operation ---- */
 
 /* Sets the idempotency key. Every second client uses sessions once the cluster allows them. It
  * abandons its session from time to time, so that idle sessions exist too. */
@@ -512,8 +512,8 @@ static void draw_write(struct sim *sim, struct client *client)
     if (prng_chance(&sim->work_random, sim->swarm.future_token_ppm)) clocks_disturb(sim, command);
 }
 
-/* Chooses whether the operation uses the older causal APIs, which support only plain writes and
- * reads of one key. */
+/* Chooses whether the operation uses the causally consistent APIs, which support only plain writes
+ * and reads of one key. */
 static void draw_family(struct sim *sim, struct client *client)
 {
     client->is_causal = false;
@@ -559,7 +559,7 @@ static void draw_read(struct sim *sim, struct client *client)
     }
 }
 
-/* ---- sending ---- */
+/* ---- sending client requests ---- */
 
 static uint64_t attempt_begin(struct sim *sim, bool may_resend)
 {
@@ -586,7 +586,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
     request->attempt = client->attempt;
     request->is_read = client->is_read;
     request->is_causal = client->is_causal;
-    /* Only some requests of the causal APIs include the client's causal metadata. */
+    /* Only some causally consistent requests tell the node what the client has already seen. */
     if (client->is_causal && prng_chance(&sim->more_random, 300000)) {
         request->seen_us = client->seen_us;
     }
@@ -666,7 +666,7 @@ void workload_probe(struct sim *sim, uint32_t node, bool is_read)
     client->attempts_count = ATTEMPTS_MAX;
 }
 
-/* ---- responses ---- */
+/* ---- sending responses to clients ---- */
 
 static void request_free(struct request *request)
 {
