@@ -1,4 +1,4 @@
-/* Tests of the messages that describe faults. */
+/* Tests of the formatting of error messages. */
 
 #include <criterion/criterion.h>
 

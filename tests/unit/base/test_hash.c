@@ -19,8 +19,8 @@ static void assert_parts_hash_as_whole(size_t total, size_t cut)
 
 Test(hash, parts_hash_as_their_concatenation)
 {
-    /* The sizes lie on both sides of XXH3's block sizes, and of the size from which the parts are
-     * streamed instead of being copied together. */
+    /* Hash inputs just below and above XXH3's block sizes, and around the size at which multi-part
+     * hashing switches from copying the parts to streaming them. */
     const size_t totals[] = {1, 16, 17, 240, 241, 1023, 1024, 1025, 5000, 100000};
     for (size_t i = 0; i < sizeof totals / sizeof totals[0]; i++) {
         assert_parts_hash_as_whole(totals[i], totals[i] / 3);

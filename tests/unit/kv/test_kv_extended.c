@@ -195,7 +195,7 @@ Test(kv_extended, comparisons_examine_a_limited_number_of_rows_and_ranges)
     cr_assert(may_compare(TXN_IF_VERSION, TXN_GREATER, "k0001", 1));
     cr_assert_not(may_compare(TXN_IF_VERSION, TXN_GREATER, "k", 1));
     cr_assert_not(may_compare(TXN_IF_VERSION, TXN_GREATER, "k0500", 2));
-    /* The comparison fails at the first key, so no further rows are examined. */
+    /* A range comparison that fails at its first key stays within the limit on examined rows. */
     cr_assert(may_compare(TXN_IF_VERSION, TXN_EQUAL, "k", 1));
     cr_assert(may_compare(TXN_IF_VERSION, TXN_EQUAL, "z", TXN_COMPARED_RANGES_MAX));
     cr_assert_not(may_compare(TXN_IF_VERSION, TXN_EQUAL, "z", TXN_COMPARED_RANGES_MAX + 1));
@@ -209,7 +209,8 @@ Test(kv_extended, comparisons_examine_a_limited_size_of_values)
     cr_assert(may_compare(TXN_IF_VALUE, TXN_GREATER, "k0001", 1));
     cr_assert_not(may_compare(TXN_IF_VALUE, TXN_GREATER, "k", 1));
     cr_assert(may_compare(TXN_IF_VERSION, TXN_GREATER, "k", 1));
-    /* The limit must not change the outcome of log entries that older versions have written. */
+    /* The limit on the size of compared values must not change the outcome of transactions that
+     * older releases have logged. */
     while (txn->conditions_count < 5) {
         txn->conditions[txn->conditions_count++] = (struct txn_condition){
             .type = TXN_IF_VALUE, .comparison = TXN_GREATER, .key = bytes_of("k0000")};

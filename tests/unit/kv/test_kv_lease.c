@@ -113,7 +113,8 @@ Test(kv_lease, only_a_tick_at_or_after_the_deadline_deletes_a_key)
     run((struct command){
         .type = COMMAND_PUT, .key = bytes_of("b"), .ttl_s = 1, .stamp_us = 10 * SECOND_US});
     cr_assert_eq(fixture.state.group.rows_count, 2);
-    /* The key expires despite the tick's time of 0, because the expiry clock never goes back. */
+    /* An expiry pass with the time 0 still deletes an overdue key, because the expiry clock never
+     * goes back. */
     cr_assert_eq(tick(0), 1);
     cr_assert_eq(fixture.state.group.revision, 4);
     struct event event = first_event_of(4);

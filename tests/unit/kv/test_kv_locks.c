@@ -112,8 +112,8 @@ static enum kv_status finish(uint64_t start_us, enum attempt_outcome outcome)
     return finish_at(start_us, outcome, 0);
 }
 
-/* Applies the decision of a cross-tablet transaction. `op` is the deciding tablet's own operation,
- * at position 1 of the branch. */
+/* Applies the command that decides whether a cross-tablet transaction commits. `op` is the deciding
+ * tablet's own operation, at position 1 in the transaction's list of operations. */
 static struct kv_result decide_with(uint64_t start_us, struct txn_op op, struct verdict verdict,
                                     uint64_t idempotency_key)
 {

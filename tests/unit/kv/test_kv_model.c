@@ -32,7 +32,7 @@ struct model_row {
 
 /* A generated transaction, kept until the end of the run so that it can be sent again. */
 struct model_txn {
-    struct txn *txn; /* the transaction, which points into static strings and `compared` */
+    struct txn *txn; /* a transaction whose strings are static or stored in `compared` */
     char compared[2][MODEL_VALUE_BYTES_MAX];
     struct buf *body; /* the encoded transaction, used as a command's value */
     /* The results that the model predicted, or NULL before the transaction is executed. */
@@ -42,7 +42,7 @@ struct model_txn {
 
 struct model_record {
     uint64_t key;
-    struct command command; /* the recorded command, which points into static strings */
+    struct command command; /* the command first sent with this idempotency key; owns no memory */
     uint64_t time_us;
     struct kv_result result;
 };

@@ -187,7 +187,7 @@ Test(kv_records, records_older_than_five_minutes_go_at_most_four_an_entry)
 Test(kv_records, a_record_of_exactly_five_minutes_stays)
 {
     do_keyed(1, 0);
-    /* Applying the entry has already advanced the time by 1 microsecond. */
+    /* Age the idempotency record to exactly its lifetime; applying an entry took 1 microsecond. */
     fixture.time_us += RECORD_KEEP_US - 1;
     do_keyed(2, 0);
     cr_assert_eq(records_count(), 2);
@@ -233,8 +233,8 @@ Test(kv_records, when_full_of_younger_ones_a_keyed_request_is_refused_and_change
     cr_assert_eq(do_keyed(3, 2).status, KV_CREATED, "a refusal is not recorded");
 }
 
-/* A refusal reports the time until an idempotency record can be evicted. The Retry-After header is
- * computed from that time. */
+/* A request that is refused because there are too many idempotency records reports when a record
+ * can be evicted. The Retry-After header is computed from that time. */
 Test(kv_records, a_refusal_gives_exactly_how_far_log_time_has_to_rise)
 {
     do_keyed(1, 2);
@@ -360,9 +360,9 @@ Test(kv_records, a_session_is_never_evicted_within_a_minute_of_a_write_that_move
     cr_assert_eq(do_in_session(100, 1, 1).status, KV_TOO_MANY_RECORDS);
 }
 
-/* Empty slots in the eviction queue must not advance records_first. A node that resends a write
- * accepted without a quorum takes an advance to mean that the write's idempotency record may have
- * been evicted. */
+/* Empty slots in the queue of idempotency records must not advance the queue's head, records_first.
+ * A node that resends a write takes an advance to mean that the write's record may have been
+ * evicted. */
 Test(kv_records, holes_alone_do_not_advance_the_queue)
 {
     for (uint64_t sequence = 1; sequence < 10; sequence++) {

@@ -345,7 +345,7 @@ Test(kv_state, append_up_to_the_limit_and_no_further)
     struct command list = command_of(COMMAND_LIST_APPEND, "", "\"abc\"");
     list.key = bytes_of("list");
     list.value_bytes_max = 12;
-    /* The stored list ["abc"] takes 7 bytes. */
+    /* A 12-byte limit admits the list ["abc"] (7 bytes), but not ["abc","abc"] (13 bytes). */
     cr_assert_eq(kv_fixture_do(&fixture, &list).status, KV_CREATED);
     cr_assert_eq(kv_fixture_do(&fixture, &list).status, KV_TOO_LARGE);
     list.value_bytes_max = 13;

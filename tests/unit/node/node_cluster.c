@@ -27,7 +27,8 @@ uint64_t __wrap_data_dir_free_bytes(const struct data_dir *dir)
     return __real_data_dir_free_bytes(dir);
 }
 
-/* Hides the size of the real disk, so that a nearly full machine does not prevent replacements. */
+/* Reports a disk size of 0, so that a nearly full test machine does not keep the cluster from
+ * replacing dead members. */
 uint64_t __wrap_data_dir_total_bytes(const struct data_dir *dir);
 uint64_t __wrap_data_dir_total_bytes(const struct data_dir *dir)
 {

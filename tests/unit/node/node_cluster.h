@@ -53,7 +53,7 @@ struct site {
     uint32_t reads_count;
     struct node_snapshot_job *snapshots[8];
     uint32_t snapshots_count;
-    /* The pending prefetch jobs; NULL for a free slot. */
+    /* The pending jobs that load table pages into the page cache; NULL for a free slot. */
     struct node_prefetch_job *prefetches[NODE_PREFETCH_JOBS_MAX];
 
     /* A test sets the following fields to inject delays and faults. */
@@ -64,14 +64,14 @@ struct site {
     bool holds_prefetches;
     bool is_cold;
     bool holds_snapshots;
-    bool holds_finish; /* whether the snapshot jobs that finish a received table are delayed */
+    bool holds_finish; /* whether the last step of receiving a snapshot is stalled */
     bool skews_rows; /* whether the node stores wrong row timestamps, so that its state diverges */
     /* Whether node_find_group() pretends that the node has no replica of the data group. */
     bool lacks_data_group;
     uint64_t tick_ns;      /* the time added to the node's clock at each reading */
     uint64_t cut_chunk_ns; /* the simulated time needed to create one snapshot chunk */
-    /* Whether pending log reads run after a snapshot installation is committed to the log store,
-     * but before the node is notified. */
+    /* Whether to simulate a race: pending log reads run after an installed snapshot has replaced
+     * the log on disk, but before the node is notified. */
     bool reads_at_switch;
     bool is_mute;        /* whether all frames that the node sends are dropped */
     bool is_raft_mute;   /* whether the Raft frames that the node sends are dropped */
@@ -84,8 +84,8 @@ struct site {
     enum tl_err snapshot_err;
 
     /* The following fields record the node's activity, for the test to check. */
-    uint32_t frames_count;  /* the number of frames that the node has sent */
-    uint32_t urgent_count;  /* the number of urgent frames sent */
+    uint32_t frames_count; /* the number of frames that the node has sent */
+    uint32_t urgent_count;
     uint32_t appends_count; /* the number of frames sent with Raft append messages */
     uint32_t reports_count;
     uint32_t asks_count;
@@ -93,11 +93,13 @@ struct site {
     int exit_code;
     struct tl_fault fault;
     uint32_t commits_count;
-    uint32_t log_reads_count; /* the number of log reads for entries to apply */
+    uint32_t log_reads_count; /* the number of disk reads of log entries that are to be applied */
     char warning[512];        /* the last warning that the node has logged */
     uint32_t gone_count;      /* the number of log lines that report a member as down */
     uint32_t back_count;      /* the number of log lines that report a member as up again */
-    char space_events[256]; /* the logged events about free disk space, each followed by a blank */
+    /* The names of the events that the node has logged about free disk space, separated by
+     * spaces. */
+    char space_events[256];
     uint32_t cuts_count;
     uint64_t ticked_ns; /* the total time that tick_ns has added to the node's clock */
     bool is_cutting;
@@ -147,7 +149,8 @@ void site_start_all(struct cluster *cluster);
 void cluster_cut(struct cluster *cluster, uint32_t a, uint32_t b);
 void cluster_isolate(struct cluster *cluster, uint32_t a);
 void cluster_heal(struct cluster *cluster);
-/* Drops and immediately restores the connection of one class between nodes `a` and `b`. */
+/* Drops and immediately restores one connection between nodes `a` and `b`: the connection for Raft
+ * messages, bulk data or forwarded requests, as selected by `class`. */
 void cluster_flap(struct cluster *cluster, uint32_t a, uint32_t b, enum peer_class class);
 
 /* Executes the work that is due at the current virtual time. Returns false if there was none. */
@@ -203,8 +206,8 @@ struct handover {
     uint32_t calls_count;
     enum tl_err err;
 };
-/* Asks `site` to transfer the data group's leadership to `to`, or to the best voter if `to` is
- * NULL. */
+/* Asks the node `site` to transfer the data group's leadership to `to`, or to the best voter if
+ * `to` is NULL. */
 TL_MUST_CHECK enum tl_err handover_start(struct handover *handover, struct site *site,
                                          const struct site *to);
 void handover_await(struct handover *handover, struct site *site);

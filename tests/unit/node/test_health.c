@@ -1,4 +1,5 @@
-/* Tests how the health of a member follows from its faults. */
+/* Tests how a cluster member's health state is derived from the kind and duration of its
+ * failures. */
 
 #include <criterion/criterion.h>
 
@@ -15,7 +16,8 @@ static enum heal_state state_in(uint64_t seconds)
     return health_state(&health, now_ns, seconds * SECOND_NS, AFTER_S * SECOND_NS);
 }
 
-/* Observes the fault once a second, and returns the final state of the member. */
+/* Reports `fault` to a member's health tracker once a second for `seconds`, and returns the
+ * resulting health state. */
 static enum heal_state observe(enum member_fault fault, uint32_t seconds)
 {
     for (uint32_t i = 0; i < seconds; i++) {

@@ -1,5 +1,4 @@
-/* Tests that the timestamps of log entries advance at a bounded rate, whatever times are
- * requested. */
+/* Tests that log entry timestamps advance at a bounded rate, even if the wall clock jumps. */
 
 #include <criterion/criterion.h>
 
@@ -68,7 +67,7 @@ Test(log_time, goes_on_when_clocks_stand_still_or_are_set_back)
 
 Test(log_time, clocks_that_were_set_back_are_met_in_the_end)
 {
-    /* The last log entry's timestamp is an hour ahead of the wall clock. */
+    /* Simulate a wall clock that was set back to an hour before the last log entry. */
     struct log_time time = begun(0, START_US + HOUR_US);
     uint64_t i = 0;
     while (log_time_advance(&time, i * 60 * S, START_US + i * 60 * S_US) !=
@@ -77,8 +76,8 @@ Test(log_time, clocks_that_were_set_back_are_met_in_the_end)
     }
 }
 
-/* While the monotonic clock stands still, further calls return the same timestamp, however late a
- * timestamp they request. */
+/* Log entry timestamps cannot advance while the monotonic clock stands still, even if the caller
+ * asks for a later timestamp. */
 Test(log_time, the_first_wish_of_a_moment_decides)
 {
     struct log_time time = begun(0, START_US);

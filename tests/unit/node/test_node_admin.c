@@ -1,4 +1,4 @@
-/* Tests that operators have reserved request slots, which clients cannot occupy. */
+/* Tests that administrative requests have reserved slots, so that client load cannot block them. */
 
 #include <criterion/criterion.h>
 
@@ -60,22 +60,22 @@ Test(node_admin, member_is_removed_while_clients_have_all_slots)
     scene.crowds[0].site = &cluster->sites[leader];
     scene.crowds[1].site = at;
     for (uint32_t i = 0; i < 2; i++) fill(&scene.crowds[i]);
-    /* The removal is forwarded to the leader of group 0, whose client slots are also all
-     * occupied. */
+    /* Removing a member must succeed although clients occupy all request slots on both the
+     * forwarding node and the leader. */
     const struct site *gone = &cluster->sites[(leader + 2) % CLUSTER_NODES];
     cr_assert_eq(remove_site(&scene.request, at, gone), TL_OK);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, is_changed_in_a_crowd, &scene));
     cr_assert_eq(scene.request.err, TL_OK, "%s", tl_err_text(scene.request.err));
     cr_assert(scene.request.change.report.is_changed);
-    cluster_pass(cluster, 10 * CLUSTER_S); /* Let all members apply the removal. */
+    cluster_pass(cluster, 10 * CLUSTER_S); /* Let all nodes learn that a member was removed. */
     struct node_status status;
     node_get_status(at->node, &status);
     cr_assert_eq(status.members_count, CLUSTER_NODES - 1);
     cluster_destroy(cluster);
 }
 
-/* Operator requests have few slots, because each request may hold a copy of the whole replica
- * placement. */
+/* Only a few administrative requests may be pending, because each may hold a copy of the cluster's
+ * whole map of replicas. */
 Test(node_admin, slots_of_operators_are_bounded)
 {
     static struct request requests[NODE_ADMIN_REQUESTS_MAX + 1];

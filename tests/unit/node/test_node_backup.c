@@ -99,9 +99,9 @@ static enum tl_err read_state(uint64_t id, struct group_state *out_state)
     return first.err;
 }
 
-/* Each backup must contain the state at its checkpoint, even if its snapshot is created after later
- * writes were flushed. While flushes are stalled, writes continue until the tablet reaches its
- * limit of unflushed memtables. */
+/* Each backup must contain the data as of its checkpoint, even if later writes are flushed before
+ * the data is copied. Stalled flushes block writes only once the limit on unflushed memtables is
+ * reached. */
 Test(node_backup_checkpoint, a_snapshot_has_the_state_at_the_release_despite_slow_flushes)
 {
     struct effort effort;

@@ -214,8 +214,8 @@ Test(node_bootstrap, follower_that_dies_before_it_wrote_the_genesis_takes_it_aga
     cluster_destroy(cluster);
 }
 
-/* A node must not adopt a cluster whose initial members include its store id under another address,
- * because its data directory is then a copy of another node's. */
+/* A node must not join a cluster that lists the id of the node's data directory under another
+ * address, because the directory is then a copy of another node's. */
 Test(node_bootstrap, genesis_under_another_address_is_not_taken)
 {
     struct cluster *cluster = cluster_create(2);
@@ -241,7 +241,7 @@ Test(node_bootstrap, genesis_under_another_address_is_not_taken)
     node_on_bootstrap_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
     cr_assert_not_null(strstr(waits_for(site), "has a cluster"), "%s", waits_for(site));
     cluster->now_ns += CLUSTER_S;
-    node_turn(site->node); /* The node sends its request to join. */
+    node_turn(site->node); /* Let the node send its request to join the cluster. */
     node_on_bootstrap_reply(site->node, cluster->sites[1].peer_address, &reply_bytes);
     cr_assert_eq(site->batches_count, 0);
     cr_assert_not_null(strstr(waits_for(site), "knows this store by another address"));
@@ -277,7 +277,7 @@ Test(node_bootstrap, an_invalid_view_in_the_options_stops_only_a_new_node)
     cluster_form(cluster);
     site_kill(site);
     site->options.bootstrap_refusal = "the view is nonsense";
-    /* The member list also lacks the node's own address. */
+    /* A bootstrapped node restarts even if its seed list omits its own address. */
     site->options.seeds = cluster->sites[1].options.seeds + 1;
     cr_assert_eq(site_try_start(site), TL_OK);
     cr_assert(cluster_run(cluster, 5 * CLUSTER_S, cluster_is_ready, cluster));
@@ -300,7 +300,7 @@ Test(node_bootstrap, a_member_is_where_its_peers_look_for_it_whatever_its_option
     cluster_destroy(cluster);
 }
 
-/* ---- an initial member list that names two clusters ---- */
+/* ---- a seed list with nodes of two different clusters ---- */
 
 /* Starts nodes 0 and 1 as separate single-node clusters. Node 2 lists both as initial members. */
 static struct cluster *two_clusters(struct member view[3])
@@ -348,7 +348,7 @@ Test(node_bootstrap, view_of_two_clusters_joins_none)
     cluster_pass(cluster, 10 * CLUSTER_S);
     expect_none_is_joined(cluster);
     site_kill(&cluster->sites[2]);
-    /* Correct the member list so that it names only one cluster. */
+    /* Once its seed list names nodes of only one cluster, the node must join that cluster. */
     cluster->sites[2].options.seeds = &view[1];
     cluster->sites[2].options.seeds_count = 2;
     site_start(&cluster->sites[2]);
@@ -358,7 +358,8 @@ Test(node_bootstrap, view_of_two_clusters_joins_none)
     cluster_destroy(cluster);
 }
 
-/* The second cluster replies just before the node would ask to join the first cluster. */
+/* A node whose seed list names nodes of two clusters must join neither, even if one cluster replies
+ * late. */
 Test(node_bootstrap, view_of_two_clusters_joins_none_though_one_replies_late)
 {
     struct member view[3];

@@ -109,7 +109,7 @@ Test(node_digest, an_idle_cluster_sends_no_digests)
 
 Test(node_digest, a_minority_that_differs_stops_serving_and_reports_it)
 {
-    /* Try every node, so that the leader is covered too. */
+    /* Let each node's state diverge in turn, to cover both the leader and the followers. */
     for (uint32_t wrong = 0; wrong < CLUSTER_NODES; wrong++) {
         struct cluster *cluster = diverged_cluster(wrong);
         struct site *site = &cluster->sites[wrong];
@@ -184,8 +184,8 @@ static void make_leader(struct site *site, raft_group group)
     cr_assert(leads(site, group));
 }
 
-/* A diverged node gives up leading even its intact groups, because it would refuse the requests
- * that other nodes forward to it. */
+/* A node with one diverged replica gives up leading all its Raft groups, because it would refuse
+ * the requests that other nodes forward to it. */
 Test(node_digest, it_hands_over_the_groups_whose_state_is_valid)
 {
     struct cluster *cluster = make_cluster(CLUSTER_NODES);
@@ -294,7 +294,7 @@ Test(node_digest, a_node_that_cannot_look_for_its_mark_does_not_start)
     site_kill(site);
     char path[160];
     snprintf(path, sizeof path, "%s/diverged", site->dir);
-    /* A symbolic link to itself makes the marker file unreadable. */
+    /* Make the file that marks a node as diverged unreadable, with a symbolic link to itself. */
     cr_assert_eq(symlink("diverged", path), 0);
     cr_assert_eq(site_try_start(site), TL_ERR_DENIED);
     cluster_destroy(cluster);
@@ -369,7 +369,7 @@ Test(node_digest, garbage_is_refused_and_strangers_groups_are_ignored)
     cr_assert_eq(node_on_frame(node, peer, FRAME_DIGESTS, bytes_of("x")), TL_ERR_INVALID);
     struct digest_report report = {.group = 77, .points_count = 2};
     report.points[0].index = INTERVAL;
-    /* No node computes a digest at this index, which is not a multiple of INTERVAL. */
+    /* Report a state digest for a log index at which no node computes digests. */
     report.points[1].index = INTERVAL + 1;
     struct buf *buf = buf_create(1024);
     digest_report_encode(&report, buf);
@@ -388,7 +388,8 @@ static bool has_fit_leader(void *context)
     return leader != CLUSTER_NONE && !is_diverged(&cluster->sites[leader]);
 }
 
-/* Two diverged nodes must not pass leadership back and forth, even if each prefers the other. */
+/* Two nodes with diverged state must not pass leadership back and forth, even if each is the
+ * other's first choice as a successor. */
 Test(node_digest, two_of_five_that_have_diverged_leave_it_to_a_third)
 {
     struct cluster *cluster = make_cluster(CLUSTER_SITES);

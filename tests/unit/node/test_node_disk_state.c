@@ -1,12 +1,12 @@
-/* Tests that a node ignores a peer's messages until it has checked the peer's reported disk
- * state. */
+/* Tests that a node ignores a peer's messages until it has checked that the peer's disk has not
+ * lost any acknowledged entries. */
 
 #include <criterion/criterion.h>
 
 #include "node_cluster.h"
 #include "trilith/wire/frame.h"
 
-#define INCARNATION 777u /* a run id that belongs to no process of the test cluster */
+#define INCARNATION 777u /* the id of a made-up run of a peer's process */
 
 /* A fixture with one member that receives only the messages injected by the test. */
 struct scene {

@@ -76,7 +76,7 @@ static void expect_end(struct cluster *cluster, struct query *query, enum tl_err
     cr_assert_eq(query->calls_count, 1);
 }
 
-/* Starts a fetch and waits for its result. */
+/* Reads from a local or remote replica, and waits for the result. */
 static void run(struct query *query, struct site *site, struct fetch fetch)
 {
     cr_assert_eq(start(query, site, fetch, 5 * CLUSTER_S), TL_OK);
@@ -131,7 +131,7 @@ static void write_rows(struct site *site, uint32_t first, uint32_t count, bool i
     free(efforts);
 }
 
-/* ---- the results of successful fetches ---- */
+/* ---- successful reads from local and remote replicas ---- */
 
 Test(node_fetch, row_is_read_here_or_at_a_peer)
 {
@@ -282,7 +282,7 @@ Test(node_fetch, page_omits_large_values)
     cluster_destroy(cluster);
 }
 
-/* ---- reads that take several time slices ---- */
+/* ---- long reads that yield to the event loop ---- */
 
 Test(node_fetch, count_and_page_go_on_in_slices)
 {
@@ -308,7 +308,8 @@ Test(node_fetch, count_and_page_go_on_in_slices)
             cr_assert_eq(query.result.rows_count, is_reverse == 1 ? 99 : 100);
         }
         if (is_remote == 0) cr_assert_gt(query.fetch.seen_bytes, 0, "it has had several slices");
-        /* More deleted rows lie between the live rows than a scan can skip in one time slice. */
+        /* Scan across so many deleted rows that the scan must yield to the event loop and
+         * resume. */
         struct fetch fetch = {.kind = FETCH_PAGE,
                               .after = bytes_of("k099"),
                               .end = bytes_of("k502"),
@@ -321,7 +322,7 @@ Test(node_fetch, count_and_page_go_on_in_slices)
     cluster_destroy(cluster);
 }
 
-/* ---- fetches that fail or are retried ---- */
+/* ---- remote reads that fail or are retried ---- */
 
 Test(node_fetch, cancelled_ones_are_not_heard_of_again)
 {
@@ -365,7 +366,7 @@ Test(node_fetch, lost_link_is_followed_by_another_try)
     cluster_destroy(cluster);
 }
 
-/* A node cancels the fetches that it serves for a peer when the peer's connection is lost. */
+/* A node cancels the reads that it serves for a peer when the peer's connection is lost. */
 Test(node_fetch, those_of_a_peer_end_with_its_link)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -405,7 +406,7 @@ Test(node_fetch, silent_replica_is_left_for_another)
     expect_end(cluster, &query, TL_OK);
     cr_assert_neq(query.fetch.asked, asked);
     cr_assert_leq(cluster->now_ns - began_ns, 2 * CLUSTER_S, "an election was waited for");
-    /* Later fetches must avoid the replica that did not reply. */
+    /* After a replica has failed to reply, later reads must go to another replica. */
     began_ns = cluster->now_ns;
     for (uint32_t i = 0; i < 2 * CLUSTER_SITES; i++) run(&query, site, of_row("a"));
     cr_assert_leq(cluster->now_ns - began_ns, 400 * CLUSTER_MS);
@@ -436,8 +437,8 @@ Test(node_fetch, without_a_quorum_it_ends_early_unless_it_is_patient)
     cluster_destroy(cluster);
 }
 
-/* A fetch checks for a quorum after each refusal, so it fails early instead of retrying until its
- * deadline. */
+/* A remote read checks for a quorum whenever a replica refuses it, so it fails early instead of
+ * retrying until its deadline. */
 Test(node_fetch, refusals_without_a_quorum_end_it_early)
 {
     struct cluster *cluster = cluster_create(CLUSTER_SITES);
@@ -459,7 +460,7 @@ Test(node_fetch, refusals_without_a_quorum_end_it_early)
     cluster_destroy(cluster);
 }
 
-/* A replica that has lost contact with its leader refuses a fetch, and the next replica is
+/* A replica that has lost contact with its leader refuses a remote read, and the next replica is
  * tried. */
 Test(node_fetch, refusal_leads_to_the_next_replica)
 {
@@ -500,7 +501,7 @@ Test(node_fetch, reply_without_space_in_the_queue_becomes_a_refusal)
     cluster_destroy(cluster);
 }
 
-/* A fetch goes to a remote replica if the local replica would first have to catch up. */
+/* A read goes to a remote replica if the local replica would first have to catch up. */
 Test(node_fetch, replica_here_that_lags_is_passed_over)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -527,7 +528,7 @@ Test(node_fetch, close_and_drain_end_all)
     for (uint32_t i = 0; i < 3; i++) {
         cr_assert_eq(start(&queries[i], stranger, of_row("a"), CLUSTER_S), TL_OK);
         cr_assert_eq(start(&queries[3 + i], leading, of_row("a"), CLUSTER_S), TL_OK);
-        if (i == 2) break; /* Leave the last fetches queued but not yet started. */
+        if (i == 2) break; /* Leave some reads unstarted, to test that shutdown ends them. */
         node_turn(stranger->node);
         node_turn(leading->node);
     }
@@ -648,7 +649,7 @@ static struct site *form_cold_site(void)
     struct site *site = &cluster->sites[0];
     struct kv_result result;
     cluster_form(cluster);
-    /* While its data is cached, the node must complete a write without any prefetch job. */
+    /* A write to cached data must complete without waiting for pages to be prefetched. */
     site->holds_prefetches = true;
     cr_assert_eq(site_put(site, "key", "old", &result), TL_OK);
     cr_assert_eq(count_prefetch_jobs(site), 0);
@@ -690,9 +691,9 @@ Test(node_fetch, scans_leave_prefetch_jobs_for_lookups_and_waiting_fetches_can_e
     cluster_pass(site->cluster, CLUSTER_MS);
     cr_assert_eq(count_prefetch_jobs(site), jobs_count + 1);
 
-    /* Cancel a scan whose prefetch job is running. */
+    /* Cancel a scan while its pages are being prefetched from disk. */
     node_fetch_cancel(site->node, &scans[0].fetch);
-    /* Cancel a scan that still waits for a prefetch job. */
+    /* Cancel a scan that is still queued to have its pages prefetched from disk. */
     node_fetch_cancel(site->node, &scans[NODE_PREFETCH_JOBS_MAX].fetch);
     expect_end(site->cluster, &scans[1], TL_ERR_TIMEOUT);
     site->holds_prefetches = false;
@@ -818,7 +819,7 @@ Test(node_fetch, a_past_revision_needs_one_replica_with_the_history_and_no_quoru
     struct node *node = cluster->sites[2].node;
     history_skip(node_history(node, NODE_DATA_GROUP), node_applied_revision(node, NODE_DATA_GROUP));
     expect_error(forgetful, page, TL_ERR_COMPACTED);
-    /* A key that has not changed since the revision can be read without the history. */
+    /* Reading a key at a past revision needs no change history if the key has not changed since. */
     run(&query, forgetful, at(position, of_row("k000")));
     cluster_destroy(cluster);
 }

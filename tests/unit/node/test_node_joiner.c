@@ -39,7 +39,7 @@ Test(node_joiner, store_that_does_not_reply_at_its_peer_address_is_not_admitted)
     struct cluster *cluster = cluster_with_joiner();
     struct site *joiner = &cluster->sites[JOINER];
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->is_cut[i][JOINER] = true;
-    site_start(joiner); /* The joiner's requests arrive, but no member can connect back. */
+    site_start(joiner); /* The node can ask to join, but no member can connect back to it. */
     cluster_pass(cluster, 5 * CLUSTER_S);
     cr_assert_eq(members_count(&cluster->sites[0]), CLUSTER_NODES);
     struct node_status status;
@@ -50,8 +50,8 @@ Test(node_joiner, store_that_does_not_reply_at_its_peer_address_is_not_admitted)
     cluster_destroy(cluster);
 }
 
-/* Sends `asked` a join request from a made-up store with the addresses of `named`. Returns the
- * reply, which the caller must release. */
+/* Sends the node `asked` a join request with a made-up node identity and the addresses of the node
+ * `named`. Returns the reply, which the caller must release. */
 static struct buf *reply_to(struct site *asked, const struct site *named, uint8_t number)
 {
     struct bootstrap_message note = {.store_id = {{number, number, 1}}};
@@ -68,12 +68,13 @@ static void ask_as(struct site *asked, const struct site *named, uint8_t number)
     buf_release(reply_to(asked, named, number));
 }
 
-/* A join request is not admitted if a different store replies at the address that it names. */
+/* A join request is refused if the node that replies at the requested address is not the
+ * requester. */
 Test(node_joiner, store_under_the_address_of_another_is_not_admitted)
 {
     struct cluster *cluster = cluster_with_joiner();
     struct site *other = &cluster->sites[JOINER];
-    /* Start the node outside the test's cluster instead of letting it join. */
+    /* Run a non-member at the address that the forged join requests will claim. */
     other->options.join = NULL;
     site_start(other);
     for (uint32_t i = 0; i < 20; i++) {

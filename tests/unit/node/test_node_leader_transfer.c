@@ -154,7 +154,8 @@ Test(node_leader_transfer, a_target_that_does_not_take_over_is_reported_and_the_
     struct site *other = &cluster->sites[(leader + 2) % 3];
     for (uint32_t i = 0; i < 2; i++) {
         target->is_mute = true;
-        target->holds_log = true; /* The transfer's target cannot store its vote for itself. */
+        /* Stall the intended leader's disk, so that it cannot win an election. */
+        target->holds_log = true;
         struct handover handover = site_hand_over(i == 0 ? site : other, target);
         cr_assert_eq(handover.err, TL_ERR_UNKNOWN, "%s", tl_err_text(handover.err));
         cr_assert_eq(cluster_leader(cluster), leader);
@@ -164,7 +165,8 @@ Test(node_leader_transfer, a_target_that_does_not_take_over_is_reported_and_the_
         cluster_pass(cluster, 2 * CLUSTER_S);
         leader = cluster_await_leader(cluster);
         if (leader != site->place) site_hand_over(site, site);
-        cluster_pass(cluster, CLUSTER_S); /* Let the leader hear from all nodes. */
+        /* Let the leader hear from all nodes before the next leadership transfer. */
+        cluster_pass(cluster, CLUSTER_S);
         leader = site->place;
     }
     cluster_destroy(cluster);
@@ -200,9 +202,9 @@ Test(node_leader_transfer, a_target_that_takes_over_late_was_reported_as_unknown
     uint32_t leader = cluster_form(cluster);
     struct site *site = &cluster->sites[leader];
     struct site *target = &cluster->sites[(leader + 1) % 3];
-    cluster_pass(cluster, CLUSTER_S); /* Let the transfer's target receive the whole log. */
-    target->holds_log = true;         /* The transfer's target cannot store its vote for itself. */
-    target->is_mute = true;           /* The messages of the transfer's target are lost. */
+    cluster_pass(cluster, CLUSTER_S); /* Let the intended leader catch up on the log. */
+    target->holds_log = true;         /* Stall the intended leader's disk to delay its election. */
+    target->is_mute = true;
     struct handover handover = site_hand_over(site, target);
     cr_assert_eq(handover.err, TL_ERR_UNKNOWN, "%s", tl_err_text(handover.err));
     target->is_mute = false;
@@ -221,7 +223,7 @@ Test(node_leader_transfer, a_second_one_elsewhere_waits_its_turn_and_disturbs_no
     struct site *other = &cluster->sites[(leader + 2) % 3];
     struct handover handover;
     cr_assert_eq(handover_start(&handover, site, target), TL_OK);
-    node_turn(site->node); /* The leader sends TIMEOUT_NOW to the target. */
+    node_turn(site->node); /* Let the leader send TIMEOUT_NOW to its successor. */
     struct handover elsewhere = site_hand_over(site, other);
     cr_assert_eq(elsewhere.err, TL_ERR_BUSY, "%s", tl_err_text(elsewhere.err));
     handover_await(&handover, site);
@@ -231,8 +233,8 @@ Test(node_leader_transfer, a_second_one_elsewhere_waits_its_turn_and_disturbs_no
     cluster_destroy(cluster);
 }
 
-/* A follower forwards a leadership transfer while a transfer to another node is in progress, and
- * must report that the leader is busy. */
+/* While a leadership transfer is in progress, a request through a follower for a transfer to
+ * another node must fail as busy. */
 Test(node_leader_transfer, that_the_leader_is_busy_is_passed_on)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -246,7 +248,7 @@ Test(node_leader_transfer, that_the_leader_is_busy_is_passed_on)
     node_turn(site->node);
     struct handover elsewhere = site_hand_over(other, other);
     cr_assert_eq(elsewhere.err, TL_ERR_BUSY, "%s", tl_err_text(elsewhere.err));
-    /* A transfer request without a target shares the result of the running transfer. */
+    /* A request to transfer leadership to any node gets the result of the transfer in progress. */
     struct handover anywhere = site_hand_over(site, NULL);
     cr_assert_eq(anywhere.err, TL_ERR_UNKNOWN, "%s", tl_err_text(anywhere.err));
     handover_await(&handover, site);
@@ -322,7 +324,7 @@ Test(node_leader_transfer, writes_that_wait_meanwhile_are_done_by_the_next_leade
     for (uint32_t i = 0; i < EFFORTS_COUNT; i++) {
         char key[32];
         snprintf(key, sizeof key, "key%u", i);
-        /* Writes go to every node before, during and after the leadership transfer. */
+        /* Send writes to every node before, during and after a leadership transfer. */
         cr_assert_eq(effort_start(&efforts[i], &cluster->sites[i % 3],
                                   effort_entry(key, "v", false, 0, 0), 5 * CLUSTER_S),
                      TL_OK);

@@ -11,8 +11,8 @@ static uint32_t next_to(uint32_t leader)
     return (leader + 1) % CLUSTER_NODES;
 }
 
-/* This test only generates Raft traffic. The harness in node_cluster.c checks that no frame mixes
- * appends with other messages. */
+/* Raft appends must not share a network frame with other messages. The test only generates traffic;
+ * the harness in node_cluster.c checks every frame. */
 Test(node_links, appends_and_other_messages_go_in_frames_of_their_own)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -91,7 +91,8 @@ Test(node_links, frame_that_is_arriving_from_another_node_is_none)
     const struct site *other = &cluster->sites[next_to(follower->place)];
     cluster_isolate(cluster, follower->place);
     pass_with_partials(cluster, follower, other->id);
-    node_on_partial_frame(follower->node, 12345); /* This sender id belongs to no member. */
+    /* Bytes from a non-member must not count as a heartbeat. */
+    node_on_partial_frame(follower->node, 12345);
     struct node_group_status status;
     site_status(follower, &status);
     cr_assert_neq(status.raft.leader, cluster->sites[leader].id);

@@ -6,8 +6,8 @@
 
 TestSuite(node_locks, .timeout = 600);
 
-#define KEY "stone"  /* a key in tablet 10 */
-#define HOME_KEY "a" /* a key in tablet 22 */
+#define KEY "stone"  /* a key that hashes to TABLET */
+#define HOME_KEY "a" /* a key in the tablet that decides the test's transactions */
 #define TABLET 10u
 #define HOME 22u
 
@@ -20,7 +20,7 @@ static raft_id leader_of(const struct site *site, raft_group tablet)
     return status.raft.leader;
 }
 
-/* Forms three nodes with one shard, and returns a node that does not lead the tablet. */
+/* Forms a three-node cluster with one shard, and returns a node that does not lead `tablet`. */
 static struct site *form(raft_group tablet)
 {
     cluster = cluster_create(CLUSTER_NODES);

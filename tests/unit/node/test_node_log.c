@@ -208,7 +208,7 @@ Test(node_log, a_check_ends_while_the_log_goes_on)
     struct look look;
     cr_assert_eq(look_start(&look, site, NODE_LOG_VERIFY, 0, 0), TL_OK);
     site->holds_reads = true;
-    /* These writes cause the start of the log to be deleted during the check. */
+    /* Write enough to make the node compact its log while the log is being verified. */
     put_many(site, 3000, 400);
     site->holds_reads = false;
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, look_is_over, &look));
@@ -363,7 +363,8 @@ Test(node_log, no_other_query_waits_for_a_reader_that_hangs)
         cr_assert_eq(looks[i].err, TL_ERR_TIMEOUT);
     }
     cr_assert_eq(cluster->now_ns - began_ns, 5 * CLUSTER_S);
-    site->holds_reads = false; /* The blocked log read completes after its query has timed out. */
+    /* Let a stalled disk read complete after the log query that needed it has timed out. */
+    site->holds_reads = false;
     struct look look;
     look_at(&look, site, NODE_LOG_ENTRIES, 10, 7);
     cr_assert_eq(look.err, TL_OK);
@@ -381,7 +382,8 @@ Test(node_log, a_check_has_as_long_as_the_log_is_while_it_goes_on)
     uint64_t began_ns = cluster->now_ns;
     while (look.calls_count == 0) {
         site->holds_reads = true;
-        /* Each read of a part of the log takes four seconds. */
+        /* Delay each disk read by four seconds. Log verification must not time out while it makes
+         * progress. */
         cluster_pass(cluster, 4 * CLUSTER_S);
         site->holds_reads = false;
         (void)cluster_step(cluster);

@@ -14,8 +14,8 @@ static struct raft_conf conf_of(struct site *site, raft_group group)
     return status.raft.is_conf_committed ? status.raft.conf : (struct raft_conf){.voters_count = 0};
 }
 
-/* An expected membership: the listed nodes are the only members and the only voters of both Raft
- * groups, with no learner and no joint configuration. */
+/* An expected membership: the listed nodes are the only members and the only voters of the metadata
+ * and data Raft groups, with no learner and no joint configuration. */
 struct wish {
     struct cluster *cluster;
     uint32_t places[CLUSTER_SITES];
@@ -170,7 +170,7 @@ Test(node_member, a_node_that_joins_and_dies_at_once_goes_on_where_it_was)
     cluster_destroy(cluster);
 }
 
-/* The node that received a membership change goes down, and the next leader must continue the
+/* If the node that received a membership change goes down, the next leader must continue the
  * change. */
 Test(node_member, changes_go_on_through_restarts_of_everyone)
 {
@@ -228,7 +228,8 @@ Test(node_member, an_operator_adds_a_node_that_waits)
 {
     struct cluster *cluster = formed();
     struct site *joiner = &cluster->sites[3];
-    site_join(joiner, &cluster->sites[4]); /* The joiner's contact address has no running node. */
+    /* Point the new node at a dead address, so that it cannot join until an operator adds it. */
+    site_join(joiner, &cluster->sites[4]);
     site_start(joiner);
     cluster_pass(cluster, CLUSTER_S);
     struct node_change_report report = change(&cluster->sites[1], NODE_CHANGE_ADD, joiner, true);
@@ -482,8 +483,8 @@ static bool is_member(void *context)
     return is_in(&status);
 }
 
-/* A node's disk lists only the cluster's original members, which are all gone, so the node must use
- * its join addresses. */
+/* A node whose disk lists only members that have since left must find the cluster through its
+ * configured join addresses. */
 Test(node_member, a_node_whose_members_have_all_gone_asks_its_join_addresses)
 {
     struct cluster *cluster = formed();
@@ -593,8 +594,8 @@ static const char *waits_for(struct site *site)
     return status.waits_for;
 }
 
-/* A store that has just taken over a member's address is protected for a while. Otherwise new
- * stores could keep replacing each other before any became a voter. */
+/* A node that has rejoined with an empty disk cannot be replaced at its address for ten seconds.
+ * Otherwise repeated disk losses could keep it from ever becoming a voter. */
 Test(node_member, a_store_that_came_for_a_seat_is_not_replaced_for_ten_seconds)
 {
     struct cluster *cluster = formed();
@@ -641,8 +642,8 @@ Test(node_member, one_of_two_voters_cannot_be_replaced)
     cluster_destroy(cluster);
 }
 
-/* The second member loses its disk before it becomes a voter, so the first member alone is a quorum
- * and can replace it. */
+/* If the second of two members loses its disk before it becomes a voter, the first member alone is
+ * a quorum and can replace it. */
 Test(node_member, a_disk_emptied_before_it_voted_is_replaced)
 {
     struct cluster *cluster = cluster_create(1);
@@ -668,8 +669,8 @@ static bool has_two_voters(void *context)
     return conf_of(context, NODE_DATA_GROUP).voters_count == 2;
 }
 
-/* The second member loses its disk when it is already a voter of the data group, but not yet of
- * group 0. */
+/* The second of two members cannot be replaced after a disk loss if it already votes in one Raft
+ * group, because that group has lost its quorum. */
 Test(node_member, a_disk_emptied_when_it_voted_in_one_group_cannot_be_replaced)
 {
     struct cluster *cluster = cluster_create(1);

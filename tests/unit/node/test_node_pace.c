@@ -37,7 +37,8 @@ static bool votes(const struct site *site)
     return node_group_votes(site->node->groups[0]);
 }
 
-/* Returns a learner of group 0 without a replica of the key's tablet. */
+/* Returns a node that neither votes in the metadata Raft group nor has a replica of the test
+ * key. */
 static struct site *find_outsider(struct cluster *cluster)
 {
     for (uint32_t i = 0; i < NODES; i++) {
@@ -95,8 +96,8 @@ static bool is_paused(void *context)
     return site->cluster->now_ns > leader->heard_ns + 400 * CLUSTER_MS;
 }
 
-/* Runs the cluster until the node has not heard from the tablet's leader for too long to send it a
- * request. */
+/* Runs the cluster until the node's last contact with the tablet's leader is too old for the node
+ * to forward requests to that leader. */
 static void await_pause(struct site *site)
 {
     cr_assert(cluster_run(site->cluster, 15 * CLUSTER_S, is_paused, site));
@@ -192,8 +193,8 @@ Test(node_pace, a_new_leader_is_reported_at_once_and_voters_agree_that_the_old_i
     cluster_destroy(cluster);
 }
 
-/* Members must report applied writes of group 0 promptly, because revoking an access token waits
- * for those reports. */
+/* Members must promptly report which metadata writes they have applied, because revoking an access
+ * token waits for those reports. */
 Test(node_pace, a_write_of_group_0_reaches_the_learners_and_is_reported_without_delay)
 {
     struct cluster *cluster = form();

@@ -36,7 +36,7 @@ Test(node_read, follower_that_has_not_applied_yet_waits)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
-    /* The follower cannot store new entries, so it must not apply them. */
+    /* Stall the follower's disk, so that it cannot apply new entries. */
     follower->holds_log = true;
     cr_assert_eq(site_put(&cluster->sites[leader], "a", "1", NULL), TL_OK);
     struct glance glance;

@@ -36,7 +36,8 @@ static struct cluster *form_shards(uint32_t sites_count, uint16_t shards_count)
     return cluster;
 }
 
-/* Empties and restarts the nodes in turn, each as soon as the previous node is ready. */
+/* Wipes the disk of each node in turn and restarts the node, as soon as the previous node is
+ * ready. */
 static void replace_all_disks(struct cluster *cluster, uint32_t sites_count)
 {
     for (uint32_t i = 0; i < sites_count; i++) {
@@ -130,7 +131,8 @@ Test(node_readiness, the_survivors_of_a_lost_shard_are_ready)
     cr_assert_eq(readiness_of(site).without_leader, 1 | second_shard);
     site_kill(site);
     site_start(site);
-    /* The node becomes ready although group 0 and the lost shard's tablets have no quorum. */
+    /* A restarted node becomes ready if its own shard has a quorum, even though the metadata group
+     * and the other shard have none. */
     await_ready(site);
     site_kill(&cluster->sites[1]);
     cluster_pass(cluster, 2 * CLUSTER_S);
@@ -142,7 +144,7 @@ Test(node_readiness, new_replicas_do_not_end_readiness)
 {
     struct cluster *cluster = form_shards(4, 2);
     struct site *site = &cluster->sites[0];
-    site->holds_snapshots = true; /* The node cannot create the tables of its new replicas. */
+    site->holds_snapshots = true; /* Stall snapshots, so that new replicas stay empty. */
     struct request request;
     const struct node_change reshard = {
         .kind = NODE_CHANGE_RESHARD, .shards = 1, .deadline_ns = cluster->now_ns + 5 * CLUSTER_S};
@@ -184,7 +186,9 @@ Test(node_readiness, an_emptied_founder_that_forms_a_new_cluster_is_never_ready)
     cr_assert_not(cluster_run(cluster, 30 * CLUSTER_S, is_ready, founder));
     cr_assert_not_null(strstr(readiness_of(founder).reason, "belongs to another cluster"));
     cr_assert_eq(node_admit_request(founder->node), TL_ERR_OTHER_CLUSTER);
-    site_kill(founder); /* Recover by emptying the node's disk and joining the original cluster. */
+    /* A node that has formed a second cluster by mistake recovers by wiping its disk and joining
+     * the original cluster. */
+    site_kill(founder);
     site_empty_disk(founder);
     site_join(founder, &cluster->sites[1]);
     site_start(founder);

@@ -63,7 +63,6 @@ Test(node_records, node_that_keeps_fewer_refuses_no_client_wherever_the_leader_i
 
 Test(node_records, largest_number_is_a_limit)
 {
-    /* All members have the same limit on idempotency records. */
     struct cluster *cluster = formed(CLUSTER_NODES);
     for (uint32_t i = 0; i < records_plain_max(MANY); i++) {
         cr_assert(is_taken(&cluster->sites[i % 3], i));

@@ -316,7 +316,8 @@ Test(node_repair, an_isolated_damaged_replica_serves_no_stale_row)
 
 #define MIB (1024ull * 1024)
 
-/* Returns a damaged follower that has the free space for its log, but not for a repair. */
+/* Returns a follower with a damaged replica, and with enough free disk space for its log but not
+ * for repairing the replica. */
 static struct site *damage_without_space(struct cluster *cluster)
 {
     static char large[100000];
@@ -384,12 +385,13 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     static char large[100000];
     memset(large, 'x', sizeof large - 1);
     struct cluster *cluster = cluster_create(1);
-    /* Shrink the stored history of changes, so that it cannot keep the large value in the table. */
+    /* Limit the change history, so that overwritten large values do not stay on disk. */
     cluster->sites[0].options.limits_divisor = 128;
     struct site *site = &cluster->sites[cluster_form(cluster)];
     put(site, "k", large);
     cluster_pass(cluster, 6 * CLUSTER_S);
-    /* The history records this write together with the large previous value. */
+    /* The change history stores each write's previous value, so freeing a large value takes two
+     * overwrites. */
     put(site, "k", "u");
     cluster_pass(cluster, 6 * CLUSTER_S);
     put(site, "k", "v");
@@ -406,8 +408,8 @@ Test(node_defrag, a_rewritten_table_is_smaller_and_survives_a_restart)
     cluster_destroy(cluster);
 }
 
-/* Starts a defragmentation whose copy of the table misses a later write, and blocks both the copy
- * job and log reads. */
+/* Starts a defragmentation, stalls it, and writes keys that the defragmented copy will lack. Log
+ * reads are stalled too, so that the writes cannot be replayed yet. */
 static struct site *prepare_rewind(struct cluster *cluster)
 {
     cluster->sites[0].options.log_cache_bytes = 1;

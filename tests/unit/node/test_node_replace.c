@@ -54,7 +54,8 @@ Test(node_replace, a_member_that_was_replaced_earlier_does_not_count_as_an_outag
     site_kill(&cluster->sites[0]);
     cluster_pass(cluster, NOTICED_NS + AFTER_NS);
     cr_assert_eq(shard_of(cluster, 0), 0);
-    /* After a restart of all nodes, no node knows which of the two dead members failed first. */
+    /* Restart the cluster with a second member dead. That member must be replaced, although no node
+     * remembers that the two members failed at different times. */
     for (uint32_t i = 1; i < NODES; i++) site_kill(&cluster->sites[i]);
     for (uint32_t i = 1; i < NODES - 1; i++) site_start(&cluster->sites[i]);
     cluster_pass(cluster, NOTICED_NS + AFTER_NS);
@@ -89,7 +90,8 @@ Test(node_replace, a_member_that_no_other_can_replace_keeps_its_shard)
     cr_assert_eq(shard_of(cluster, 2), 1);
     cr_assert_not_null(find_leader(cluster)->node->replacement.status.advice);
     add_spare(cluster, 3);
-    cluster_pass(cluster, AFTER_NS); /* The new voter must also find the dead member down. */
+    /* Wait until the newly added voter has seen the dead member down long enough to replace it. */
+    cluster_pass(cluster, AFTER_NS);
     cr_assert(shard_of(cluster, 2) == 0 && shard_of(cluster, 3) == 1);
     cr_assert_null(find_leader(cluster)->node->replacement.status.advice);
     cluster_destroy(cluster);
@@ -163,7 +165,8 @@ Test(node_replace, a_preferred_leader_waits_twice_as_long_after_each_stall)
 Test(node_replace, the_peers_of_a_tablet_outvote_a_slow_clock_without_a_vote_in_group_0)
 {
     struct cluster *cluster = form(CLUSTER_SITES_MAX, CLUSTER_SITES_MAX / 3);
-    struct site *site = &cluster->sites[CLUSTER_SITES_MAX - 3]; /* the leader of the last shard */
+    /* The leader of the last shard, whose clock the test sets back. */
+    struct site *site = &cluster->sites[CLUSTER_SITES_MAX - 3];
     cluster_pass(cluster, 12 * CLUSTER_S);
     cr_assert_not(node_group_votes(site->node->groups[0]));
     uint64_t right_us = node_clock_us(site->node);

@@ -1,4 +1,5 @@
-/* Tests that nodes create and destroy the replicas of a tablet when its placement changes. */
+/* Tests that nodes create and destroy replicas when a tablet (a partition of the keys) is assigned
+ * to other nodes. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -266,7 +267,7 @@ Test(node_replicas, leadership_stays_if_the_new_replicas_have_hardly_more_space)
     const uint64_t limit = 128ull * 1024 * 1024;
     struct cluster *cluster = form(3);
     move(cluster, 7);
-    cluster_pass(cluster, 15 * CLUSTER_S); /* Wait until the preferred leader has taken over. */
+    cluster_pass(cluster, 15 * CLUSTER_S); /* Wait until automatic leader balancing has settled. */
     struct site *leader = holder(cluster);
     for (uint32_t i = 0; i < 3; i++) cluster->sites[i].free_bytes = limit + 1;
     cluster_pass(cluster, 2 * CLUSTER_S);
@@ -329,7 +330,8 @@ Test(node_replicas, the_preferred_leader_waits_until_a_snapshot_has_been_sent)
     cr_assert_eq(site_hand_over(preferred, sender).err, TL_OK);
     receiver->holds_finish = true;
     plan(cluster, 7);
-    /* Wait until the preferred leader would normally take over. */
+    /* Wait long enough for automatic leader balancing, which must not interrupt a snapshot
+     * transfer. */
     cluster_pass(cluster, 15 * CLUSTER_S);
     cr_assert_eq(holder(cluster), sender);
     receiver->holds_finish = false;
@@ -429,7 +431,7 @@ Test(node_replicas, a_store_that_gets_a_tablet_back_is_another_voter)
     cluster_destroy(cluster);
 }
 
-/* A replica keeps its identity if the placement assigns it again before its removal is complete. */
+/* A replica keeps its identity if it is reassigned to its node before its removal is complete. */
 Test(node_replicas, a_replica_that_is_wanted_again_stays)
 {
     struct cluster *cluster = form(2);
@@ -437,7 +439,7 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
     struct site *other = &cluster->sites[1 - first->place];
     raft_id replica = group_of(first)->replica.id;
     put_rows(cluster, "1");
-    /* The new replica cannot get its table, so the old replica cannot be removed. */
+    /* Stall the new replica's snapshot, so that the old replica cannot be removed. */
     other->holds_snapshots = true;
     plan(cluster, bit(other));
     cluster_pass(cluster, CLUSTER_S);
@@ -452,7 +454,8 @@ Test(node_replicas, a_replica_that_is_wanted_again_stays)
 
 /* ---- votes and acknowledgements of replicas ---- */
 
-#define PROMISED 3u /* the placement epoch in which the peer's voting replica was added */
+/* The version of the replica assignment in which the simulated peer became a replica. */
+#define PROMISED 3u
 #define VOTE_TERM 900u
 
 /* Delivers a vote request from the peer, from which the node learns the peer's term. */
@@ -473,7 +476,8 @@ static void hear_vote(struct site *site, raft_id peer, uint64_t incarnation)
     buf_release(payload);
 }
 
-/* Returns whether the node accepts a peer that reports the given replica on its disk. */
+/* Simulates a peer that reports having `replica` on its disk, and returns whether the node accepts
+ * that peer. */
 static bool is_admitted(struct site *site, raft_id peer, uint64_t incarnation,
                         struct disk_state_replica replica)
 {

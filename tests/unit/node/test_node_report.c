@@ -54,7 +54,7 @@ Test(node_report, a_member_that_is_silent_is_up_for_five_seconds)
     cluster_form(cluster);
     struct site *silent = &cluster->sites[2];
     cluster_pass(cluster, CLUSTER_S);
-    silent->is_mute = true; /* The node sends nothing, but its connections stay open. */
+    silent->is_mute = true; /* Silence a member without closing its connections. */
     cluster_pass(cluster, 4800 * CLUSTER_MS);
     cr_assert(is_up(&cluster->sites[0], silent));
     cr_assert(is_up(&cluster->sites[1], silent));
@@ -145,7 +145,7 @@ static void expect_members(const struct cluster *cluster, uint32_t count)
 
 Test(node_report, an_awaited_addition_ends_when_every_node_knows_the_voter)
 {
-    /* Try every node, so that the leader is covered too. */
+    /* Request the membership change at each node in turn, to cover leader and followers. */
     for (uint32_t asked = 0; asked < CLUSTER_NODES; asked++) {
         struct cluster *cluster = cluster_create(CLUSTER_NODES);
         cluster_form(cluster);
@@ -286,7 +286,7 @@ Test(node_report, an_awaited_change_that_is_not_complete_in_time_goes_on)
     cluster_form(cluster);
     struct site *joiner = &cluster->sites[3];
     site_wait_to_be_added(joiner);
-    /* The joiner replies to bootstrap requests, but cannot catch up on the log. */
+    /* Drop the new node's Raft messages, so that it can be added but cannot catch up. */
     joiner->is_raft_mute = true;
     site_start(joiner);
     struct request request;
@@ -297,7 +297,7 @@ Test(node_report, an_awaited_change_that_is_not_complete_in_time_goes_on)
     cr_assert(report.is_changed);
     cr_assert_not(report.is_complete);
     joiner->is_raft_mute = false;
-    /* Reconnect, so that the joiner reports its log position again. */
+    /* Reconnect, so that the joining node reports its log position again. */
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cluster_flap(cluster, i, joiner->place, PEER_CLASS_RAFT);
     }
@@ -340,8 +340,8 @@ static void on_done_cancel_other(struct node_change *change, enum tl_err err)
     node_change_cancel(change->node, &both[request == &both[0]].change);
 }
 
-/* Two membership changes end in the same loop iteration, and the callback of the first cancels the
- * second. */
+/* When two membership changes end in the same event loop iteration, the callback of the first may
+ * cancel the second. */
 Test(node_report, a_completed_change_may_cancel_the_next_one)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -349,7 +349,7 @@ Test(node_report, a_completed_change_may_cancel_the_next_one)
     struct site *site = &cluster->sites[0];
     struct site *joiner = &cluster->sites[3];
     site_wait_to_be_added(joiner);
-    /* Stall the joiner, so that both membership changes stay pending. */
+    /* Stall the joining node, so that the membership changes stay pending. */
     joiner->is_raft_mute = true;
     site_start(joiner);
     for (uint32_t i = 0; i < 2; i++) {

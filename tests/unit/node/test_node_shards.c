@@ -10,7 +10,7 @@ TestSuite(node_shards, .timeout = 600);
 
 #define KEYS_COUNT 48u
 
-/* ---- helpers for keys in all tablets ---- */
+/* ---- helpers that write and check keys across all tablets ---- */
 
 static void make_key(uint32_t i, char out_key[16])
 {
@@ -251,7 +251,7 @@ Test(node_shards, every_node_knows_how_many_replicas_are_still_to_be_filled)
 struct fill_watch {
     struct cluster *cluster;
     uint32_t rows_counts[TABLETS_COUNT + 1];
-    /* The number of replicas seen without all their rows, summed over all steps. */
+    /* How often the test has observed a replica that did not have all its rows yet. */
     uint32_t unfilled_count;
     uint32_t leaving_count;
 };
@@ -290,7 +290,7 @@ Test(node_shards, a_replica_is_filled_only_when_it_has_all_rows)
         make_key(i, key);
         watch.rows_counts[tablet_of_key(bytes_of(key))]++;
     }
-    /* Changing to one shard adds replicas, and changing to two shards removes replicas. */
+    /* Reshard to one shard and back to two, to cover both adding and removing replicas. */
     for (uint32_t shards = 1; shards <= 2; shards++) {
         struct request request;
         const struct node_change reshard = {.kind = NODE_CHANGE_RESHARD,
@@ -390,7 +390,7 @@ Test(node_shards, tablets_that_are_written_together_are_flushed_at_different_tim
     cluster_destroy(cluster);
 }
 
-/* Returns whether a node has created its next snapshot before the previous snapshot was
+/* Returns whether a node pipelines snapshots, creating the next before the previous is
  * installed. */
 static bool has_cut_ahead(void *context)
 {
@@ -461,7 +461,7 @@ Test(node_shards, the_next_snapshot_is_cut_while_the_last_one_is_sent)
 
 /* ---- requests to a node without a quorum ---- */
 
-/* Writes the keys for which the node accepts writes without a quorum. Returns their number. */
+/* Writes test keys to a node without a quorum, and returns how many the node has accepted. */
 static uint32_t keep_keys(struct site *site, const char *value)
 {
     uint32_t count = 0;
@@ -504,15 +504,15 @@ Test(node_shards, writes_that_were_kept_follow_their_tablets)
     cluster_destroy(cluster);
 }
 
-/* ---- reads that span several loop iterations ---- */
+/* ---- reads that span several event loop iterations ---- */
 
 static bool has_all_replicas(void *context)
 {
     return ((struct site *)context)->node->groups_count == 1 + TABLETS_COUNT;
 }
 
-/* While reads are paused, the node loses replicas in a change to two shards, and gets new replicas
- * in the change back. The reads must still return the correct values. */
+/* Paused reads must return the correct values even if resharding destroys and recreates the node's
+ * replicas in the meantime. */
 Test(node_shards, a_paused_read_does_not_continue_on_a_new_replica)
 {
     struct cluster *cluster = form(4, 1, 0);
@@ -566,7 +566,7 @@ Test(node_shards, writes_go_around_a_broken_link)
     cluster_destroy(cluster);
 }
 
-/* ---- preferred leaders ---- */
+/* ---- returning leadership to each shard's designated leader ---- */
 
 static uint32_t count_led(const struct site *site)
 {
@@ -577,8 +577,8 @@ static uint32_t count_led(const struct site *site)
     return count;
 }
 
-/* Restarts the preferred leader with the given feature flags, and returns how many tablets it leads
- * again. */
+/* Restarts a shard's designated leader with the given feature flags, and returns how many tablets
+ * it leads afterwards. */
 static uint32_t count_returned(struct cluster *cluster, uint32_t features)
 {
     struct site *site = &cluster->sites[0];
@@ -678,7 +678,7 @@ static bool is_at_stage(void *context)
 static bool has_no_tablets(void *context)
 {
     struct site *site = context;
-    /* Keep the node from forwarding the accepted writes until its replicas are gone. */
+    /* Delay forwarding the writes accepted without a quorum until the node has no replicas left. */
     site->node->outbox.check_ns = site->cluster->now_ns + CLUSTER_S;
     return site->node->groups_count == 1;
 }
@@ -732,9 +732,9 @@ Test(node_shards, a_row_that_was_fetched_before_a_tentative_write_left_is_fetche
     cluster_destroy(cluster);
 }
 
-/* The second shard has two members, so each of its tablets has a third replica on one of the first
- * shard's nodes. Killing one node of each shard thus leaves only some of those tablets without a
- * quorum. Queued writes for the other tablets must still be sent. */
+/* Writes that were queued without a quorum must be sent to the tablets that have one, even while
+ * other tablets do not. A two-member shard spreads its third replicas over the other shard's nodes,
+ * so killing one node of each shard leaves only some tablets without a quorum. */
 Test(node_shards, a_tablet_without_a_quorum_does_not_block_the_outbox)
 {
     struct cluster *cluster = form(4, 2, 0);
@@ -779,8 +779,8 @@ Test(node_shards, a_checkpoint_fails_if_a_hold_has_ended_before_its_release)
     site->holds_log = true;
     start_checkpoint(&checkpoint, site, 7);
     cluster_pass(cluster, 10 * CLUSTER_MS);
-    /* Propose the RELEASE command with which a leader unblocks a tablet that a checkpoint has held
-     * for too long. */
+    /* A checkpoint blocks writes. Unblock one tablet early, as its leader does after a timeout, so
+     * that the checkpoint must fail. */
     release.write = (struct node_write){
         .group = 1,
         .entry = command_encode(&(struct command){.type = COMMAND_RELEASE, .by = 7}),

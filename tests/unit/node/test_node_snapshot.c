@@ -505,8 +505,8 @@ Test(node_snapshot, a_finished_table_that_cannot_be_opened_is_deleted)
 
 #define LOST_COUNT 400u
 
-/* The follower is a deposed leader whose log is longer than the snapshot, with entries of an old
- * term. It has forgotten the present leader when the snapshot arrives. */
+/* A deposed leader whose stale log extends beyond a snapshot must still install the snapshot, even
+ * if it does not know the current leader when the snapshot arrives. */
 Test(node_snapshot, log_gets_shorter_when_the_sender_is_heard_to_lead)
 {
     struct scene scene = formed();

@@ -71,7 +71,8 @@ Test(node_space, a_leader_without_space_hands_over_and_no_write_is_refused)
     struct cluster *cluster = form_with(AMPLE, &leader);
     struct site *full = &cluster->sites[leader];
     full->free_bytes = LITTLE;
-    cluster_pass(cluster, 1100 * CLUSTER_MS); /* A node checks its free space once a second. */
+    /* Wait for the next check of free disk space, which runs once a second. */
+    cluster_pass(cluster, 1100 * CLUSTER_MS);
     cr_assert_neq(cluster_await_leader(cluster), leader, "it leads on");
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cr_assert_eq(site_put(&cluster->sites[i], "a", "1", NULL), TL_OK);
@@ -97,7 +98,8 @@ Test(node_space, a_write_that_comes_in_that_moment_is_done_by_the_next_leader)
     struct site *full = &cluster->sites[leader];
     cluster_pass(cluster, 1100 * CLUSTER_MS);
     full->free_bytes = LITTLE;
-    cluster->now_ns += CLUSTER_S; /* Make the free space check due when the write arrives. */
+    /* Time the write so that it coincides with the node's periodic check of free disk space. */
+    cluster->now_ns += CLUSTER_S;
     cr_assert_eq(site_put(full, "a", "1", NULL), TL_OK);
     cr_assert_neq(cluster_await_leader(cluster), leader);
     cluster_destroy(cluster);
@@ -127,10 +129,13 @@ Test(node_space, a_transfer_to_a_node_without_space_is_refused)
     pass(cluster);
     struct handover handover = transfer(&cluster->sites[leader], full);
     expect_refused(&handover, "no_space");
-    handover = transfer(other, full); /* A follower forwards this transfer request. */
+    /* A leadership transfer to a node with a full disk is refused when requested through a
+     * follower. */
+    handover = transfer(other, full);
     expect_refused(&handover, "no_space");
     cr_assert_eq(cluster_await_leader(cluster), leader);
-    handover = transfer(full, NULL); /* Let the leader choose the transfer's target. */
+    /* If no successor is named, the leader must choose a node with free disk space. */
+    handover = transfer(full, NULL);
     cr_assert(handover.transfer.report.is_changed);
     cr_assert_eq(handover.transfer.report.to, other->id);
     cluster_destroy(cluster);
@@ -230,7 +235,7 @@ Test(node_space, a_table_at_its_limit_takes_deletions_and_opens_again)
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         cluster->sites[i].options.table_map_bytes = 2 * MIB;
-        /* Keep the stored history of changes from filling the small table. */
+        /* Limit the change history, so that it does not use up the table's size limit. */
         cluster->sites[i].options.history_bytes = 1;
         cluster->sites[i].options.memtable_age_ns = 10 * CLUSTER_MS;
     }

@@ -180,7 +180,8 @@ Test(node_store, leader_refuses_when_no_more_can_be_frozen)
     site_status(site, &status);
     cr_assert_eq(status.frozen_count, VIEW_FROZEN_MAX);
     cr_assert_lt(status.state.index, status.raft.commit, "apply waits, the log does not");
-    /* The leader's refusal reaches the clients of every node. */
+    /* The leader's memtable flush is blocked, so writes through any node fail with
+     * TL_ERR_STALLED. */
     for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
         struct effort refused;
         struct buf *entry = effort_entry("refused", "1", false, 0, 0);
@@ -206,8 +207,8 @@ Test(node_store, log_error_ends_the_process_and_nothing_is_acknowledged)
     struct buf *entry = effort_entry("a", "1", false, 0, 0);
     cr_assert_eq(effort_start(&effort, site, entry, 2 * CLUSTER_S), TL_OK);
     site->log_err = TL_ERR_IO;
-    cluster_step(cluster); /* The node submits the log batch. */
-    cluster_step(cluster); /* The log commit fails. */
+    cluster_step(cluster); /* Let the node start writing the entry to its log. */
+    cluster_step(cluster); /* Let the log write fail with the injected I/O error. */
     cr_assert_eq(site->failures_count, 1);
     cr_assert_eq(site->exit_code, 4);
     uint32_t frames_count = site->frames_count;

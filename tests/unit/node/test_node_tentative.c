@@ -11,7 +11,7 @@ TestSuite(node_tentative, .timeout = 600);
 #define ALONE_NS (NODE_TENTATIVE_AFTER_NS + 100 * CLUSTER_MS)
 #define WAIT_NS (5 * CLUSTER_S)
 
-/* Forms a cluster whose nodes accept tentative writes when they have no quorum. */
+/* Forms a cluster whose nodes accept writes without a quorum and commit them later. */
 static struct cluster *form(uint32_t seeds_count)
 {
     struct cluster *cluster = cluster_create(seeds_count);
@@ -81,8 +81,8 @@ static void keep(struct site *site, const char *key, const char *value, enum kv_
     (void)write_one(site, key, value, status, true);
 }
 
-/* Returns a key's value, or "-" if the key is absent. The last parameter selects whether tentative
- * writes are visible. */
+/* Returns a key's value, or "-" if the key is absent. The last parameter selects whether
+ * uncommitted writes accepted without a quorum are visible. */
 static const char *look(struct site *site, const char *key, bool is_causal)
 {
     static char text[64];
@@ -293,7 +293,7 @@ Test(node_tentative, what_a_quorum_has_written_wins)
     cluster_destroy(cluster);
 }
 
-/* A new write must not overtake the queued tentative writes of the same key. */
+/* A new write must not overtake writes to the same key that were queued without a quorum. */
 Test(node_tentative, later_write_of_the_key_waits_for_the_earlier_ones)
 {
     struct cluster *cluster = form(CLUSTER_NODES);
@@ -309,10 +309,10 @@ Test(node_tentative, later_write_of_the_key_waits_for_the_earlier_ones)
     cluster_destroy(cluster);
 }
 
-/* ---- each tentative write takes effect only once ---- */
+/* ---- a write accepted without a quorum takes effect only once ---- */
 
-/* Kills and restarts the node at various points while it sends its tentative writes to the
- * leader. */
+/* Kills and restarts a node at various points while it sends the leader the writes that it accepted
+ * without a quorum. */
 Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
 {
     for (uint32_t steps = 0; steps < 60; steps += 3) {
@@ -326,7 +326,8 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
         for (uint32_t i = 0; i < steps; i++) cluster_step(cluster);
         site_kill(site);
         cluster_pass(cluster, CLUSTER_S);
-        /* Writes that are already queued must be sent even if tentative writes are now disabled. */
+        /* Writes that were accepted without a quorum must reach the leader even if that feature has
+         * since been disabled. */
         site->options.has_tentative_writes = false;
         site_start(site);
         heal(site);
@@ -340,8 +341,8 @@ Test(node_tentative, each_write_takes_effect_once_whenever_the_node_ends)
     }
 }
 
-/* Kills the node after the leader has applied its tentative write of a new key, and then deletes
- * the key. Executing the write again would bring the key back. */
+/* Lets the leader apply a put that a node accepted without a quorum, kills that node, and deletes
+ * the key. Executing the put again would bring the key back. */
 static void lose_reply(struct cluster *cluster, struct site *site)
 {
     keep(site, "a", "1", KV_CREATED);
@@ -375,7 +376,7 @@ Test(node_tentative, deleted_key_is_not_created_again_when_the_record_has_gone)
     struct site *site = isolate(cluster);
     lose_reply(cluster, site);
     cluster_pass(cluster, 400 * CLUSTER_S);
-    struct effort effort; /* a write that evicts the tentative write's idempotency record */
+    struct effort effort; /* a write that triggers the eviction of old idempotency records */
     struct buf *entry = effort_entry("b", "1", false, 77, 0);
     cr_assert_eq(effort_start(&effort, &cluster->sites[0], entry, WAIT_NS), TL_OK);
     cr_assert(cluster_run(cluster, WAIT_NS, effort_is_over, &effort));
@@ -391,7 +392,7 @@ Test(node_tentative, deleted_key_is_not_created_again_when_the_record_has_gone)
     cluster_destroy(cluster);
 }
 
-/* ---- tentative writes and membership changes ---- */
+/* ---- membership changes with pending writes that were accepted without a quorum ---- */
 
 Test(node_tentative, member_that_is_removed_sends_its_writes_first)
 {

@@ -96,7 +96,8 @@ Test(node_time, clocks_that_are_set_forward_by_a_day_and_back_do_not_move_log_ti
     cluster_destroy(cluster);
 }
 
-/* The first log entry takes its timestamp from the clock of the node that formed the cluster. */
+/* Log entry timestamps must keep advancing steadily if a cluster was formed with clocks a day ahead
+ * and the clocks are then corrected. */
 Test(node_time, a_cluster_whose_first_node_was_a_day_ahead_goes_on_from_there)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -141,8 +142,8 @@ static enum tl_err read_with_token(struct cluster *cluster, struct site *site,
     return glance.err;
 }
 
-/* A write's timestamp must not be below its causal token. Timestamps advance at a limited rate, so
- * a write with a token in the future has to wait. */
+/* A write's timestamp must not be below its causal token, the latest timestamp that the client has
+ * seen. Timestamps advance at a limited rate, so a write with a token in the future has to wait. */
 Test(node_time, a_write_waits_until_log_time_has_reached_its_token)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -175,8 +176,8 @@ Test(node_time, a_write_whose_token_is_not_reached_in_time_is_not_executed)
     cluster_destroy(cluster);
 }
 
-/* Every node refuses causal tokens from far in the future, and such tokens do not affect the
- * timestamps of log entries. */
+/* Every node refuses a causal token (a client's last seen timestamp) from far in the future, and
+ * such a token does not affect the timestamps of log entries. */
 Test(node_time, tokens_far_ahead_are_refused_and_leave_log_time_alone)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -200,15 +201,16 @@ Test(node_time, tokens_far_ahead_are_refused_and_leave_log_time_alone)
     cluster_destroy(cluster);
 }
 
-/* Every node accepts a causal token that the cluster has issued, however wrong its clock or stale
- * its replica. */
+/* Every node accepts a causal token (a client's last seen timestamp) that the cluster has issued,
+ * however wrong its clock or stale its replica. */
 Test(node_time, tokens_of_the_clusters_own_making_are_never_refused)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     set_clocks(cluster, DAY_US);
     uint32_t leader = cluster_form(cluster);
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
-    set_clocks(cluster, 0); /* The clocks are now a day behind all issued tokens. */
+    /* Set the clocks back a day, so that the timestamps given to clients lie in the future. */
+    set_clocks(cluster, 0);
     site_kill(follower);
     for (uint32_t i = 0; i < 20; i++) {
         (void)put_time(&cluster->sites[leader]);
@@ -230,8 +232,8 @@ Test(node_time, tokens_of_the_clusters_own_making_are_never_refused)
     cluster_destroy(cluster);
 }
 
-/* A node without a leader cannot validate a causal token, so the request must not fail as having an
- * invalid token. */
+/* A node without a leader cannot validate a causal token (a client's last seen timestamp), so the
+ * request must not fail as having an invalid token. */
 Test(node_time, a_node_that_is_cut_off_does_not_call_a_token_wrong)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);

@@ -138,8 +138,9 @@ static bool another_leads(void *context)
     return cluster_leader(cluster) != CLUSTER_NONE;
 }
 
-/* A second leader proposes entries that reach no other node. A third leader then commits the first
- * leader's older entries at the same indexes, so the second leader's writes are lost. */
+/* A write must be reported as lost when an entry of an older term is committed at its index. This
+ * happens when a third leader commits the first leader's entries in place of the second
+ * leader's. */
 Test(node_write, an_older_term_at_its_index_means_replaced_too)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -152,7 +153,7 @@ Test(node_write, an_older_term_at_its_index_means_replaced_too)
             TL_OK);
     }
     cluster_pass(cluster, CLUSTER_S / 10);
-    /* The first leader's uncommitted entries stay on its disk. */
+    /* Kill the leader, leaving uncommitted entries on its disk to be committed in a later term. */
     site_kill(&cluster->sites[first]);
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, another_leads, cluster));
     uint32_t second = cluster_leader(cluster);
@@ -216,7 +217,7 @@ Test(node_write, deadline_of_a_forwarded_one_returns_unknown)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
     uint32_t leader = cluster_form(cluster);
-    /* The leader receives messages, but its replies are lost. */
+    /* Drop the leader's outgoing messages, while it still receives messages. */
     cluster->sites[leader].is_mute = true;
     struct effort effort;
     struct site *follower = &cluster->sites[(leader + 1) % CLUSTER_NODES];
@@ -387,7 +388,7 @@ Test(node_write, follower_refuses_a_forward_and_the_asker_tries_again)
     cluster_pass(cluster, 100 * CLUSTER_MS);
     cr_assert_null(site_get(follower, "a"));
 
-    /* Now test how the forwarding node handles a refusal of its own write. */
+    /* A node must retry a forwarded write that is refused with TL_ERR_NOT_LEADER. */
     struct effort effort;
     start_put(&effort, asker, "b", "1");
     node_turn(asker->node);
@@ -499,7 +500,7 @@ Test(node_write, is_refused_while_the_leader_is_short_of_space)
     start_put(&effort, &cluster->sites[leader], "a", "1");
     expect_end(cluster, &effort, TL_ERR_NO_SPACE);
     start_put(&effort, follower, "a", "1");
-    /* A forwarded write also gets a definite refusal. */
+    /* A write through a follower must fail with TL_ERR_NO_SPACE if the leader's disk is full. */
     expect_end(cluster, &effort, TL_ERR_NO_SPACE);
     cr_assert_null(site_get(follower, "a"), "nothing was executed");
     cluster_destroy(cluster);
@@ -564,8 +565,8 @@ Test(node_write, large_ones_are_applied_a_few_at_a_time)
     cluster_destroy(cluster);
 }
 
-/* Checks that each loop iteration proposes or forwards a limited number of bytes, and that the next
- * iteration follows without delay. */
+/* Checks that each event loop iteration proposes or forwards a limited number of bytes, and that
+ * the next iteration follows without delay. */
 static void expect_share_of_a_turn(bool is_at_leader)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -607,8 +608,8 @@ Test(node_write, a_turn_forwards_its_share_of_bytes)
     expect_share_of_a_turn(false);
 }
 
-/* A write that waits because its causal token is in the future must not be decoded again and again.
- * The test corrupts the waiting write, so that any decoding would be fatal. */
+/* A write that waits for the clock to reach a client-supplied timestamp must not be decoded
+ * repeatedly. The test corrupts the waiting write, so that any decoding would be fatal. */
 Test(node_write, one_that_waits_for_its_token_is_not_decoded_in_each_pass)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -700,8 +701,7 @@ Test(node_write, on_done_may_start_and_cancel_requests)
                                .deadline_ns = cluster->now_ns + 60 * CLUSTER_S,
                                .on_done = on_chain_done};
     cr_assert_eq(node_write(chain_site->node, &write), TL_OK);
-    /* A causal read with a token in the future, meant to be still pending when the first write
-     * completes. */
+    /* Prepare a read for the write callback to cancel. The read is never submitted. */
     chain_read = (struct node_read){.group = NODE_DATA_GROUP,
                                     .consistency = NODE_CAUSAL,
                                     .causal_token_us = UINT64_MAX,

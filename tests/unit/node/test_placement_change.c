@@ -124,7 +124,8 @@ Test(placement_change, limits_are_refused)
     cr_assert_eq(placement_remove(&placement, "b:1"), PLACEMENT_LAST);
 }
 
-/* A node that loses its disk at every start joins with a new store id each time. */
+/* Any number of members can be added and removed, because the oldest removed ids are forgotten. A
+ * node that loses its disk at every start gets a new id each time. */
 Test(placement_change, any_number_of_stores_come_and_go)
 {
     start(1);
@@ -390,8 +391,9 @@ Test(placement_follow, no_store_is_gone_before_every_group_knows_that_it_leaves)
     cr_assert(placement_is_gone(&placement, 4, known, GROUPS_COUNT));
 }
 
-/* Returns whether some remaining member votes in both group 0 and `group`. Group 0 needs such a
- * leader, because its leader must know the configurations of the data groups. */
+/* Returns whether a member that is not leaving votes in both the metadata group and `group`. Only
+ * such a member can lead the metadata group, whose leader must know the data groups'
+ * configurations. */
 static bool has_successor(const struct world *world, uint32_t group)
 {
     for (uint32_t i = 0; i < placement.members_count; i++) {
@@ -403,7 +405,7 @@ static bool has_successor(const struct world *world, uint32_t group)
 }
 
 /* Replaces all three members. Returns whether, at every step, some remaining member could have led
- * group 0. */
+ * the metadata Raft group. */
 static bool replace_all(struct world *world)
 {
     struct raft_conf target;
@@ -533,7 +535,7 @@ Test(placement_follow, a_successor_votes_exactly_if_its_predecessor_did)
     cr_assert(votes(&world.confs[0], 6) && votes(&world.confs[1], 6));
 }
 
-/* ---- group 0 of a large cluster ---- */
+/* ---- the metadata Raft group of a large cluster ---- */
 
 static enum placement_verdict add_numbered(uint32_t number, uint32_t address, bool is_non_voting)
 {
@@ -550,7 +552,7 @@ static raft_id id_at(uint32_t position)
 }
 
 /* Starts a sharded cluster whose first member has all tablets, and returns the configuration of its
- * group 0. */
+ * metadata Raft group. */
 static struct raft_conf start_sharded(uint32_t members_count, uint32_t voters_count)
 {
     start(1);
@@ -570,7 +572,8 @@ static struct raft_conf start_sharded(uint32_t members_count, uint32_t voters_co
     return conf;
 }
 
-/* Commits the next configuration change of Raft group 0. Returns false if none is needed. */
+/* Commits the next configuration change of the metadata Raft group. Returns false if none is
+ * needed. */
 static bool step_group_0(struct raft_conf *conf, bool are_learners_ready)
 {
     struct world world = {.is_ready = are_learners_ready, .confs = {*conf}};
@@ -643,10 +646,10 @@ struct history {
     struct world world;
     /* Each group's uncommitted configuration; voters_count is 0 if there is none. */
     struct raft_conf pending[GROUPS_COUNT];
-    /* Each group's committed configuration, as last known to the leader of group 0. */
+    /* Each Raft group's committed configuration, as last known to the metadata group's leader. */
     struct raft_conf heard[GROUPS_COUNT];
     uint32_t next_number;
-    struct placement *old; /* the outdated placement that a lagging leader sees */
+    struct placement *old; /* the outdated member list that a lagging leader sees */
 };
 
 static void change_at_random(struct history *history)
@@ -709,7 +712,7 @@ static void step_at_random(struct history *history)
     struct raft_conf *pending = &history->pending[group];
     if (pending->voters_count > 0) {
         if (prng_below(&history->prng, 4) > 0) history->world.confs[group] = *pending;
-        pending->voters_count = 0; /* The pending change is now either committed or lost. */
+        pending->voters_count = 0;
         return;
     }
     bool is_lagging = prng_below(&history->prng, 8) == 0;
@@ -718,7 +721,7 @@ static void step_at_random(struct history *history)
     const struct placement *seen = is_lagging ? history->old : &placement;
     struct raft_conf target;
     if (!follow_with(&history->world, seen, group, unknown, &target)) return;
-    /* Raft refuses a configuration with an older epoch. */
+    /* Raft refuses a configuration that is derived from an older version of the member list. */
     if (target.epoch < history->world.confs[group].epoch) return;
     expect_possible(seen, &history->world.confs[group], &target);
     *pending = target;
@@ -732,7 +735,6 @@ static bool is_as_wanted(const struct world *world)
         for (uint32_t i = 0; i < placement.members_count; i++) {
             const struct placement_member *member = &placement.members[i];
             raft_id id = store_id_raft(&member->member.store_id);
-            /* No member may still be leaving in the final state. */
             if (member->role == MEMBER_LEAVING) return false;
             if (votes(conf, id) != placement_member_votes(member)) return false;
             if (learns(conf, id) == placement_member_votes(member)) return false;
@@ -743,7 +745,7 @@ static bool is_as_wanted(const struct world *world)
     return true;
 }
 
-/* Asserts that no Raft group contains a removed store. Such a store shuts down, so a group that
+/* Asserts that no Raft group contains a removed node. Such a node shuts down, so a group that
  * needed its vote could stall. */
 static void expect_none_removed(const struct history *history, uint64_t seed)
 {

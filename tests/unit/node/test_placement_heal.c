@@ -16,16 +16,16 @@
 #define NODES_MAX 9u
 #define NO_ZONE '-'
 #define STEPS_MAX 12u
-#define ZONE_WEIGHT 100 /* the tolerance that the survival of a zone's loss is worth */
+#define ZONE_WEIGHT 100 /* the fault tolerance score for surviving the loss of any one zone */
 #define SEEN_SLOTS (1u << 23)
 
-/* The state of the modeled cluster. Sets of nodes are bit masks of positions in the placement. */
+/* The state of the modeled cluster. Sets of nodes are bit masks of positions in the member list. */
 static struct world {
     struct placement placement;
-    uint16_t voters[1 + TABLETS_COUNT]; /* the nodes that really vote in each group */
+    uint16_t voters[1 + TABLETS_COUNT]; /* the current voters of each Raft group */
     enum heal_state states[NODES_MAX];
     uint32_t sizes[1 + TABLETS_COUNT]; /* the most voters that each group is configured to have */
-    char history[160];                 /* the events so far, for the message of a failure */
+    char history[160];                 /* the simulated events, printed if the test fails */
 } world;
 
 static uint64_t *seen; /* a hash table of the states that were explored */
@@ -36,7 +36,7 @@ static uint64_t states_count;
         if (!(condition)) cr_assert_fail("%s: %s", world.history, #condition); \
     } while (0)
 
-/* ---- the model ---- */
+/* ---- a model of Raft groups and their fault tolerance ---- */
 
 static int32_t count(uint32_t nodes)
 {
@@ -75,8 +75,9 @@ static uint16_t wanted_voters(raft_group group)
     return (uint16_t)nodes;
 }
 
-/* Returns how many nodes the voters can lose, at most as many as `size` voters can, plus
- * ZONE_WEIGHT if the voters can lose any zone. */
+/* Scores the fault tolerance of `voters`: the number of further node failures that they survive,
+ * capped at that of a group of `size` nodes, plus ZONE_WEIGHT if they survive the loss of any
+ * zone. */
 static int32_t tolerance(uint32_t voters, uint32_t size)
 {
     uint32_t working = voters & alive();
@@ -134,8 +135,8 @@ static uint64_t free_bytes(const void *context, raft_id store)
 static const struct plan_outlook plan = {
     .is_up = is_up, .has_quorum = has_quorum, .is_filled = is_filled, .free_bytes = free_bytes};
 
-/* Lets each group with a quorum promote its living learners, and drop its unwanted voters once
- * enough voters remain. */
+/* Simulates configuration changes: each Raft group with a quorum promotes its running learners, and
+ * drops the voters that are no longer assigned to it once enough voters remain. */
 static void complete_moves(void)
 {
     for (raft_group group = 0; group <= TABLETS_COUNT; group++) {
@@ -149,7 +150,8 @@ static void complete_moves(void)
     (void)placement_forget(&world.placement, is_gone, NULL);
 }
 
-/* Takes one step and checks that the step does no harm. Returns whether there was a step. */
+/* Calls placement_heal() once to reassign voters, and checks that no Raft group is left worse off.
+ * Returns false if nothing was reassigned. */
 static bool take_step(void)
 {
     if (!is_majority_alive(world.voters[0])) return false;
@@ -187,7 +189,7 @@ static void take_steps(void)
     }
 }
 
-/* Changes the state of all nodes in the state `from`, and returns whether there were any. */
+/* Moves all nodes in the health state `from` to `to`, and returns whether there were any. */
 static bool change_states(enum heal_state from, enum heal_state to)
 {
     bool is_changed = false;
@@ -213,7 +215,7 @@ static void check_converged(void)
     }
 }
 
-/* ---- the events ---- */
+/* ---- simulated failures, recoveries, joins and restarts ---- */
 
 static struct member make_member(uint32_t position, char zone)
 {
@@ -224,7 +226,8 @@ static struct member make_member(uint32_t position, char zone)
     return member;
 }
 
-/* Appends an event to the history. `subject` is a digit, a zone, or the null character. */
+/* Appends an event to the trace that is printed if the test fails. `subject` is the affected node's
+ * digit, a zone's letter, or the null character. */
 static void record(const char *event, char subject)
 {
     size_t at = strlen(world.history);
@@ -267,7 +270,8 @@ static bool join(char zone)
     uint32_t shards[NODES_MAX];
     for (uint32_t i = 0; i <= position; i++) shards[i] = world.placement.members[i].shard;
     if (!plan_is_accepted(placement_plan_members(&world.placement, &plan))) return false;
-    /* A join refills an empty shard from another shard, whose configured size then falls. */
+    /* When a node joins, members may move to an empty shard. Expect fewer voters in the shards that
+     * they leave. */
     for (uint32_t i = 0; i <= position; i++) {
         for (uint32_t k = 0; k < TABLETS_COUNT && shards[i] != world.placement.members[i].shard;
              k++)
@@ -277,7 +281,8 @@ static bool join(char zone)
     return true;
 }
 
-/* Applies the event with this number. Returns false if the event is not possible now. */
+/* Simulates the node failure, recovery, join or cluster restart that `number` selects. Returns
+ * false if that event is impossible in the current state. */
 static bool apply_event(uint32_t number, const char *joining_zones)
 {
     if (number > NODES_MAX) return join(joining_zones[number - NODES_MAX - 1]);
@@ -294,9 +299,10 @@ static bool apply_event(uint32_t number, const char *joining_zones)
     return true;
 }
 
-/* ---- the enumeration ---- */
+/* ---- exhaustive search over sequences of cluster events ---- */
 
-/* Returns whether this state was already explored with at least as many events to come. */
+/* Returns whether the search has already explored the current cluster state to at least this
+ * depth. */
 static bool is_explored(uint32_t events_count)
 {
     uint32_t key[1 + TABLETS_COUNT + NODES_MAX] = {0};
@@ -316,8 +322,9 @@ static bool is_explored(uint32_t events_count)
     return false;
 }
 
-/* Tries all sequences of events from the present state. With has_overlaps, an event also comes
- * before the previous event is noticed, and while replicas move. */
+/* Tries all sequences of `events_count` failures, recoveries, joins and restarts. With
+ * has_overlaps, events also occur before the cluster has finished reacting to the previous
+ * event. */
 static void explore(uint32_t events_count, const char *joining_zones, bool has_overlaps)
 {
     if (events_count == 0 || is_explored(events_count)) return;
@@ -344,7 +351,8 @@ static void explore(uint32_t events_count, const char *joining_zones, bool has_o
     free(start);
 }
 
-/* Explores the clusters of three to nine nodes whose zones are the first letters of `zones`. */
+/* Runs the exhaustive failure search on clusters of three to nine nodes, in which node i is in the
+ * zone zones[i]. */
 static void enumerate(const char *zones, const char *joining_zones)
 {
     const char *events = getenv("HEAL_EVENTS");

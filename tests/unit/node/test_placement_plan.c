@@ -92,7 +92,7 @@ static void form(uint32_t members_count, uint32_t shards_count, uint32_t replica
     cr_assert(placement_is_valid(&placement));
 }
 
-/* ---- helpers that change the placement ---- */
+/* ---- helpers that change members, shards and replicas ---- */
 
 static bool is_replica_gone(const void *context, raft_group tablet,
                             const struct tablet_replica *replica)
@@ -140,7 +140,7 @@ static struct plan_result reshard(uint32_t shards_count)
     return placement_plan_reshard(&placement, shards_count, &outlook);
 }
 
-/* ---- invariants of every placement ---- */
+/* ---- invariants of every assignment of replicas to nodes ---- */
 
 static const struct tablet_replica *find(raft_group tablet, raft_id store)
 {
@@ -201,7 +201,7 @@ static void check_spread(uint32_t shard)
     for (uint32_t i = 0; i < placement.members_count; i++) {
         own_count += placement.members[i].shard == shard;
     }
-    /* In a shard this large, some members hold no replica. */
+    /* Skip the leadership check if the shard has so many members that some hold no replica. */
     if (own_count > TABLET_REPLICAS_MAX) return;
     for (uint32_t i = 0; i < placement.members_count; i++) {
         const struct placement_member *member = &placement.members[i];
@@ -219,7 +219,7 @@ static void check_plan(void)
     }
 }
 
-/* ---- scripted sequences of placement changes ---- */
+/* ---- scripted sequences of membership and shard changes ---- */
 
 struct step {
     enum { FORM_SHARDS, FORM_REPLICAS, JOIN, REMOVE, ASSIGN, RESHARD, DIE, LIVE } change;
@@ -351,7 +351,7 @@ Test(placement_plan, sequences_give_fixed_plans)
     }
 }
 
-/* ---- individual placement changes ---- */
+/* ---- individual membership and shard changes ---- */
 
 static void expect_result(struct plan_result result, enum plan_verdict verdict, uint32_t shard)
 {
@@ -430,7 +430,8 @@ Test(placement_plan, a_replica_that_is_wanted_again_is_the_same_until_it_is_gone
 
 Test(placement_plan, a_new_disk_gets_the_shard_and_new_replicas_of_the_old_one)
 {
-    /* The shards have 3 and 2 members, so the first shard also holds replicas for the second. */
+    /* Form shards of 3 and 2 members, so that the smaller shard keeps its third replicas on members
+     * of the larger shard. */
     form(5, 2, 0);
     bool held[TABLETS_COUNT + 1];
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
@@ -488,7 +489,7 @@ Test(placement_plan, a_member_leaves_group_0_after_its_replicas_are_gone)
     cr_assert_eq(placement_settle(&placement, store_id_raft(&member.store_id)), PLACEMENT_CHANGED);
 }
 
-/* ---- random sequences of placement changes ---- */
+/* ---- random sequences of membership and shard changes ---- */
 
 static uint32_t draw_member(struct prng *prng)
 {
@@ -600,7 +601,7 @@ Test(placement_plan, any_sequence_of_changes_keeps_the_cluster_balanced)
     }
 }
 
-/* Replaces member `number` with the new store `next` at the same address, as after a disk loss. */
+/* Replaces member `number` with the new member `next` at the same address, as after a disk loss. */
 static struct plan_result change_disk(uint32_t number, uint32_t next)
 {
     struct member disk = make_member(next);
@@ -641,8 +642,8 @@ static struct plan_result change_anything(struct prng *prng, uint32_t *last_memb
     }
 }
 
-/* Checks that a refused plan changes nothing, and that a tablet without a quorum keeps its
- * replicas. */
+/* Checks that a refused cluster change moves no replica, and that a tablet without a quorum keeps
+ * its replicas. */
 static void check_change(const struct placement *before, struct plan_result result)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
@@ -710,7 +711,7 @@ Test(placement_plan, keys_are_spread_over_the_shards)
     expect_counts(2, 226, 374);
 }
 
-/* ---- planning with limited disk space ---- */
+/* ---- placing replicas with limited disk space ---- */
 
 static void remove_unfilled(const char *address)
 {

@@ -1,5 +1,5 @@
 /* Tests of replica placement with zones and in large clusters: spreading over zones, choosing the
- * voters of group 0, and replacing members. */
+ * voters of the metadata Raft group, and replacing members. */
 
 #include <criterion/criterion.h>
 #include <stdio.h>
@@ -18,11 +18,12 @@ static struct placement before;
 static bool is_dead[NUMBERS_MAX];
 static bool is_long_dead[NUMBERS_MAX];
 static bool lacks_space[NUMBERS_MAX];
-static uint64_t reserve_bytes; /* the free space that healing must leave on each member */
+/* The disk space that must stay free on a member that takes over a failed member's replicas. */
+static uint64_t reserve_bytes;
 static uint32_t losses_counts[NUMBERS_MAX];
 static struct heal_step last_step;
 static raft_group stuck_tablet;
-static bool is_copy_slow; /* true if new replicas stay empty */
+static bool is_copy_slow; /* whether to simulate new replicas that never receive their data */
 static uint32_t seed;
 
 #define CHECK(condition)                                                   \
@@ -229,7 +230,7 @@ static void random_zones(struct prng *prng, char *zones, uint32_t count)
     zones[count] = '\0';
 }
 
-/* ---- comparison with an exhaustive search ---- */
+/* ---- comparing the replica planner with an exhaustive search ---- */
 
 /* Returns the size of the largest group of at most seven members that keeps a majority after the
  * loss of any zone, or 0 if there is no such group. */
@@ -301,7 +302,8 @@ Test(placement_zones, small_clusters_match_an_exhaustive_search)
 
 /* ---- random sequences of membership changes ---- */
 
-/* Checks that a step of healing has given replicas only to members that are up. */
+/* Checks that the last automatic reassignment has given new replicas only to members that are
+ * up. */
 static void check_step(void)
 {
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
@@ -406,7 +408,7 @@ Test(placement_zones, every_plan_survives_the_loss_of_a_zone_if_possible)
     }
 }
 
-/* ---- hand-written examples of placements ---- */
+/* ---- hand-written examples of replica placement across zones ---- */
 
 Test(placement_zones, a_view_that_is_sorted_by_zone_is_mixed_and_leaders_take_turns)
 {
@@ -463,8 +465,8 @@ Test(placement_zones, a_join_keeps_replicas_that_only_the_planning_node_cannot_r
     form("abcababcab", 2, 0);
     before = placement;
     for (uint32_t i = 0; i < placement.members_count; i++) {
-        /* Members of shard 1 seem dead to the planner, although their tablets still have a
-         * quorum. */
+        /* Make members of shard 1 unreachable only for the node that plans replica moves. They must
+         * keep their replicas. */
         is_dead[i + 1] = placement.members[i].shard == 1 && i > 0;
     }
     (void)join(11, 'c');
@@ -492,7 +494,8 @@ Test(placement_zones, limits_are_refused_or_leave_members_without_a_shard)
     cr_assert_eq(reshard(TABLETS_COUNT + 1), PLAN_MANY_SHARDS);
     placement.genesis.shards_count = TABLETS_COUNT + 1;
     cr_assert(!genesis_is_valid(&placement.genesis));
-    /* A replaced replica stays listed until its move completes, so these moves fill the list. */
+    /* Replace members until a tablet's replica list is full. A replaced replica stays listed until
+     * its data has moved. */
     form("------------------------", 1, 0);
     uint32_t moves_count = RAFT_MEMBERS_MAX - TABLET_REPLICAS_MAX;
     for (uint32_t number = 1; number <= moves_count; number++) {

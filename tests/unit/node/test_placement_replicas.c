@@ -28,20 +28,20 @@ struct listed {
 };
 
 struct store {
-    uint8_t applied; /* the epoch of the placement that the store has applied */
-    uint8_t flushed; /* the epoch of the placement that the store has after a restart */
+    uint8_t applied; /* the version of the replica assignment that the node has applied */
+    uint8_t flushed; /* the version of the replica assignment that survives a restart */
     uint8_t is_held;
     uint8_t joined;
     uint8_t is_filled;
     uint8_t has_destroyed;
     uint8_t destroyed;
-    uint8_t role; /* the store's Raft role: 0 for none, 1 for learner, 2 for voter */
+    uint8_t role; /* the node's Raft role: 0 for none, 1 for learner, 2 for voter */
     uint8_t role_joined;
     uint8_t is_ready; /* whether leaders believe that this learner has caught up */
 };
 
-/* A state of the model. All fields are single bytes, so that states can be compared as raw
- * memory. */
+/* A state of the modeled cluster. All fields are single bytes, so that states can be compared as
+ * raw memory. */
 struct state {
     uint8_t epoch;
     uint8_t plans_count;
@@ -49,13 +49,13 @@ struct state {
     uint8_t conf_epoch;
     struct listed rows[EPOCHS_MAX][STORES_COUNT];
     struct store stores[STORES_COUNT];
-    /* 1 + the epoch of the newest configuration that is known to exclude a replica, indexed by the
-     * replica's store and the epoch in which the replica was added. */
+    /* For each replica, 1 + the version of the newest Raft configuration known to exclude it.
+     * Indexed by the replica's node and the version in which the replica was added. */
     uint8_t without[STORES_COUNT][EPOCHS_MAX];
 };
 
 struct search {
-    const uint8_t *plans; /* the successive replica assignments, each a bit set of stores */
+    const uint8_t *plans; /* the successive replica assignments, each a bit set of nodes */
     uint32_t plans_count;
     struct state *states;
     uint32_t *table; /* a hash table of state indexes plus 1; 0 marks a free slot */
@@ -66,7 +66,7 @@ struct search {
     bool is_broken;
 };
 
-/* A temporary placement in which only the test's tablet and the epoch are set. */
+/* A scratch assignment of replicas to nodes, in which only one tablet and the version are set. */
 static struct placement scratch;
 
 static raft_id id_of(uint32_t store)
@@ -231,7 +231,7 @@ static void lead(struct search *search, const struct state *state, const struct 
         .group = TABLET, .conf = &conf, .is_ready = is_ready, .context = state};
     struct raft_conf target;
     if (!placement_follow_tablet(placement_at(state, leader->applied), &outlook, &target)) return;
-    /* Like Raft itself, ignore a configuration with an older epoch. */
+    /* As Raft does, ignore a configuration derived from an older replica assignment. */
     if (target.epoch >= conf.epoch) change_conf(search, state, &target);
 }
 
@@ -304,7 +304,7 @@ static bool is_safe(const struct state *state)
     return true;
 }
 
-/* Returns whether exactly the assigned stores have a replica, and all of them vote. */
+/* Returns whether exactly the assigned nodes have a replica, and all of them vote. */
 static bool is_settled(const struct search *search, const struct state *state)
 {
     if (state->plans_count < search->plans_count) return false;

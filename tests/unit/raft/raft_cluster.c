@@ -228,7 +228,8 @@ static void tell_entries(struct cluster *cluster, struct buf *const *entries, ui
     }
 }
 
-/* Maps a node's read tokens, which start at a random number, to 1, 2, 3 and so on for the trace. */
+/* Maps the ids of a node's read requests, which start at a random number, to 1, 2, 3 and so on, to
+ * keep test transcripts readable. */
 static uint64_t trace_token(struct cluster *cluster, raft_id asker, uint64_t token)
 {
     struct cluster_node *node = cluster_at(cluster, asker);
@@ -373,7 +374,7 @@ static void apply(struct cluster *cluster, struct cluster_node *node, raft_index
     tell(cluster, "  %" PRIu64 " applies %" PRIu64 "..%" PRIu64 "\n", node->id, node->applied + 1,
          to);
     for (raft_index i = node->applied + 1; i <= to; i++) {
-        /* An entry to apply is durable, so it must be on the disk. */
+        /* Raft may only apply entries that are already on the node's disk. */
         struct buf *entry = disk_entry(node, i);
         struct buf *in_memory = raft_entry(node->raft, i);
         if (in_memory != NULL && !hash_equal(entry_hash(in_memory), entry_hash(entry))) {
@@ -456,7 +457,7 @@ static void check_conf(struct cluster *cluster, struct cluster_node *node)
         return;
     }
     struct raft_status status = cluster_status(cluster, node->id);
-    /* Skip the check if nothing has changed, because decoding a large configuration is slow. */
+    /* Do not compare an unchanged Raft configuration with the disk again: decoding it is slow. */
     if (node->is_conf_checked && memcmp(&status.conf, &node->checked_conf, sizeof status.conf) == 0)
         return;
     struct raft_conf conf = disk_conf_at(node, node->base.index + node->entries_count);
@@ -569,7 +570,8 @@ uint32_t cluster_deliver(struct cluster *cluster, raft_id from, raft_id to, uint
 {
     uint32_t delivered_count = 0;
     uint32_t at = 0;
-    uint32_t end = cluster->messages_count; /* Do not deliver the replies that this call causes. */
+    /* Deliver only the messages that are already queued, not the replies to them. */
+    uint32_t end = cluster->messages_count;
     while (at < end && delivered_count < count_max) {
         if (!matches(&cluster->messages[at], from, to)) {
             at++;
@@ -703,7 +705,7 @@ void cluster_isolate(struct cluster *cluster, raft_id id, bool is_cut)
     }
 }
 
-/* ---- queries and requests ---- */
+/* ---- inspecting Raft nodes and submitting requests ---- */
 
 const struct raft_message *cluster_find(const struct cluster *cluster, enum raft_message_type type,
                                         raft_id from, raft_id to)

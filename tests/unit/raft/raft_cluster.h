@@ -48,7 +48,7 @@ struct cluster_node {
     uint64_t now_ns;
     struct raft_conf conf; /* the Raft configuration at the start of the node's log */
     uint64_t starts_count;
-    uint64_t token_first; /* the node's first read token, which the trace shows as 1 */
+    uint64_t token_first; /* the id of the node's first read request, shown as 1 in transcripts */
 
     /* The following fields are the simulated disk, which survives a restart. */
     struct raft_hard_state hard_state;
@@ -67,8 +67,8 @@ struct cluster_node {
     struct raft_log_read log_read;
     bool has_log_read;
 
-    struct raft_output output; /* Raft's last output, without the parts that have been executed */
-    enum raft_role role;       /* the role last written to the trace */
+    struct raft_output output; /* the work that Raft has requested and that is still to be done */
+    enum raft_role role;       /* the Raft role last printed in the test's transcript */
     raft_term term;
     raft_index commit;
 

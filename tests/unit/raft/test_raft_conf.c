@@ -132,12 +132,13 @@ Test(raft_conf, quorum_index_by_hand)
         {0xf, 0, {101, 104, 0, 0}, 0},
         {0x1f, 0, {101, 104, 103, 103, 99}, 103},
         {0x1f, 0, {101, 0, 103, 103, 0}, 101},
-        {0x7, 0x7, {12, 5, 6}, 6},          /* The old and the new voters are the same. */
-        {0x7, 0x1, {5, 10, 20}, 5},         /* The only outgoing voter limits the index. */
-        {0x1, 0x7, {100, 3, 2}, 3},         /* The outgoing majority limits the index. */
-        {0x7, 0x38, {6, 6, 6, 9, 9, 1}, 6}, /* The old and the new voters are disjoint. */
-        {0x7, 0x38, {9, 9, 9, 5, 0, 0}, 0}, /* One of three outgoing voters is no quorum. */
-        {0x7, 0xc, {2, 10, 10, 4}, 4},      /* Both outgoing voters, 3 and 4, are needed. */
+        {0x7, 0x7, {12, 5, 6}, 6},  /* a joint configuration of two equal voter sets */
+        {0x7, 0x1, {5, 10, 20}, 5}, /* A single lagging old voter holds back a commit. */
+        /* A lagging majority of old voters holds back a commit. */
+        {0x1, 0x7, {100, 3, 2}, 3},
+        {0x7, 0x38, {6, 6, 6, 9, 9, 1}, 6}, /* a joint configuration of two disjoint voter sets */
+        {0x7, 0x38, {9, 9, 9, 5, 0, 0}, 0}, /* One of three old voters cannot commit an entry. */
+        {0x7, 0xc, {2, 10, 10, 4}, 4},      /* With two old voters, a commit needs both. */
     };
     for (size_t i = 0; i < TL_COUNT_OF(cases); i++) {
         struct raft_conf conf = conf_of(cases[i].voters, cases[i].outgoing);

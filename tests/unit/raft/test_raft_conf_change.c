@@ -157,7 +157,7 @@ static void change_to(struct cluster *cluster, struct sets target)
     struct raft_conf conf = conf_of(target);
     cr_assert_eq(cluster_propose_conf(cluster, 1, &conf), TL_OK, "%x %x", target.voters,
                  target.learners);
-    /* Let learners catch up and removed nodes learn of the change. */
+    /* Let learners catch up, and let removed nodes learn of their removal. */
     cluster_run(cluster, 110 * MS);
 }
 
@@ -336,8 +336,9 @@ Test(raft_conf_change, voter_that_falls_silent_deposes_its_leader_after_a_timeou
     cr_assert_eq(cluster_status(c, 1).role, RAFT_FOLLOWER);
 }
 
-/* A final configuration takes effect as soon as it is appended, so pending entries then need only
- * the new voters to commit. Compare TestCommitAfterRemoveNode in etcd-io/raft. */
+/* The configuration that ends joint consensus takes effect as soon as it is appended, so pending
+ * entries then need only the new voters to commit. Compare TestCommitAfterRemoveNode in
+ * etcd-io/raft. */
 Test(raft_conf_change, what_waited_for_the_larger_quorum_is_committed_with_the_smaller)
 {
     c = cluster_create(2, 0);

@@ -119,7 +119,7 @@ Test(raft_election, stepping_down_within_a_term_keeps_the_vote)
     cluster_deliver(c, 1, 0, UINT32_MAX);
     cluster_deliver(c, 0, 1, UINT32_MAX);
     cluster_write(c, 1, 1);
-    /* Both peers refuse their votes. */
+    /* Make the candidate step down by having both peers refuse their votes. */
     for (raft_id id = 2; id <= 3; id++) inject(from(id, RAFT_VOTE_REPLY, 1));
     cr_assert_eq(cluster_status(c, 1).role, RAFT_FOLLOWER);
     cr_assert_eq(cluster_status(c, 1).vote, 1);

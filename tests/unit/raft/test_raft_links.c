@@ -85,8 +85,8 @@ static uint32_t appends_in_output(uint64_t *out_deadline_ns)
     return count;
 }
 
-/* Raft must itself limit the size of one output, because the network layer cannot report a backlog
- * for messages that it has not seen yet. */
+/* Raft must itself limit how many messages it emits at once, because the network layer cannot
+ * report a backlog for messages that it has not seen yet. */
 Test(raft_links, one_output_holds_little_more_than_a_backlog_for_each_peer)
 {
     make_leader();
@@ -107,7 +107,7 @@ Test(raft_links, one_output_holds_little_more_than_a_backlog_for_each_peer)
     cr_assert_eq(appends_in_output(&deadline_ns), 1);
 }
 
-/* ---- probes that heartbeats overtake ---- */
+/* ---- heartbeats that overtake an append that probes a follower's log ---- */
 
 /* Makes the leader probe node 2 with an append of the given size, which stays undelivered. */
 static void send_probe(size_t bytes)
@@ -224,8 +224,8 @@ Test(raft_links, leader_is_not_kept_by_arriving_bytes)
 
 /* ---- messages of a failed leader ---- */
 
-/* Node 1 is the leader of term 1 and fails. Node 2 has its entries 2 ... 6, and node 3 has not
- * received them yet. Node 2 is elected in term 2 with node 3's vote. */
+/* Sets up a leader failure: node 1 has led term 1, and its entries 2 ... 6 have reached node 2 but
+ * are still in transit to node 3. */
 static void make_successor(enum entry_type type)
 {
     cluster_add_spares(c, 1);
@@ -321,10 +321,10 @@ Test(raft_links, gap_and_conflict_of_an_older_term_change_nothing)
 {
     make_successor(ENTRY_NOOP);
     elect_successor();
-    /* The old leader's last append. */
+    /* Check that the deposed leader's last append is still in transit. */
     struct raft_message gap = *cluster_find(c, RAFT_APPEND, 1, 3);
     cr_assert_eq(gap.index, 5);
-    cluster_settle(c); /* Deliver all messages, including the new leader's entry 7. */
+    cluster_settle(c);
     cr_assert_eq(cluster_status(c, 3).last, 7);
     static const raft_term terms[] = {1, 1, 1, 1, 1, 1, 2};
     cr_assert_eq(entry_term(raft_entry(core(3), 7)), 2);

@@ -169,8 +169,8 @@ Test(raft_membership, voters_are_swapped_at_once)
     cr_assert_eq(cluster_status(c, leader).commit, last);
 }
 
-/* A leader that has demoted itself steps down only at the end of the loop iteration. Until then it
- * can still be asked to become a voter again. */
+/* A leader that has demoted itself steps down only at the end of the event loop iteration. Until
+ * then it can still be asked to become a voter again. */
 Test(raft_membership, leader_that_became_a_learner_can_make_itself_a_voter_again)
 {
     lead(3, 0, 0);
@@ -231,7 +231,7 @@ Test(raft_membership, status_has_the_state_of_the_configuration)
     cr_assert(cluster_status(c, 1).is_conf_committed);
 }
 
-/* A peer may send a well-formed configuration entry whose payload is not a valid configuration. */
+/* A node must cope with a peer's configuration entry whose payload is not a valid configuration. */
 Test(raft_membership, entry_that_is_no_configuration_is_not_taken)
 {
     c = cluster_create(3, 0);
@@ -321,7 +321,8 @@ Test(raft_membership, disk_moves_leadership_once_in_ten_seconds)
 {
     lead(3, 0, 0);
     struct cluster_node *node = cluster_at(c, 1);
-    /* The disk hangs once a second, for less than a second, and TIMEOUT_NOW messages are lost. */
+    /* Stall the leader's disk for 600 ms of every second. Its attempts to transfer leadership fail,
+     * because TIMEOUT_NOW messages are lost. */
     for (uint64_t ms = 0; ms < 10000; ms += 50) {
         if (ms % 1000 == 0) raft_set_disk_began(node->raft, node->now_ns);
         if (ms % 1000 == 600) raft_set_disk_began(node->raft, 0);

@@ -572,7 +572,8 @@ Test(raft_paper, figure_8_loses_nothing_that_was_committed)
     }
     cr_assert_eq(cluster_status(c, 1).role, RAFT_LEADER);
     (void)cluster_drop(c, 1, 4);
-    /* Deliver the probe that node 3 rejects, and then only entry 2. */
+    /* Replicate only the entry of the old term to node 3. That takes two rounds, because node 3
+     * rejects the first append. */
     for (uint32_t i = 0; i < 2; i++) {
         cluster_deliver(c, 1, 3, UINT32_MAX);
         cluster_write(c, 3, UINT32_MAX);
@@ -592,7 +593,8 @@ Test(raft_paper, figure_8_loses_nothing_that_was_committed)
     }
     cluster_timeout(c, 5);
     cluster_settle(c);
-    cluster_elect(c, 5); /* Node 5 has learned the current term, so it can now win. */
+    /* Node 5 has learned the current term from a lost election, and can win the next election. */
+    cluster_elect(c, 5);
     cr_assert_eq(cluster_at(c, 5)->applied, 3);
     cr_assert_null(c->violation);
 }

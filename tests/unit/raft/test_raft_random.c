@@ -45,7 +45,7 @@ static void cause_message(struct run *run)
     }
     uint32_t at = (uint32_t)prng_below(&run->prng, TL_MIN(c->messages_count, 8u));
     struct raft_message message = c->messages[at];
-    if (prng_chance(&run->prng, 30000)) { /* Duplicate the message. */
+    if (prng_chance(&run->prng, 30000)) { /* Simulate a network that duplicates a message. */
         struct raft_message copy = message;
         if (copy.entries_count > 0) {
             copy.entries = malloc(copy.entries_count * sizeof(struct buf *));
@@ -55,7 +55,8 @@ static void cause_message(struct run *run)
         }
         c->messages_count--;
         memmove(&c->messages[at], &c->messages[at + 1], (c->messages_count - at) * sizeof message);
-        c->messages[c->messages_count++] = copy; /* The duplicate arrives much later. */
+        /* Queue the duplicated message last, so that it arrives late. */
+        c->messages[c->messages_count++] = copy;
     } else {
         c->messages_count--;
         memmove(&c->messages[at], &c->messages[at + 1], (c->messages_count - at) * sizeof message);
@@ -108,8 +109,8 @@ static void cause_crash(struct run *run, raft_id id)
     cluster_start(run->cluster, id);
 }
 
-/* Isolates the leader or any node, or heals the network. Errors of reads and commitment are most
- * likely with an old leader that does not know yet that it was replaced. */
+/* Isolates the leader or a random node, or heals the network. An isolated leader that does not know
+ * it was replaced is the most likely cause of stale reads and wrong commits. */
 static void cause_partition(struct run *run)
 {
     struct cluster *c = run->cluster;
@@ -138,8 +139,8 @@ static void remove_id(raft_id *ids, uint32_t *ids_count, raft_id id)
     *ids_count = kept_count;
 }
 
-/* Adds a node as a learner, makes a learner a voter or a voter a learner, or removes a node; often
- * several at once. The core refuses invalid changes. */
+/* Proposes a random configuration change that adds, promotes, demotes or removes nodes, often
+ * several at once. Raft refuses the invalid changes. */
 static void cause_change(struct run *run)
 {
     struct cluster *c = run->cluster;

@@ -271,7 +271,7 @@ Test(raft_replication, commit_index_is_written_now_and_then_and_never_alone)
     cr_assert_eq(cluster_at(c, 1)->ops_count, 0);
 }
 
-/* Entries that have left memory are read from the log, one read at a time. */
+/* Entries that are no longer cached in memory are read from disk, one read at a time. */
 Test(raft_replication, lagging_peer_is_fed_from_the_log)
 {
     make_leader();
@@ -416,7 +416,7 @@ Test(raft_replication, late_rejects_and_impossible_acknowledgements_change_nothi
     cr_assert_eq(cluster_peer(c, 1, 2).match, 2);
 }
 
-/* ---- the hash chain ---- */
+/* ---- the hash chain that links log entries ---- */
 
 /* Returns an append whose first entry does not continue the hash chain of node 1's log. */
 static struct raft_message foreign_append(raft_term term, raft_index index)
@@ -618,8 +618,8 @@ Test(raft_replication, applying_what_is_not_applicable_stops_the_process, .signa
     raft_applied(cluster_at(c, 1)->raft, 2);
 }
 
-/* Commits an entry with node 2's acknowledgement, and runs the leader's next turn a nanosecond
- * later. Returns the number of heartbeats to node 2. */
+/* Commits an entry with node 2's acknowledgement, and runs the leader again a nanosecond later.
+ * Returns the number of heartbeats to node 2. */
 static uint32_t commit_and_count_heartbeats(void)
 {
     cluster_write(c, 1, 1);

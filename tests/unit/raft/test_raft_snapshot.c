@@ -107,7 +107,8 @@ static void isolate_and_compact(uint32_t voters_count, uint32_t learners_count, 
 Test(raft_snapshot, is_not_cut_for_a_silent_member)
 {
     isolate_and_compact(3, 0, 3);
-    /* The harness delivers snapshots even to an isolated node, so any request would be noticed. */
+    /* Deliver snapshots even to isolated nodes, so that the test notices any snapshot that is
+     * sent. */
     c->sends_snapshots = true;
     cluster_run(c, 1000 * MS);
     cr_assert_eq(cluster_status(c, 3).installs_count, 0);
@@ -184,7 +185,7 @@ static void hear_commit_during_the_switch(enum raft_message_type type)
     struct raft_base base = {.index = 5, .term = 1, .hash = {1, 2}, .time_us = 9};
     struct raft_conf conf = cluster_conf(3, 0);
     cr_assert_eq(raft_snapshot_install(cluster_at(c, 3)->raft, 1, &base, &conf), TL_OK);
-    /* Send the message both before and while the snapshot is written. */
+    /* Send the contradictory commit index both before and while the snapshot is written to disk. */
     for (uint32_t i = 0; i < 2; i++) {
         message = word;
         message.commit = 8;

@@ -50,20 +50,20 @@ static void assert_disobeys(raft_id id)
 Test(raft_transfer, a_member_that_may_not_lead_ignores_timeout_now)
 {
     lead(3, 1, 1);
-    assert_disobeys(4); /* Node 4 is a learner. */
-    assert_disobeys(5); /* Node 5 is not a member. */
+    assert_disobeys(4); /* A learner must ignore TIMEOUT_NOW. */
+    assert_disobeys(5); /* A non-member must ignore TIMEOUT_NOW. */
     cr_assert_eq(cluster_install(c, 1, 2), TL_ERR_STALE);
     cr_assert_eq(cluster_propose(c, 1, "x"), TL_OK);
     (void)cluster_drop(c, 1, 2);
     cluster_settle(c);
     cr_assert_eq(cluster_install(c, 1, 2), TL_OK);
-    assert_disobeys(2); /* Node 2 is installing a snapshot. */
+    assert_disobeys(2); /* A node that is installing a snapshot must ignore TIMEOUT_NOW. */
     order(3);
     cr_assert_eq(cluster_status(c, 3).role, RAFT_CANDIDATE);
 }
 
-/* The node does not know that it was removed, and campaigns. It is not elected, because the others
- * know a leader and refuse their votes. */
+/* A node that campaigns because it has not learned of its removal is not elected: the other nodes
+ * have a leader and refuse their votes. */
 Test(raft_transfer, removed_node_is_not_elected)
 {
     lead(4, 0, 0);
@@ -100,7 +100,8 @@ Test(raft_transfer, joint_configuration_is_left_when_the_hand_over_has_ended)
     struct raft_conf target = {.voters_count = 3, .voters = {1, 2, 4}};
     cr_assert_eq(cluster_propose_conf(c, 1, &target), TL_OK);
     cr_assert_eq(cluster_transfer(c, 1, 2), TL_OK);
-    /* Node 2 still receives the queued messages, but its replies are lost. */
+    /* Keep the leadership transfer pending: its target receives the queued messages, but its
+     * replies are lost. */
     cluster_isolate(c, 2, true);
     (void)cluster_deliver(c, 1, 0, UINT32_MAX);
     for (raft_id id = 1; id <= 4; id++) cluster_write(c, id, UINT32_MAX);

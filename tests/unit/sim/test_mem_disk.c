@@ -31,7 +31,8 @@ static void teardown(void)
 
 TestSuite(mem_disk, .init = setup, .fini = teardown, .timeout = 600);
 
-/* Copies a snapshot of node 2's table into a finished staging table kv.3.1 of node 1. */
+/* Copies a snapshot of node 2's table to node 1, as a table named kv.3.1 that is complete but not
+ * yet installed. */
 static enum tl_err transfer(void)
 {
     struct table *table = full_table_open("n2/kv.3.0", &content);
@@ -105,7 +106,7 @@ Test(mem_disk, tables_that_are_not_kept_are_deleted)
     cr_assert_eq(kept.number, 0);
 }
 
-/* ---- operations interrupted at a crash point ---- */
+/* ---- disk operations interrupted by a simulated crash ---- */
 
 static const char *cut_at;
 
