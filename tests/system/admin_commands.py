@@ -67,8 +67,8 @@ def can_stop_counts_only_complete_voters_in_both_halves():
 # ---- checks with and without shards ----
 
 def commands_match_endpoints_to_members_by_id(cluster):
-    """Checks that commands recognize members by id when their names do not resolve, as on the host of a container
-    network."""
+    """Checks that `trilith` commands recognize members by id when the members' host names do not resolve, as on the
+    host of a container network."""
     names = {node.address: f"node{i}.invalid:8080" for i, node in enumerate(cluster.nodes)}
 
     def proxy(node):
@@ -143,7 +143,8 @@ def can_stop_counts_broken_links_and_full_disks(cluster):
     fault(b, "fullDisk", "on")
     wait_output([a], can_stop(c), 4, f"{b.address} does not count: it has no free space")
     fault(a, "fullDisk", "on")
-    # A node may be stopped although full disks block writes, because a restart may be the remedy.
+    # `trilith members can-stop` allows stopping a node although full disks block writes, because a restart may be the
+    # remedy.
     wait_output([a], can_stop(c), 0)
     for node in a, b:
         fault(node, "fullDisk", "off")
@@ -199,7 +200,7 @@ def endpoints_of_different_clusters_are_refused():
             code, output = trilith(nodes, *words, input="")
             assert code == 1 and "different clusters" in output and c.address in output, (words, code, output)
         key_commands_do_not_fail_over_into_another_cluster(nodes)
-        a.start()  # The node restarts with a --view that also names nodes of other clusters.
+        a.start()  # A node must warn if its --view option lists nodes of other clusters.
         wait_output([a], ["status"], 0, f"{a.address} warns: --view names nodes that are not members")
 
 

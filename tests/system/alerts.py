@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests the alert rules of docs/alerts.yml and the PromQL of docs/operations/monitor.md on the metrics of real nodes.
 
-- Every metric that they and the other pages name exists.
+- Every metric that the documentation names exists.
 - `promtool check metrics` accepts the metrics of nodes with and without shards.
 - A healthy cluster raises no alert; a cluster that has lost its majority raises the expected alerts.
 - Each alert is raised when the test changes the corresponding values in the metrics of the healthy cluster.
@@ -27,7 +27,7 @@ from lib.cluster import BUILD, ROOT, Cluster, trusting, wait_for
 from lib.secured import Certificate
 
 PAGE = os.path.join(ROOT, "docs", "operations", "monitor.md")
-# The pattern matches names of metrics, but not the types and functions of libtrilith.
+# This pattern matches metric names in the documentation, but not libtrilith's types and functions.
 METRIC = re.compile(r"(?<!`struct )\btrilith_[a-z0-9_]+\b(?!\(\))")
 DASHBOARD = os.path.join(ROOT, "docs", "grafana.json")
 RISES = f"0+100x{STEPS}"
@@ -209,7 +209,7 @@ def test_configuration(promtool, directory):
     with open(path, "w") as file:
         file.write(fences("yaml"))
     shutil.copy(RULES, directory)
-    # promtool checks that the files named in the configuration exist.
+    # Create an empty token file, because promtool requires every file in a Prometheus configuration to exist.
     with open(os.path.join(directory, "trilith.token"), "w"):
         pass
     run(promtool, "check", "config", path)
@@ -226,10 +226,11 @@ def test_exposition(promtool):
 
 def test_names(series):
     known = {s.split("{")[0] for s in series}
-    # The documents name histograms without the suffix _bucket.
+    # The documentation refers to a histogram metric by its name without the suffix _bucket.
     known |= {re.sub("_bucket$", "", name) for name in known}
     with open(os.path.join(ROOT, "include", "trilith", "client.h")) as file:
-        known |= set(METRIC.findall(file.read()))  # The identifiers of libtrilith begin with trilith_, as metrics do.
+        # Accept libtrilith's C identifiers, which look like metric names because they begin with trilith_.
+        known |= set(METRIC.findall(file.read()))
     for page in [RULES, DASHBOARD, *glob.glob(os.path.join(ROOT, "docs", "**", "*.md"), recursive=True)]:
         with open(page) as file:
             unknown = set(METRIC.findall(file.read())) - known

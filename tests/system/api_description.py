@@ -32,7 +32,8 @@ METHODS = ("get", "head", "put", "post", "delete")
 # A response that denies access lacks these headers.
 POSITION_HEADERS = {"trilith-revision", "trilith-causal-token", "trilith-node"}
 COMMON_HEADERS = {"cache-control", *POSITION_HEADERS}
-OPTIONAL_HEADERS = {"trilith-leader", "trilith-format-version"}         # Any response may have these headers.
+# HTTP headers that any response may include or omit.
+OPTIONAL_HEADERS = {"trilith-leader", "trilith-format-version"}
 HTTP_HEADERS = {"content-type", "content-length", "connection", "date", "server", "transfer-encoding"}
 
 FORM = "application/x-www-form-urlencoded"
@@ -110,8 +111,8 @@ def ask(status, path, body=None, at=None, **headers):
 
 
 def operations(cluster, secured, isolated):
-    """Returns the list of requests to send for each API operation. A function in a list is called in its turn, and may
-    return a request."""
+    """Returns the test requests for each API operation, in sending order. A list may contain callbacks, which run when
+    they are reached and may return a request."""
     one, joining, unformed, small, full, slow, empty, sharded, _ = cluster.nodes
     js = "application/json"
     long_key, large = "k" * 481, "x" * (VALUE_BYTES_MAX + 1)
@@ -250,7 +251,8 @@ def operations(cluster, secured, isolated):
                         ask(503, "/readyz?verbose=", at=unformed), lambda: wait_unconfirmed(isolated),
                         ask(503, "/readyz?verbose=", at=isolated)],
         "get /metrics": [ask(200, "/metrics"), ask(200, "/metrics", at=unformed)],
-        **kvs(unable, joining, unformed, small),  # These requests add the joining node to the cluster.
+        # As a side effect, the /kvs requests add the node `joining` to the cluster.
+        **kvs(unable, joining, unformed, small),
         **maintenance(unformed, full),
         **snapshots(one, sharded, unformed),
         **schedule(sharded, unformed, full),
@@ -301,13 +303,14 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/cluster/members?dry_run=1", {"address": unformed.address}),
             ask(400, "/v1/cluster/members", {}), ask(409, "/v1/cluster/members", {"address": small.address}),
             ask(503, "/v1/cluster/members", {"address": one.address}, unformed),
-            # This request comes last, because earlier requests need a node without a cluster.
+            # The node `unformed` joins a cluster last, because the other tests need a node without a cluster.
             ask(202, "/v1/cluster/members", {"address": unformed.address})],
     }
 
 
 def no_504(requests):
-    """Returns the requests with 503 expected in place of 504, which the older causal APIs never send."""
+    """Returns the test requests with an expected status of 504 changed to 503, because /kvs and /key-value-store never
+    send 504."""
     return [request._replace(status="503") if request.status == "504" else request for request in requests]
 
 
@@ -424,7 +427,7 @@ def maintenance(unformed, full):
 
 
 def snapshots(one, sharded, unformed):
-    """Returns the requests for /v1/snapshots. A node holds at most two snapshots, and the test reads the second."""
+    """Returns the test requests for /v1/snapshots. They create two snapshots, a node's maximum, and read the second."""
     path, unknown, held = "/v1/snapshots", "/v1/snapshots/" + 16 * "0", []
 
     def create():
@@ -458,7 +461,7 @@ def restore(empty, unformed):
         "2a000000000000000300000000000000 0000000000000000ee541c118a8a5442 00000000000000000000000000000000"
         "00000000000000007aeba6cfb4dbadc7") + b"text/plaincat"
 
-    # The restored token has no permissions.
+    # The URL and body of a request that restores an access token without permissions.
     token, token_row = "/v1/restore/token?name=shop", bytes([1, 0, 0, *range(32)])
 
     def unable(path, body=None):
@@ -521,8 +524,8 @@ def tokens(secured, isolated):
 
 
 def faults(one, unformed, small):
-    """Returns the requests for /v1/faults. The node `one` lacks --enable-fault-injection, and `unformed` waits for two
-    absent nodes with the same port."""
+    """Returns the test requests for /v1/faults. `one` is a node without --enable-fault-injection, and `unformed` is a
+    node that waits for two absent peers."""
     there = unformed.view.split(",")[1]
 
     def fault(name, argument, right, wrong):
@@ -642,7 +645,8 @@ class Description:
         with open(OPENAPI_SCHEMA) as file:
             errors = list(jsonschema.Draft4Validator(yaml.safe_load(file)).iter_errors(self.document))
         self.problems = [self.describe(error) for error in errors]
-        self.parts = {}  # the full name of each item that the test must see, by (id of its parent, name)
+        # The OpenAPI fields, headers and parameters that the test must cover: full names by (parent id, name).
+        self.parts = {}
         self.seen = set()
         self.operations = {}
         if errors:
@@ -908,7 +912,8 @@ class OwnNode(Node):
 
 
 class Nodes(Cluster):
-    """Nine nodes in the various states that the documented responses require. The last two form a sharded cluster."""
+    """Nine nodes in the states needed to cause every response in the OpenAPI file. The last two form a sharded
+    cluster."""
 
     def make_nodes(self, count):
         *ports, absent = free_ports(count + 1)
@@ -918,11 +923,11 @@ class Nodes(Cluster):
             node.view = ",".join(n.address for n in sharded)
             node.env = {"TRILITH_REPLICAS": "1"}
         for node in (joining, unformed):
-            # Nothing listens at the other two addresses, so the node cannot form a cluster.
+            # List two peers that do not exist, so that the node cannot form a cluster.
             node.view = f"{node.address},127.0.0.2:{absent},127.0.0.3:{absent}"
         small.env = {"TRILITH_IDEMPOTENCY_RECORDS": "1", "TRILITH_LOG_RETAIN": "0", "TRILITH_LIST_FORMAT": "string"}
         slow.env = {"TRILITH_REQUEST_TIMEOUT": "200ms"}
-        # The timeout is short, because some requests wait in vain for a cluster.
+        # Requests to a node without a cluster wait for the whole request timeout, so keep that timeout short.
         unformed.env = {"TRILITH_REQUEST_TIMEOUT": "100ms"}
         for node in (unformed, small, full, slow, empty):
             node.env["TRILITH_ENABLE_FAULT_INJECTION"] = "yes"
@@ -979,7 +984,8 @@ def start_anew(node):
 
 
 def compact(node):
-    """Makes a node delete the start of its log, by a clean restart that flushes its table and by further writes."""
+    """Makes a node compact its Raft log: a clean restart flushes the applied entries, and new writes trigger their
+    deletion."""
     node.kill(signal.SIGTERM)
     node.start()
     node.cluster.wait_ready([node])

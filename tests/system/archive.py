@@ -16,7 +16,8 @@ from lib.engine import docker
 
 GLIBC = re.compile(r"lib(c|m|dl|rt|pthread|resolv)\.so\.\d+")
 
-# This shell script runs in an empty directory. The arguments are the directory of the programs and a free port.
+# A shell script that tests the programs of the release archive. It runs in an empty directory, and its arguments are
+# the programs' directory and a free port.
 SESSION = """
 PATH=$1:$PATH
 export TRILITH_ENDPOINTS=127.0.0.1:$2 TRILITH_TOKEN_FILE=keys/root.token
@@ -33,8 +34,8 @@ if TRILITH_ENDPOINTS=https://$TRILITH_ENDPOINTS trilith get stone; then exit 1; 
 trilith --ca keys/ca.pem get stone
 """
 
-# This shell script runs after the script SESSION. It makes a backup through a symbolic link, without the archive's
-# programs in PATH. It is separate because it needs zstd, which a minimal image lacks.
+# A shell script that makes a backup through a symbolic link, without the release archive's programs in PATH. It needs
+# zstd, which minimal container images lack.
 BACKUP = """
 mkdir backups
 touch empty.conf

@@ -46,7 +46,7 @@ def measure(what, path, nodes, *words):
     seconds, megabytes = time.monotonic() - began, os.path.getsize(path) / 1e6
     print(f"{what}: {megabytes:.0f} MB in {seconds:.2f} s, {megabytes / seconds:.0f} MB/s, peak RSS {peak >> 20} MiB", flush=True)
     with open(program("trilith"), "rb") as file:
-        # The memory limit does not apply to a build with sanitizers.
+        # Skip the check of peak memory in a build with sanitizers, which uses far more memory.
         assert peak < RSS_BYTES_MAX or b"san_init" in file.read(), peak
 
 
@@ -71,7 +71,7 @@ class Teller(Caller):
     def run(self):
         while not self.stop_now.is_set():
             account, amount = self.random.randrange(ACCOUNTS), self.random.randrange(1, 1000)
-            # The two keys of an account are at opposite ends of the table, and thus in different chunks of a backup.
+            # Transfer between keys that sort far apart, so that each transaction spans different chunks of a backup.
             steps = [{"op": "incr", "key": f"{side}{{{account}}}", "by": by} for side, by in (("a", amount), ("z", -amount))]
             response = self.request("POST", "/v1/txn", json.dumps({"then": steps}), {"Content-Type": "application/json"})
             if response.status == 200:
@@ -221,7 +221,7 @@ def test_bad_input(_):
         expect(1, "not_empty", old.nodes, "restore", path)
         assert summary(rows_of_node(old.nodes[0])) == wanted
         expect(0, "Saved", old.nodes, "backup", other)
-        # A different backup is refused, because the earlier attempts have restored a part of the first backup.
+        # A cluster that holds a partly restored backup must refuse to restore a different backup.
         expect(1, "not_empty", new.nodes, "restore", other)
         expect(1, "only once", new.nodes, "restore", path, "-", input=read(other))
         expect(0, "Restored 8000 keys.", new.nodes, "restore", path)
@@ -239,7 +239,7 @@ def test_failed_source(_):
     with filled_cluster(3, 8000) as old:
         path = os.path.join(old.dir, "backup")
         node, other = old.followers()
-        # All members are listed, because trilith would otherwise discover their addresses and bypass the proxy.
+        # Pass all members as endpoints, or `trilith` would discover their real addresses and bypass the test's proxy.
         rest = [other, old.leader()]
 
         def fail():
@@ -334,7 +334,7 @@ def test_damaged_log(_):
             assert node.put(key, "value of " + key).status == 201
         kill_all(old)
         expect(2, "outside the data directory", [], "backup", "--dir", node.dir, node.dir + "/identity")
-        # The tables are deleted, because they may hold flushed copies of the damaged entries.
+        # Delete the key/value tables, so that the backup has only the damaged Raft log to read from.
         for table in glob.glob(node.dir + "/kv.*"):
             shutil.rmtree(table)
         data = read(node.dir + "/log/data.mdb")
@@ -383,7 +383,7 @@ def test_lost_shard(_):
     with filled_cluster(6, 2000, "--shards", "2") as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
         first, second = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)
-        # Any two of three replicas together contain every acknowledged write.
+        # Keep two of each shard's three replicas, because any majority contains every acknowledged write.
         survivors, tablets = first[:2] + second[:2], shards[0]["tablets"]
         assert first[0].put("changed", "1").status == 201
         whole = os.path.join(old.dir, "whole")
@@ -398,7 +398,8 @@ def test_lost_shard(_):
             expect(1, "no backup contains groups 13-24", new.nodes, "restore", *paths[:2])
             expect(0, "Restored 2001 keys.", new.nodes, "restore", *paths)
             check_restored(new, summary(rows_of_file(whole)), 2000)
-            kill_all(new)  # Back up the restored node's directory too, to test a log with the entries of a restore.
+            # Stop the restored cluster, to test an offline backup of a log that contains a restore's entries.
+            kill_all(new)
             assert summary(rows_of_file(back_up_directory(new.nodes[0]))) == summary(rows_of_file(whole))
 
         check_stuck_reader(second[0], shards[1]["tablets"][0])

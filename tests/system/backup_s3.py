@@ -147,8 +147,8 @@ def test_failures(manual):
 
 
 def test_takeover(manual):
-    """Checks that a running backup renews its exclusive claim, and that another machine takes over when the claim's
-    holder dies."""
+    """Checks that a running backup renews the lock that excludes other backups, and that another machine takes over
+    when the lock's holder dies."""
     first, second, third = manual.cluster
     backups = first.run("sudo trilith-backup list")
     third.run("sudo systemctl start --no-block trilith-backup")

@@ -79,7 +79,7 @@ class Site:
         return found and (found["destination"], found["bytes"], found["time_ms"])
 
     def back_up(self, **options):
-        """Makes a backup, and returns the path of the file that the cluster has recorded."""
+        """Runs trilith-backup, and returns the backup file's path from the cluster's record of its last backup."""
         before = self.last_backup()
         finish(self.start("run", "--force", **options))
         destination, size, _ = after = self.last_backup()
@@ -152,8 +152,8 @@ def test_retention(site):
 
 
 def test_failures(site):
-    """Checks that a failed backup changes neither the destination nor the record of the last backup, and releases its
-    claim."""
+    """Checks that a failed backup changes neither the stored backups nor the record of the last backup, and releases
+    the lock that excludes other backups."""
     site.back_up(BACKUP_INTERVAL="1s")
     for message, fault in FAILURES:
         with site.unchanged():
@@ -180,8 +180,8 @@ def test_failures(site):
 
 
 def test_takeover(site):
-    """Checks that the partial upload of a killed backup never gets its final name. The test shortens the dead process's
-    exclusive claim instead of waiting a minute for its expiry."""
+    """Checks that the partial upload of a killed backup never gets its final name. To save a minute, the test makes the
+    dead process's backup lock expire early."""
     before = site.files()
     with site.paused_run() as process:
         process.kill()
@@ -220,8 +220,8 @@ def test_restore(site):
         finish(restore(), 2, "is encrypted")
         finish(restore("--identity", "wrong.key"), 1, "decoding")
         finish(restore("../token"), 1, "has no backup")
-        # Damaged backups must be rejected before a restore begins. Otherwise the cluster would refuse the valid backup
-        # that follows.
+        # A damaged backup must be rejected before any data is restored, because a partly restored cluster refuses every
+        # other backup.
         plain.write_bytes(subprocess.check_output(["zstd"], input=finish(site.start("cat", plain.name))[:-1]))
         finish(restore(plain.name), 1, "trilith: restore")
         os.truncate(plain, plain.stat().st_size // 2)
@@ -238,7 +238,7 @@ def test_restore(site):
 def main():
     with Cluster(1, secured=True) as cluster:
         site = Site(cluster)
-        for i in range(20):                 # The backup must be far larger than what `trilith backup` reads ahead.
+        for i in range(20):                 # Write far more data than `trilith backup` buffers when it reads ahead.
             assert site.node.put(f"key{i}", os.urandom(400_000)).status == 201
         for test in (test_mistakes, test_one_of_several_runs, test_retention, test_failures, test_takeover, test_slow_upload, test_restore):
             test(site)

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Tests that a backup of a sharded cluster shows one moment, and the restore and salvage of unfinished transactions."""
+"""Tests that a backup of a sharded cluster is consistent across shards, and how offline backups and restores handle
+unfinished transactions."""
 
 import argparse
 import glob
@@ -101,24 +102,23 @@ def test_one_moment(backups_count):
 
 
 def test_wrong_snapshot(_):
-    """Checks that `trilith backup` takes a new checkpoint if a snapshot has the wrong log index, or if the checkpoint
-    is not confirmed."""
+    """Checks that `trilith backup` starts over if a snapshot does not match the backup's checkpoint (a consistent log
+    index for each tablet), or if the node does not confirm that checkpoint."""
     with Cluster(1, ["--shards", "1"]) as cluster:
         node, path = cluster.nodes[0], os.path.join(cluster.dir, "backup")
-        # The proxy disturbs either the creation of tablet 2's snapshot, or the request that follows the one that takes
-        # the checkpoint.
+        # A proxy disturbs a backup in two ways: it tampers with the request that creates tablet 2's snapshot, or it
+        # drops the request that confirms the backup's checkpoint.
         for pattern, effects in (("/v1/snapshots", ["later", "later", "plain"]), (r"/v1/snapshots/\w+", ["later", "drop"])):
             with Proxy(node, pattern, iter(effects).__next__) as proxy:
                 expect(0, "Saved", [proxy], "backup", path)
-            # Nothing was written after the last checkpoint, so the backup must end at the last log entry of each
-            # tablet.
+            # The cluster is idle, so the backup must end at the last applied log entry of each tablet.
             saved = [group["index"] for group in verify(path)["groups"][1:]]
             assert saved == [group["applied"] for group in node.request("GET", "/v1/status").json()["groups"][1:]], saved
         check_limits(node)
 
 
 def await_lost_quorum(nodes, groups):
-    """Waits until exactly these groups have no replica that reports a quorum."""
+    """Waits until exactly the given Raft groups have no replica that reports a quorum."""
     def available():
         return {g["group"] for node in nodes for g in node.request("GET", "/v1/status").json()["groups"] if g["has_quorum"]}
 
@@ -126,7 +126,7 @@ def await_lost_quorum(nodes, groups):
 
 
 def find_shards(cluster):
-    """Returns the voters of group 0, and the nodes and the tablets of each shard."""
+    """Returns the voters of the metadata Raft group, and the nodes and tablets of each shard."""
     def nodes_at(addresses):
         return {node for node in cluster.nodes if node.address in addresses}
 
@@ -149,7 +149,7 @@ def test_missing_shard(_):
         write("old")
         assert b"complete" not in expect(0, "Saved 100 keys (", [node], "backup", "--allow-missing", whole).stderr
         write("new")
-        # A backup's checkpoint waits until the transaction has ended in all tablets.
+        # Use a backup as a barrier: it waits until pending transactions have ended in all tablets.
         expect(0, "Saved", [node], "backup", "-")
         victims = set(sorted(nodes, key=voters.__contains__)[:2])
         missing = sorted(lost + [0] * (2 * len(voters - victims) <= len(voters)))
@@ -173,7 +173,8 @@ def test_missing_shard(_):
 
 
 def test_missing_group_0(_):
-    """Checks that `backup --allow-missing` saves all keys into a pipe while only group 0 has no quorum."""
+    """Checks that `backup --allow-missing` saves all keys into a pipe while only the metadata Raft group has no
+    quorum."""
     with Cluster(3, ["--shards", "1"]) as cluster:
         assert cluster.nodes[0].put("key", "value").status == 201
         for _ in range(2):
@@ -218,7 +219,7 @@ def check_limits(node):
     assert register(1, 7).json()["id"] == ids[0] and register(3, 9).status == 429
     assert register(1, 1).status == register(0, 7).status == 400
     assert len(node.request("POST", "/v1/snapshots/" + ids[0]).json()["indexes"]) == 24
-    # The id of a checkpoint must not be used twice.
+    # A second request to take a backup checkpoint with the same id must fail.
     assert node.request("POST", "/v1/snapshots/" + ids[1]).status == 404
     for path in ("/v1/snapshots/" + name for name in ids[:2]):
         assert [node.request(method, path).status for method in ("GET", "DELETE", "GET")] == [200, 200, 404]
@@ -246,8 +247,8 @@ def commands(node, tablet, name):
 
 
 def test_open_intents(_):
-    """Tests a backup from damaged logs that end within two transactions: before the FINISH entry of the first, and
-    before the DECIDE entry of the second."""
+    """Tests an offline backup from damaged logs that end in the middle of two-phase commits: one transaction is
+    committed but not yet finished, and the other is undecided."""
     with Cluster(1, ["--shards", "1"]) as old:
         node = old.nodes[0]
         paid, unpaid, payee, untouched = find_tags(node, [1, 2, 3, 4])
@@ -258,12 +259,13 @@ def test_open_intents(_):
                       increments((unpaid, -4), (untouched, 4))):
             assert node.request("POST", "/v1/txn", json.dumps({"then": steps}), JSON).status == 200
         wait_for(lambda: commands(node, 3, "forget"), 30, "the deletion of the commit record")
-        # Recovery may have repeated a FINISH or FORGET entry, so the log is cut at the first occurrence.
+        # Cut each log at the first copy of a two-phase commit entry, because transaction recovery may have logged the
+        # entry again.
         cuts = [next(b["hash"] for b in commands(node, tablet, "finish") if b["index"] > commands(node, tablet, "prepare")[-1]["index"])
                 for tablet in (1, 2)]
         cuts += [commands(node, 3, "forget")[0]["hash"], commands(node, 4, "decide")[-1]["hash"]]
         kill_all(old)
-        # The tables are deleted, because they may hold flushed copies of the damaged entries.
+        # Delete the key/value tables, so that the backup has only the damaged Raft log to read from.
         for table in glob.glob(node.dir + "/kv.*"):
             shutil.rmtree(table)
         trim_log(node.dir)
@@ -281,8 +283,8 @@ def test_open_intents(_):
 
 
 def catch_intent(node, homes, transact):
-    """Starts a transaction while the nodes that must decide it are stopped. Returns the table of tablet 1 if the table
-    holds the prepared write, which is missing if the node noticed the stop too early."""
+    """Stalls a two-phase commit by pausing the nodes that must decide it. Returns tablet 1's table file if the file
+    holds the prepared write; the transaction may fail before preparing."""
     prepared = len(commands(node, 1, "prepare"))
     for home in homes:
         home.pause()
@@ -308,8 +310,8 @@ def salvage(node, table):
 
 
 def test_salvage(_):
-    """Tests the salvage of a damaged table that holds a prepared write, while the log holds the end of that transaction
-    and a later write."""
+    """Tests `backup --salvage` on a damaged table file that holds a transaction's prepared write, while the log holds
+    the end of that transaction and a later write."""
     with Cluster(4, ["--shards", "2"]) as old:
         shards = old.nodes[0].request("GET", "/v1/cluster").json()["shards"]
         (node, _), homes = ([n for n in old.nodes if n.address in shard["members"]] for shard in shards)

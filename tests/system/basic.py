@@ -266,7 +266,7 @@ def bad_input(cluster):
     try:
         assert a.put("larger", b"x" * ((1 << 20) + 1)).status == 413
     except (BrokenPipeError, ConnectionResetError):
-        pass  # The node refused the request while the body was still being sent.
+        pass  # A node may close the connection before an oversized body has been sent completely.
     assert a.put("odd//../%00%FF", b"bytes").status == 201
     assert cluster.nodes[2].get("odd//../%00%FF").body == b"bytes"
     assert a.get("counter").status == 200
@@ -535,7 +535,7 @@ def a_start_waits_for_its_port_and_directory(cluster):
             processes.append(subprocess.Popen(command, stderr=log))
 
     def sleeps():
-        """Returns how often the first trilithd process has slept. It sleeps between its attempts to start."""
+        """Returns how often the waiting trilithd has slept, as a measure of its attempts to start."""
         with open(f"/proc/{processes[0].pid}/status") as status:
             return int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", status.read(), re.MULTILINE)[1])
 
@@ -656,7 +656,7 @@ def closed_streams(cluster):
         assert ask("get", "stone").stdout == b"granite"
         assert ask("get", "stone", stdout=None, preexec_fn=close_all).returncode == 1, "what could not be printed is an error"
         host, port = process.args[2].split(":")
-        # An open connection delays the shutdown, so the second signal arrives while the node still runs.
+        # Delay the node's shutdown with an open connection, so that a repeated SIGTERM arrives during the shutdown.
         with socket.create_connection((host, port)):
             for number in (signal.SIGTERM, signal.SIGTERM):  # A second SIGTERM must not disturb the shutdown.
                 process.send_signal(number)
@@ -692,11 +692,12 @@ def foreign_cluster(cluster):
     """Checks that a connection from a node of another cluster is refused and counted, and that no data passes between
     the clusters."""
     with Cluster(2) as other:
-        # The node with the smaller store id opens the peer connection, so that node must keep running.
+        # Keep the node with the smaller store id running, because that node initiates the connection to its peer.
         stays, goes = sorted(other.nodes,
                              key=lambda n: n.request("GET", "/v1/status").json()["store_id"])
         assert stays.put("theirs", "x").status == 201
-        assert stays.get("theirs").body == b"x"  # The read ensures that this node has applied the write.
+        # A linearizable read waits until the node has applied all earlier writes.
+        assert stays.get("theirs").body == b"x"
         goes.kill()
         goes.dir += "-another"
         goes.start(view=goes.address)  # Start a new cluster at the address of the old cluster's member.

@@ -36,7 +36,8 @@ def python(*words, **options):
 
 def install(directory):
     """Builds and installs the Python library without a network, and makes it importable for later processes."""
-    for name in ("", "/trilith"):       # The source tree may be read-only, and copytree() would copy that mode.
+    # Create the directories by hand, because copytree() would copy a read-only source tree's permissions.
+    for name in ("", "/trilith"):
         os.makedirs(f"{directory}/source{name}")
         for path in filter(os.path.isfile, glob.glob(f"{glob.escape(SOURCE)}{name}/*")):
             shutil.copyfile(path, f"{directory}/source{name}/{os.path.basename(path)}")

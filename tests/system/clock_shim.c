@@ -25,8 +25,8 @@
 
 struct shared {
     uint64_t factor;
-    uint64_t base_real_us; /* the wall clock time at which the acceleration begins */
-    uint64_t base_boot_ns; /* the machine's CLOCK_BOOTTIME at which the acceleration begins */
+    uint64_t base_real_us; /* the wall clock time from which the fake clocks run fast */
+    uint64_t base_boot_ns; /* the real CLOCK_BOOTTIME from which the fake clocks run fast */
     _Atomic int64_t offset_us;
     _Atomic uint64_t stopped_us;
 };
@@ -123,14 +123,14 @@ time_t time(time_t *out_time)
     return now.tv_sec;
 }
 
-/* Divides a time by the speed factor. Rounds up, because a timer that fires early would be armed
- * again, and a time of 0 would disarm the timer. */
+/* Converts a time on the accelerated fake clock to real time. Rounds up, because a timer that fires
+ * early would be armed again, and a time of 0 would disarm the timer. */
 static struct timespec shortened(const struct shared *s, struct timespec time)
 {
     return timespec_of((ns_of(time) + s->factor - 1) / s->factor);
 }
 
-/* Arms a timer of a monotonic clock, with its absolute or relative time divided by the factor. */
+/* Overrides timerfd_settime(), so that a monotonic timer follows the accelerated fake clock. */
 int timerfd_settime(int fd, int flags, const struct itimerspec *when, struct itimerspec *out_old)
 {
     int (*real)(int, int, const struct itimerspec *, struct itimerspec *) =

@@ -25,7 +25,7 @@ from lib.cluster import Cluster, program, wait_for
 FACTOR = 10
 WINDOW = 60                 # how long clients repeat a request, in seconds on the nodes' accelerated clocks
 HOUR, DAY = 3600, 86400
-KEYS = 40                   # The appends are spread over this many keys, so that no value grows large.
+KEYS = 40                   # the number of keys that clients append to, chosen so that no value grows large
 
 
 class Clock:
@@ -192,7 +192,7 @@ def run_seed(seed, shim):
     size = DAY if seed % 2 == 0 else HOUR
     with Cluster(3, options=["--request-timeout", "20s"], start=False) as cluster:
         clocks = set_up(cluster, shim)
-        for clock in clocks:               # The clocks are already wrong when the cluster is formed.
+        for clock in clocks:               # Skew the nodes' clocks before the cluster is formed.
             clock.set(dice.choice((0, size, -size, dice.uniform(-size, size))))
         for node in cluster.nodes:
             node.start()
@@ -294,7 +294,8 @@ def full_table(shim):
             response = keyed_write_when_led(cluster.nodes[0], f"late-{len(refused)}")
             if response.status != 429:
                 break
-            # Records do not age while there is no leader, so Retry-After may be too short after an election.
+            # Idempotency records do not age while there is no leader, so Retry-After may be too short after an
+            # election.
             assert terms_of(cluster) != terms_before, f"refused for {seconds} s, and still {response}"
             refused.append(response)
         assert response.status in (200, 201), response

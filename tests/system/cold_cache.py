@@ -26,9 +26,8 @@ from lib.memory import evict, loop_faults, read_bytes, stop_all, table_files, wa
 TAGS, ROWS_PER_TAG = 400, 100
 KEYS = 450                                  # the number of keys that each part of the test reads or writes
 GET_BYTES_MAX = 3 * mmap.PAGESIZE
-# The event loop may take a few major page faults, plus one for 5 % of the reads. A read is one key, or RUN_BYTES of
-# sequential data. A limit per page would be too lax, because the kernel's read-ahead alone gives less than one fault in
-# 20 pages.
+# The event loop is allowed FAULTS_SLACK major page faults, plus one for every 20 reads of a key or of RUN_BYTES of
+# sequential data. Counting pages instead of reads would let the kernel's read-ahead alone pass the test.
 FAULTS_SLACK, FAULTS_SHARE, RUN_BYTES = 8, 0.05, 64 << 10
 FAULTS, JOBS, DEPTH = "trilith_loop_major_faults_total", "trilith_prefetch_jobs_total", "trilith_prefetch_queue_depth"
 
@@ -243,7 +242,7 @@ def expiry(table):
     def deadlines():
         return sum(g["deadlines"] for g in table.groups())
 
-    # Longer TTLs are tried, because on a busy machine the keys may expire before the restart is complete.
+    # Retry with longer TTLs if a busy machine lets the keys expire before the nodes have restarted.
     for ttl in (2, 6, 18, 54):
         keys = table.sample(300)
         table.each(lambda node, key: table.put(node, key, query=f"?ttl={ttl}"), keys)
@@ -291,7 +290,7 @@ PARTS = {
     "after_idling": after_idling,
 }
 KINDS = {"plain": [], "shards": ["--shards", "1"]}
-# These parts run only without shards: sharded clusters lack etcd's API, and after_idling would behave the same.
+# The test cases that are skipped on sharded clusters, because they need etcd's API or do not depend on sharding.
 PLAIN_ONLY = ("etcd_gets", "compared_values", "compared_range", "after_idling")
 
 

@@ -77,7 +77,8 @@ def test_durations(node):
     assert run_trilith([node], "shell", input="put expiring v --ttl 2h\n", text=True).stdout == "success\n"
     assert int(node.get("expiring").headers["Trilith-TTL"]) > 7000
     online(node, "fault", "pause", "5ms")
-    online(node, "fault", "pause", "2m", code=1)        # "2m" is parsed, but a node refuses pauses above a minute.
+    # The duration "2m" is valid syntax, but an injected pause may last at most a minute.
+    online(node, "fault", "pause", "2m", code=1)
     for text in ("0s", "1500ms", "1.5s", "1w", "s", "-1", "1000000001"):
         assert "--ttl takes whole seconds" in offline("put", "k", "v", f"--ttl={text}", code=2)
     for text in ("0", "5 s", "278h"):

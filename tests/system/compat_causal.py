@@ -25,9 +25,11 @@ from lib.older_apis import ATTEMPTS_MAX
 
 WRITES = 600
 KEYS = 2000                      # the number of keys that trilith-bench uses
-BLOCK = 50                       # Writes with and without causal metadata alternate in blocks of this size.
+# The number of writes after which the benchmark switches between sending and omitting causal metadata.
+BLOCK = 50
 RATE_RATIO_MIN = 0.9
-CPU_RATIO_MAX = 1.1              # CPU time depends less on other processes than the request rate does.
+# The limit on the ratio of two APIs' CPU time per request, which is less noisy than their request rates.
+CPU_RATIO_MAX = 1.1
 CHAIN_RATIO_MAX = 1.1
 MIB = 1024 * 1024
 
@@ -175,10 +177,10 @@ def load(cluster, rounds, seconds):
     for mode in ("put", "get"):
         measured = {family: [] for family in families}
         for _ in range(rounds):
-            # The symmetric order makes a drift in the machine's speed affect all APIs equally.
+            # Benchmark the APIs forward and then backward, so that a drift in the machine's speed affects them equally.
             for family in (*families, *reversed(families)):
                 if mode == "get":
-                    bench(family, "--fill")      # Each API reads values that were written through the same API.
+                    bench(family, "--fill")      # Write the keys through the API whose reads are about to be measured.
                 measured[family].append(bench(family, "--mode", mode, "--seconds", str(seconds)))
         medians = {family: [statistics.median(values) for values in zip(*each)] for family, each in measured.items()}
         print(f"compat_causal: {mode}s a second, 64 connections, and CPU time of one: " + ", ".join(

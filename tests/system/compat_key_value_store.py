@@ -46,7 +46,8 @@ class Client:
 
 
 def replace_disk(store, client):
-    gone = store.nodes[1]           # Choose the middle node, to check that it returns to its old position in the view.
+    # Replace the second of three nodes, to check that a rejoining node keeps its position in the member list.
+    gone = store.nodes[1]
     rest = [n for n in store.nodes if n is not gone]
     assert gone.kill(15) == 0
     began = time.monotonic()
@@ -82,7 +83,7 @@ def cut_off(store, client, away):
 
 
 def change_view(node, method, address):
-    """Adds an address to the view or removes it. Retries after a 503, except in strict mode."""
+    """Adds or removes a member through /key-value-store-view. Retries after a 503, unless IS_STRICT forbids retries."""
     responses = []
 
     def has_response():
@@ -102,7 +103,8 @@ def add_and_delete(store, client):
     if IS_STRICT:
         wait_for(lambda: "event=listening" in joiner.log_text(), 30, "the new node to listen", joiner)
     status, response = change_view(first, "PUT", joiner.address)
-    if status == 404:               # On a slow machine, the new node may have joined by itself before this request.
+    # On a slow machine, the new node may join by itself before the request to add it arrives.
+    if status == 404:
         assert response["error"] == "Socket address already exists in the view", response
         await_view(store, store.nodes, store.nodes)
     else:
@@ -120,7 +122,8 @@ def add_and_delete(store, client):
 
 
 def started(store):
-    """Waits until every node has the full view, writes keys through each node, and returns the client."""
+    """Waits until every node lists all members, writes keys through each node, and returns the client that wrote
+    them."""
     client = Client()
     await_view(store, store.nodes, store.nodes)
     store.wait_ready()

@@ -4,7 +4,7 @@
 - Three nodes and K=3: what is written on one node is read on the next one at once, a value of 1.5 MiB is written and
   read, and the partition is described.
 - Two nodes and K=3: a third one that is started without a view waits, also after a restart. view_update adds it, it has
-  all keys, and is removed again. Without a quorum and without tentative writes, requests get 503.
+  all keys, and is removed again. With TRILITH_TENTATIVE_WRITES=no, requests need a quorum or get 503.
 """
 
 import time
@@ -18,8 +18,8 @@ VALUE_BYTES_MAX = 1536 * 1024
 
 
 class Store(Cluster):
-    """A cluster for /kvs without tentative writes. Except in strict mode, its request timeout is long enough for a busy
-    machine."""
+    """A cluster for tests of the /kvs API that refuses writes without a quorum. Unless IS_STRICT is set, its request
+    timeout is raised to suit a busy machine."""
 
     def __init__(self, count):
         timeout = {} if IS_STRICT else {"TRILITH_REQUEST_TIMEOUT": "30s"}
@@ -29,7 +29,7 @@ class Store(Cluster):
         return [KvsMember(self, port) for port in free_ports(count)]
 
     def add_waiting(self):
-        """Returns an additional node that has no VIEW, without starting it."""
+        """Returns a new, unstarted node that has no member list and will therefore wait to be added to a cluster."""
         node = KvsMember(self, free_ports(1)[0])
         node.has_view = False
         self.nodes.append(node)
@@ -104,12 +104,12 @@ def use_large_values(store):
 
 
 def add_and_remove(store):
-    """Checks that a third node can be added to the view and removed again."""
+    """Checks that a third node can be added to a two-node cluster through /kvs, and removed again."""
     founders = list(store.nodes)
     payload = put_keys(founders)
     third = store.add_waiting()
     for _ in range(2):
-        # The timeout is short, because requests wait in vain for a cluster.
+        # Requests to a node without a cluster wait for the whole request timeout, so keep that timeout short.
         third.start({"TRILITH_REQUEST_TIMEOUT": "200ms"})
         wait_for(lambda: waits(third), 20, "the node to say that it waits", third)
         assert third.ask_once("GET", "/kvs", key="key_1") == UNAVAILABLE

@@ -74,7 +74,7 @@ expect 'trilithd --allow-plain-http --sec' '--secret-file'
 expect 'trilithd --allow-p3' '--allow-p384'
 expect 'trilithd --alias ' ''
 
-# Bash suggests the names of files for each option that takes one.
+# Bash must suggest file names after each option whose argument is a file.
 for option in $("$build_dir/trilithd" --help | sed -n 's/^ *\(--[a-z0-9-]*\)=\(FILE\|DIR\).*/\1/p'); do
     # shellcheck disable=SC2317 # The completion function calls compopt.
     if [[ $(compopt() { echo "$*"; }; expect "trilithd $option " '') != '-o default' ]]; then
@@ -83,7 +83,7 @@ for option in $("$build_dir/trilithd" --help | sed -n 's/^ *\(--[a-z0-9-]*\)=\(F
     fi
 done
 
-# Options are suggested with the verbs that take them, and with no others.
+# Bash must suggest an option only after the subcommands that accept it.
 takes()
 {
     local option=$1

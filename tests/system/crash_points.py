@@ -3,7 +3,7 @@
 
 Nodes are killed at every step of three procedures: a follower receives a snapshot; members are added and
 removed through joint configurations; tablets get replicas on further nodes, which are later removed again.
-They are also killed while they drain the shared tail of the log.
+They are also killed while they move entries out of the log area that all Raft groups append to.
 After each kill, under load: the killed nodes become ready again, no acknowledged write is lost, digests are
 equal, no incomplete table is left, no configuration is joint, and the voters are the expected ones.
 
@@ -39,9 +39,9 @@ BEFORE_SWITCH = ["stage-begun", "stage-chunk", "stage-chunk:3", "stage-before-sy
 AFTER_SWITCH = ["switch-after-commit", "install-published", "delete-before", "delete-half:2"]
 # The crash points at which a restarted node is killed while it deletes an incomplete table.
 AT_START = ["delete-before", "delete-half"]
-# The crash points at which the leader, a follower and the new member are killed, while a member is added, removed,
-# added, and so on. A node passes placement-applied once when it starts. Each change passes through three configurations
-# in each of two Raft groups: with a learner, joint, and final.
+# The crash points for a series of membership changes, as (leader, follower, new member). NAME:N kills a node the Nth
+# time that it reaches NAME. A node reaches placement-applied once at startup, and each change logs three configurations
+# (learner, joint, final) in each of two Raft groups.
 AT_CHANGES = [
     ("conf-proposed", "conf-before-commit:3", "conf-applied"),
     ("placement-proposed", "conf-after-commit:2", None),
@@ -80,7 +80,7 @@ def points_of_source():
 
 
 class Run:
-    """A cluster with load, and the crash points at which nodes were killed."""
+    """The state of a crash test: a cluster, its client load, and the crash points that are armed or have fired."""
 
     def __init__(self, cluster, load):
         self.cluster, self.load = cluster, load
@@ -119,7 +119,7 @@ class Run:
             future = pool.submit(procedure)
             while not future.done() or (pause and not pause.done()):
                 self.revive()
-                # The load is paused if its writes make snapshots obsolete before they are installed.
+                # Pause the clients if their writes keep making Raft snapshots obsolete before they are installed.
                 if not pause and outdated_snapshots(self.cluster) > outdated:
                     pause = pool.submit(self.load.pause)
                 time.sleep(0.05)
@@ -212,8 +212,8 @@ def outdated_snapshots(cluster):
 
 
 def die_installing(run, point):
-    """Kills a follower while it installs a snapshot. Returns the follower, and for each of its unused tables whether a
-    newer table is in use."""
+    """Kills a follower while it installs a snapshot. Returns the follower, and for each leftover table directory
+    whether a newer table has replaced it."""
     away = run.cluster.followers()[0]
     compact_past(run, away)
     run.arm(away, "receiver", point)
@@ -226,7 +226,7 @@ def die_installing(run, point):
     run.take_death(away)
     used = [os.path.basename(group["table"]["directory"]) for group in inspect(away)]
     used_of = {group_of(table): number_of(table) for table in used}
-    # Tables are compared per Raft group, because the metadata group may have needed a snapshot too.
+    # Compare table versions within each Raft group, because several groups may have received a snapshot.
     unused = set(tables_of(away)) - set(used)
     are_new = {used_of[group_of(table)] > number_of(table) for table in unused}
     return away, are_new
@@ -250,7 +250,8 @@ def install(run, point, is_new, at_start=None):
 
 
 def make_leader(run, node):
-    """Makes the node the leader of both Raft groups, so that it executes every step of a membership change."""
+    """Makes the node the leader of the metadata and data Raft groups, so that it executes every step of a membership
+    change."""
     for group in (0, 1):
         body = json.dumps({"group": group, "address": node.address})
 
@@ -268,7 +269,8 @@ def change(run, joiner, at_leader=None, at_follower=None, at_joiner=None):
     leader, follower = [n for n in cluster.nodes if n is not joiner][:2]
     for node, role, point in ((follower, "follower", at_follower), (leader, "leader", at_leader)):
         if point is not None:
-            node.kill(signal.SIGTERM)  # A clean stop flushes the tables, so no replayed entry can hit the crash point.
+            # Stop the node cleanly, so that no log replay at its restart triggers the crash point early.
+            node.kill(signal.SIGTERM)
             run.arm(node, role, point)
             cluster.wait_ready([node])
     make_leader(run, leader)
@@ -284,7 +286,7 @@ def change(run, joiner, at_leader=None, at_follower=None, at_joiner=None):
         missed = run.revive_during(lambda: remove(cluster, joiner))
         wait_for(lambda: not joiner.running, 30, f"{joiner.address} to end")
         assert joiner.process.returncode == 3, joiner.process.returncode
-        joiner.empty()  # The directory is emptied, because the next new node may get the same port and path.
+        joiner.empty()  # Empty the removed node's directory, because the next new node may get the same port and path.
         cluster.removed.remove(joiner)
         joiner = None
     run.settle()
@@ -329,7 +331,8 @@ def reshard(run, count, points):
             cluster.wait_ready([node])
         missed = run.revive_during(lambda: ask_to_reshard(cluster, count))
         cluster.wait_ready(timeout=30)
-        ask_to_reshard(cluster, count)  # The reshard is repeated, because its first plan may have omitted a dead node.
+        # Reshard again with all nodes running, because a plan made during the crashes may omit a dead node.
+        ask_to_reshard(cluster, count)
         check_tablets(run)
         if not missed:
             return
@@ -347,7 +350,7 @@ def check_tablets(run):
 
 
 def drain(run):
-    """Kills nodes during the commit that moves entries out of the log's full shared tail."""
+    """Kills nodes while they move entries out of the full log area that all Raft groups append to."""
     cluster = run.cluster
     for node, point in zip(cluster.nodes, AT_DRAINS):
         node.kill(signal.SIGTERM)

@@ -261,7 +261,8 @@ def check_full_disks(browser, cluster):
     browser.wait_summary("warn", f"the disk is full on {first.address}.", "can lose 1 more node")
     for node in others:
         browser.press(f'[value="Full disk {node.address}"]')
-        # Wait until the fault is displayed, because that update moves the buttons and could make the next click miss.
+        # Wait until the dashboard shows the injected fault, because that moves the buttons and could make the next
+        # click miss.
         browser.wait(f'[value="Full disk {node.address}"][aria-pressed=true]')
     browser.show("overview")
     browser.wait_summary("bad", "New data is refused, because the disk is full on", "Reads continue.")
@@ -285,7 +286,8 @@ def check_own_node_restarts(browser, cluster):
     assert own.put("returned", "yes").status == 201
     browser.wait("#key-list", "returned")
     browser.show("overview")
-    browser.console_errors()            # Discard the errors that the page's watch caused while the node had no leader.
+    # Discard the browser's console errors from the time when the node had no leader.
+    browser.console_errors()
 
 
 def check_lost_quorum(browser, cluster):
@@ -384,7 +386,8 @@ def check_conflict(browser, node):
     browser.click("#write")
     browser.wait("#result", "Created")
     assert node.put("stones/stone", "slate").status == 200
-    browser.wait("#result", "5 bytes")  # The editor shows the new value, because the user has not edited the old value.
+    # The dashboard's editor must follow another client's write while it has no unsaved edits.
+    browser.wait("#result", "5 bytes")
     browser.type("textarea", "marble")
     assert node.put("stones/stone", "flint").status == 200
     browser.wait("#conflict", "Another client has written this key")
@@ -510,7 +513,7 @@ def check_other_origins(browser, node, scheme, code):
         assert node.put(key, body, {"Content-Type": media_type}).status == 201
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), HostileSite) as site:
         threading.Thread(target=site.serve_forever, daemon=True).start()
-        # The attacking page is on another host, and then on another port of the node's host.
+        # Test two foreign origins: a different host, and a different port on the node's host.
         for host in ("hostile.example", "127.0.0.1"):
             page = f"http://{host}:{site.server_port}/"
             browser.open(page)

@@ -39,7 +39,8 @@ META_MAGIC_AT = 16
 
 @contextlib.contextmanager
 def cluster_on_disks(count, chance, *options):
-    """Yields a ready cluster whose nodes have an attribute `disk`, and rows that are in its tables."""
+    """Yields a running cluster whose nodes each have a disk image in `disk`, and the test rows flushed to those
+    disks."""
     rows = {f"cold/{n:05}": chance.randbytes(3000 if n % 20 == 0 else 60).hex() for n in range(600)}
     with Cluster(count, options, start=False) as cluster, contextlib.ExitStack() as stack:
         for node in cluster.nodes:
@@ -91,7 +92,7 @@ def hidden(count, chance):
             table, log = table_file(node), os.path.join(node.dir, "log", "data.mdb")
             assert node.disk.overwrite(table, chance.choice(span_of(find_row(read(table), key), "value")), flip_bit(0))
             assert node.disk.overwrite(table, META_MAGIC_AT, flip_bit(0))
-            # Every copy of the entry is damaged, because the first match may be an old copy in a free page of the log.
+            # Damage every copy of the log entry, because LMDB may keep stale copies in free pages.
             data, at = read(log), 0
             while (at := data.find(rows["cold/00301"].encode(), at + 1)) > 0:
                 assert node.disk.overwrite(log, at, flip_bit(0))
@@ -162,7 +163,7 @@ def damage_block(node, chance):
     changes = {"zeros": lambda block, at: bytes(len(block)), "garbage": lambda block, at: chance.randbytes(len(block)),
                "a bit": flip_bit(chance.randrange(8))}
     kind = chance.choice(sorted(changes))
-    node.pause()  # A running node could delete the file before its block is overwritten.
+    node.pause()  # Pause the node, so that it cannot delete a file while the test is damaging that file.
     try:
         os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         pattern = chance.choice(("log", "log", "kv.[1-9]*", "kv.[1-9]*", "kv.0.*"))
@@ -226,7 +227,7 @@ def rounds(args, chance):
         loads = []
         for number in range(args.rounds):
             load, steps = Load(cluster, 0), []
-            # New client numbers give each round its own keys.
+            # Keys are named after their client, so fresh client numbers keep the test's rounds independent.
             load.clients = [Client(cluster, 2 * number + i, args.seed) for i in range(2)]
             loads.append(load)
             try:

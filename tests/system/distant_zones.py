@@ -31,7 +31,8 @@ from lib.transactions import increments, keys_on_two_nodes
 
 TUN = "/dev/net/tun"
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454ca, 0x0001, 0x1000      # These constants are from linux/if_tun.h.
-MTU = 16000                     # Large packets keep the delaying process from becoming the bottleneck.
+# A large MTU keeps the process that simulates network latency from becoming the bottleneck.
+MTU = 16000
 SAMPLES = 15
 CONNECTIONS = 64
 

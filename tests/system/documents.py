@@ -31,7 +31,7 @@ from lib import transcripts
 from lib.cluster import ROOT, base_directory, wait_for
 from lib.namespaces import enter, run
 
-DATA = "/var/lib"                     # the parent of the data directories that the documents use
+DATA = "/var/lib"                     # the parent of the data directories in the documentation's example commands
 DIRECTIVE = re.compile(r"<!-- test: (.*) -->")
 EXACT = re.compile(r"trilith .*\b(export|import|restore)\b|^tail |Idempotency-Key")
 LAST_ENTRY = re.compile(r"Group \d+: last entry at [-\d]+ [:\d]+ UTC, from [\w. ]+|\.\.\.")
@@ -41,7 +41,7 @@ SUDO = 'sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }'
 
 
 def addresses_of(view):
-    """Returns all addresses of a view, expanding an abbreviation such as 10.0.0.1:80,...,10.0.0.6:80."""
+    """Returns all addresses in a --view argument, expanding an abbreviation such as 10.0.0.1:80,...,10.0.0.6:80."""
     found = re.fullmatch(r"(.*\.)(\d+)(:\d+),\.\.\.,\1(\d+)\3", view)
     if not found:
         return view.split(",")
@@ -106,13 +106,13 @@ class Setting:
         self.form([f"127.0.0.1:{int(port) + i}" for i in range(int(count))], options)
 
     def form(self, addresses, options):
-        """Starts a cluster at these addresses. The cluster is registered first, so that a failed start is cleaned up
-        too."""
+        """Starts a cluster at the given addresses. It is registered for cleanup first, in case its start fails."""
         self.clusters.append(Nodes(addresses, options))
         self.clusters[-1].start(range(len(addresses)))
 
     def voters(self, *ports):
-        """Adds nodes at these loopback ports to the first cluster, and waits until all its nodes vote in group 0."""
+        """Adds nodes at the given loopback ports to the main test cluster, and waits until all nodes vote in the
+        metadata Raft group."""
         cluster = self.clusters[0]
         for port in ports:
             cluster.addresses.append(f"127.0.0.1:{port}")
@@ -126,7 +126,7 @@ class Setting:
         wait_for(all_vote, 90, "all nodes to vote in group 0")
 
     def keys(self, count):
-        """Writes `count` keys to the first cluster, named like those of `trilith-bench --fill`."""
+        """Writes `count` keys to the main test cluster, named like those of `trilith-bench --fill`."""
         rows = "".join(f'{{"key":"bench/{i:010}","value":"{"x" * 256}"}}\n' for i in range(int(count)))
         subprocess.run(["trilith", "-e", self.clusters[0].addresses[0], "import", "-"],
                        input=f'{rows}{{"keys":{count}}}\n', stdout=subprocess.DEVNULL, text=True, check=True)
@@ -138,13 +138,13 @@ class Setting:
         self.clusters[0].start([int(number) - 1 for number in numbers])
 
     def directory(self, number, path):
-        """Makes `path`, which a document uses, a link to the data directory of a node of the first cluster."""
+        """Links `path` to a test node's data directory, so that documented commands that name `path` work."""
         if os.path.islink(path):
             os.unlink(path)
         os.symlink(f"{self.clusters[0].directory}/{number}", path)
 
     def lose(self, *numbers):
-        """Kills nodes of the first cluster, and deletes their data directories."""
+        """Kills nodes of the main test cluster, and deletes their data directories."""
         self.kill(*numbers)
         for number in numbers:
             shutil.rmtree(f"{self.clusters[0].directory}/{number}")
@@ -155,11 +155,11 @@ class Setting:
             run("trilith", "put", key, value)
 
     def saved(self, path):
-        """Writes a backup of the first cluster, which also flushes the tables of its first node."""
+        """Writes a backup of the main test cluster, which also flushes the tables of its first node."""
         run("trilith", "-e", self.clusters[0].addresses[0], "backup", path)
 
     def damage(self, number, value):
-        """Kills the first cluster, and changes a value in the table of one node."""
+        """Kills the main test cluster, and corrupts `value` in one node's table file."""
         cluster = self.clusters[0]
         cluster.kill(range(len(cluster.addresses)))
         (path,) = glob.glob(f"{cluster.directory}/{number}/kv.1.*/data.mdb")
@@ -174,7 +174,8 @@ class Setting:
         wait_for(lambda: subprocess.run(command, check=False).returncode == 0, 30, "a transfer")
 
     def block(self, port):
-        """Runs the next `sh` block without sudo, and with the node at this port in place of the installed one."""
+        """Makes the test run a document's next `sh` code block, without sudo and against the node at `port` instead of
+        an installed service."""
         self.block_port = port
 
     def elsewhere(self, test):
@@ -187,7 +188,7 @@ class Setting:
         while self.clusters:
             cluster = self.clusters.pop()
             cluster.kill(range(len(cluster.addresses)))
-            # The data is deleted at once, because the clusters of all documents together would need 12 GB.
+            # Delete each cluster's data as soon as it stops, because all the test's clusters together would need 12 GB.
             shutil.rmtree(cluster.directory)
 
     def __enter__(self):
@@ -241,8 +242,8 @@ def check_fence(body, wanted):
 
 
 def without_last_entries(lines):
-    """Replaces the output lines about each group's last log entry with one placeholder. Their times and files vary, and
-    a document may omit some."""
+    """Replaces the lines of a command's output that describe each Raft group's last log entry with one placeholder,
+    because they vary between runs and the documentation may omit some."""
     masked = ("LAST ENTRIES" if LAST_ENTRY.fullmatch(line) else line for line in lines)
     return [line for line, same in itertools.groupby(masked) for line in ([line] if line == "LAST ENTRIES" else same)]
 
@@ -264,7 +265,7 @@ def check_page(page):
     with open(os.path.join(ROOT, page)) as file:
         text = file.read()
     results = []
-    # The pieces repeat in fours: prose, a code block's language, its commands, and their output.
+    # Splitting the Markdown yields groups of four: prose, a code block's language, its commands, and their output.
     pieces = FENCE.split(text)
     with Setting() as setting:
         for between, kind, body, response in itertools.zip_longest(*(pieces[i::4] for i in range(4))):

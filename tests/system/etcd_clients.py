@@ -224,7 +224,8 @@ def failures():
 
 
 def long_waits():
-    """Checks that a lock's waiter and a watch continue although their revisions have left the history of every node."""
+    """Checks that a waiting `etcdctl lock` and `etcdctl watch` keep working after every node has discarded the
+    revisions at which they started."""
     with Cluster(3, ["--history", "16MiB"]) as cluster:
         ctl = Etcdctl(cluster.nodes)
         with Grpc(cluster.nodes[0]) as client:

@@ -316,7 +316,7 @@ def compare_past_watches(generator, count, reference, nodes, last_revision):
             continue
         transport, count = generator.choice([Gateway, Grpc]), count - 1
         node = generator.choice(nodes)
-        # This read brings the node up to date, because a refused watch reports the node's local revision.
+        # Bring the node up to date with a linearizable read, because a refused watch reports the node's local revision.
         node[Grpc].must("range", key=b"a")
         streams = [side[transport].open("watch", {"create_request": request}) for side in (reference, node)]
         events_count += compare_events(request, streams, last_revision)

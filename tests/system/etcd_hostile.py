@@ -124,7 +124,8 @@ def bad_json():
             check_limits(client)
             for name in CALLS:
                 for body in (b"[]", b"1", b"null", b"{}x", b'{"a":"\\u12"}', b'{"a":1,}', b"\0", b"[" * 100000, b'{"a":' * 100000):
-                    # Streaming calls accept `{}x`, because it begins with a valid request.
+                    # Skip the malformed body `{}x` for streaming calls, which accept its leading `{}` as a valid
+                    # request.
                     if name in STREAMS and body == b"{}x":
                         continue
                     expect_error(client.post(name, body), INVALID)
@@ -281,8 +282,8 @@ def unread_gets():
 
 
 def unread_late_responses():
-    """Tests many calls that are admitted while a disk is slow, and whose small unread responses together exceed
-    --client-memory."""
+    """Tests the --client-memory limit with many calls that queue behind a slow disk, and whose small responses the
+    client never reads."""
     request = {"success": [{"request_put": {"key": b"a"}}, {"request_range": {"key": b"small"}}]}
     with single("--enable-fault-injection") as cluster, contextlib.ExitStack() as stack:
         node = cluster.nodes[0]

@@ -143,7 +143,8 @@ def wake_one_at_a_time(node, client):
         for lease, call in zip([holder] + leases, calls):
             client.must("revoke", ID=lease)
             assert "key" in call.result()
-        # One extra wakeup is allowed, because the lock holder's keys are deleted in two revisions.
+        # Each waiter for the lock may be woken once, plus one extra wakeup because the first holder's many keys are
+        # deleted in two revisions.
         assert node.metrics()["trilith_watch_messages_total"] - before[0] <= len(leases) + 1
         assert client.must("status")["raftIndex"] - before[1] < 2 * len(leases)
 

@@ -53,7 +53,7 @@ def wait_recovered(node):
 
 @contextlib.contextmanager
 def holding_cluster():
-    """Yields three nodes, and for each a shim that can hold up the flushes of its log."""
+    """Yields a three-node cluster, and for each node a handle that can block the flushes of its log."""
     with Cluster(3, start=False) as cluster:
         shims = {node: Shim(os.path.join(cluster.dir, f"shim{node.port}")) for node in cluster.nodes}
         for node in cluster.nodes:
@@ -192,7 +192,7 @@ def full_disks():
             time.sleep(0.2)
         for node in cluster.nodes:
             inject(node, "full-disk", on=False)
-        # Wait for a successful write, which would follow any expiry of the lease in the log.
+        # Wait until a write succeeds, which ensures that any pending lease expiry has been applied.
         wait_for(lambda: "code" not in client.call("put", key=b"k"), 10, "free space")
         assert client.must("keepalive", ID=lease).get("TTL") == 4
 

@@ -1,4 +1,4 @@
-// etcd_streams.py runs this script with npm's etcd3 against the address in its argument.
+// Tests the server at the address in the first argument with the npm client etcd3. etcd_streams.py runs this script.
 "use strict";
 
 const assert = require("node:assert/strict");

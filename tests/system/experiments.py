@@ -49,8 +49,8 @@ class Reader:
         self.commands, self.done_count = commands, 0
 
     def expect(self, text, claim="", holds=lambda _: True):
-        """Executes the document's commands up to the next one that contains the text, and checks the claim about its
-        output. Returns the lines of that output, with JSON objects decoded."""
+        """Executes the commands of docs/experiments.md up to the next one that contains `text`, and checks its output
+        with the predicate `holds`. Returns the output lines, with JSON objects decoded."""
         while self.done_count < len(self.commands):
             command = self.commands[self.done_count]
             is_meant = text in command[0]
@@ -111,8 +111,8 @@ def leadership(states):
 
 
 def expect_leader(reader, among, after_term=0):
-    """Checks that the next status output names one leader from `among`, in a term above `after_term`. Returns (leader,
-    term)."""
+    """Checks that all nodes agree on a leader from `among`, in a term above `after_term`, at the next status command of
+    docs/experiments.md. Returns (leader, term)."""
     return leadership(reader.expect("/admin/status", f"all name one leader of {among}, in a term above {after_term}",
                                     lambda states: leadership(states)[0] in among and leadership(states)[1] > after_term))
 

@@ -111,7 +111,7 @@ def fill(node):
 def check_values(node):
     for key, (content_type, value) in values().items():
         if key == b"large/bytes" or (key.startswith(b"row/") and not key.endswith(b"00")):
-            continue  # The random large value and most small rows are checked only by comparing the exported files.
+            continue  # Skip the large random value and most small rows, which the comparison of exported files covers.
         response = node.get(quote(key, safe=""))
         assert (response.status, response.body) == (200, value), (key, response)
         assert response.headers["Content-Type"] == (content_type or "application/octet-stream"), (key, response.headers)
@@ -223,7 +223,7 @@ class Writer(threading.Thread):
                     assert self.node.put(f"moving/{i}", str(self.round)).status in (200, 201)
                 assert self.node.put("brief", "v").status == 201
                 assert self.node.request("DELETE", "/v1/kv/brief").status == 200
-        except Exception as error:              # The main thread reports the error.
+        except Exception as error:              # Save the exception for the main thread to report.
             self.error = error
 
 
@@ -232,7 +232,8 @@ def under_writes(cluster, lines):
     writer.start()
     for i in range(3):
         wait_for(lambda: writer.round > i + 1 or writer.error, 60, "a round of writes")
-        first = writer.round - 1                # Every key has at least this value when the export starts.
+        # The writer's last complete round, which is a lower bound for every exported value.
+        first = writer.round - 1
         _, seen = export(cluster, f"moving{i}", nodes=cluster.nodes[1:])
         last = writer.round
         assert writer.error is None, writer.error
@@ -284,7 +285,7 @@ def lost_majority():
 def lost_shard(cluster, lines):
     """Tests an export after both members of a shard are lost, which leaves one replica of its tablets on other nodes,
     and again after some of those replicas are lost."""
-    # Without this wait, a committed write might exist only on the nodes that are about to be killed.
+    # Wait until all replicas are equal, so that no committed write exists only on the nodes about to be killed.
     shards.wait_equal(cluster)
     shard = cluster.nodes[0].request("GET", "/v1/cluster").json()["shards"][1]
     lost = [n for n in cluster.nodes if n.address in shard["members"]]

@@ -1,5 +1,6 @@
 #!/bin/sh
-# first_tier.sh - runs the system tests of the first tier, or those that SYSTEM_TESTS names, as one test of `make check`.
+# first_tier.sh - runs the system tests marked tier 1 in tests.txt, or those in $SYSTEM_TESTS, as one test of `make
+# check`.
 set -eu
 export TRILITH_TEST_LOGS="${builddir:-.}/first-tier-logs"
 rm -rf "$TRILITH_TEST_LOGS"

@@ -32,7 +32,7 @@ class OpenLoop:
         self.begin = time.monotonic() + 0.05
         self.stop_now = threading.Event()
         self.writes = []              # the scheduled time and the latency in seconds of each write
-        self.errors = []              # errors that a client must never receive
+        self.errors = []              # the unexpected write errors, any of which fails the test
         self.late = []                # the writes that timed out
         self.refusals = 0
         self.threads = [threading.Thread(target=self.work, args=(i,), daemon=True)

@@ -23,13 +23,13 @@ from lib.scale import PROBES, ZONES, add_nodes, is_settled, leader_of_members, v
 from lib.shim import Shim
 
 REPLACE_AFTER_S = 5
-# An outage delays replacements by 12 times --replace-after. A cluster that reports an outage for half of that time, although
-# only one member with replicas is down, has counted the wrong members.
+# The longest time for which a cluster with only one dead replica holder may report an outage, meaning that too many
+# members are down to replace them at once. It is half of the time by which an outage delays replacements.
 OUTAGE_MAX_S = 6 * REPLACE_AFTER_S
 STALL_S, STALL_PERIOD_S, STALLS = 6, 22, 4
 
 
-# ---- clusters ----
+# ---- starting clusters and killing nodes ----
 
 def new_cluster(shards, *options):
     """Returns a cluster with three nodes for each shard, without starting the nodes."""
@@ -73,7 +73,7 @@ def own_disks(cluster, nodes, size):
         yield images
 
 
-# ---- checks ----
+# ---- checking that a cluster keeps its data and stays available ----
 
 @contextlib.contextmanager
 def checked_load(cluster):
@@ -113,8 +113,8 @@ def wait_replaced(cluster, node):
 
 
 def check_survives(cluster, *victims, via=None):
-    """Waits until every group has a majority without the victims, and kills them. Then writes to every tablet and takes a
-    backup, through the node `via` or through all remaining nodes."""
+    """Waits until every Raft group has a majority without the nodes `victims`, and kills those nodes. Then writes to
+    every tablet and takes a backup, through the node `via` or through all remaining nodes."""
     rest = {node.address for node in cluster.nodes if node not in victims}
     wait_voters(cluster, lambda _, voters: 2 * len(voters & rest) > len(voters), f"majorities among {sorted(rest)}")
     kill(cluster, *victims)
@@ -124,10 +124,11 @@ def check_survives(cluster, *victims, via=None):
     expect(0, "Saved", nodes, "backup", os.path.join(cluster.dir, "backup"))
 
 
-# ---- dead nodes ----
+# ---- tests of the automatic replacement of dead nodes ----
 
 def second_death():
-    """A replaced member must lose its vote in group 0. Otherwise a second death leaves only two of four voters."""
+    """Checks that a replaced member loses its vote in the metadata Raft group. Otherwise a second node failure would
+    leave only two of four voters."""
     with new_cluster(1) as cluster:
         first, second, survivor, _ = start(cluster, [None])
         with checked_load(cluster):
@@ -140,7 +141,8 @@ def second_death():
 
 
 def late_spare():
-    """Without a spare, the status advises adding a node. The added node must then replace the dead member."""
+    """Checks that the status advises adding a node when a member dies and there is no spare, and that the added node
+    replaces the dead member."""
     with new_cluster(1) as cluster:
         _, second, dead = start(cluster)
         with checked_load(cluster):
@@ -151,7 +153,8 @@ def late_spare():
 
 
 def zone_returns():
-    """A replacement puts two of three replicas into one zone. They must spread again when the replaced node returns."""
+    """Checks that replicas spread over three zones again when a dead node returns, after its replacement had put two
+    replicas into one zone."""
     with new_cluster(1).spread_over(*ZONES) as cluster:
         east, _, west, east_spare = start(cluster, ["east"])
         with checked_load(cluster):
@@ -164,7 +167,8 @@ def zone_returns():
 
 
 def restart_of_all():
-    """Two of eight nodes are down after a restart of all nodes. That is no outage, because one of them was replaced before."""
+    """Checks that after a full restart an already replaced node does not count toward a mass failure, which would delay
+    the replacement of a second dead node."""
     with new_cluster(2) as cluster:
         start(cluster, [None, None])
         first, second, third = members_of(cluster, 2)
@@ -181,11 +185,12 @@ def restart_of_all():
 
 
 def dead_spare():
-    """A spare dies before a dead member is replaced. That is no outage, so the other spare must take over."""
+    """Checks that a dead spare node does not count toward a mass failure, which would delay the replacement of a dead
+    member by another spare."""
     with new_cluster(1) as cluster:
         survivor, second, member, spare, _ = start(cluster, [None, None])
         with checked_load(cluster):
-            # The pause ensures the order of events on a slow machine.
+            # Suspend automatic replacement until both the member and the spare node are dead.
             expect(0, "", [survivor], "members", "pause-replacement", "--for", "2h")
             for node in (member, spare):
                 kill(cluster, node)
@@ -201,7 +206,7 @@ def dead_spare():
 def restarting_on_full_disk(node, image):
     """Fills the node's disk, and restarts the node whenever it exits. Yields the growing list of its exit codes."""
     codes, is_over = [], threading.Event()
-    # By default a node delays its start after repeated failures, and would then simply be down for --replace-after.
+    # Limit the startup backoff after repeated failures, so that the node keeps restarting instead of staying down.
     node.env["TRILITH_START_TIMEOUT"] = "1s"
     image.leave(MIB)
     image.fill_up()
@@ -240,11 +245,13 @@ def crash_loop():
 
 
 def unreachable_spare():
-    """The spare in the dead member's zone has no link to the shard's leader. A spare of another zone must take over."""
+    """Checks that a spare node from another zone replaces a dead member if the spare in the member's own zone cannot
+    reach the shard's leader."""
     with new_cluster(1, "--enable-fault-injection").spread_over(*ZONES) as cluster:
         leader, second, dead, unreachable, other = start(cluster, ["west", "yonder"])
         wait_leaders(cluster)
-        # The leader of group 0 must reach both spares, or it would not choose the wrong spare first.
+        # The metadata group's leader chooses replacements. It must reach both spare nodes, so that it first picks the
+        # spare that is cut off from the shard's leader.
         body = json.dumps({"group": 0, "address": second.address})
         wait_for(lambda: second.request("POST", "/v1/cluster/leader", body).status == 200, 20, "the leader of group 0")
         with checked_load(cluster):
@@ -261,7 +268,7 @@ def write_values(node, prefix, count, size):
 
 
 def little_space():
-    """Guests must not take the space that a healthy shard needs for its own writes.
+    """Replicas taken over from another shard's dead member must not use the space that a healthy shard needs for writes.
 
     Each node of that shard has 50 MiB more than the minimum free space. That is enough for its share of the dead member's
     replicas (23 MiB) or for the following writes (35 MiB), but not for both."""
@@ -289,7 +296,7 @@ def little_space():
 
 
 def stalling_leader():
-    """A preferred leader whose disk stalls regularly must not get its leadership back until the stalls have ended."""
+    """Checks that leadership is not moved back to a node whose disk stalls regularly until the stalls have ended."""
     with Cluster(3, ["--shards", "1"], start=False).spread_over(*ZONES) as cluster:
         shim = Shim(os.path.join(cluster.dir, "shim"))
         cluster.nodes[0].env.update(shim.env)

@@ -20,7 +20,7 @@ repeated against a cluster with shards, where pages are merged and rows are fetc
 
 The remaining attacks come from strangers, who have no token for a secured leader. A client with a token must not notice them.
 
-floods      the frames above, with and without TLS: no long turn of the loop, and no election
+floods      the frames above, with and without TLS: no long event loop iteration, and no election
 blocks      2,000 connections, each with an unfinished header block: the node grows by at most --client-memory
 unfinished  1,500 connections with 45 unfinished requests each, replaced every second; then all three attacks together
 reconnect   no attack: 2,000 clients with tokens connect at once, and all are served
@@ -55,7 +55,8 @@ from lib.secured import TIMEOUT, ask, elections_of, expect, head, stop as stop_n
 MIB = 1 << 20
 CLIENT_MEMORY = 32 * MIB         # each node's --client-memory, which the attacks exceed several times
 MALLOC_KEEPS = 64 * MIB          # an allowance for freed memory that malloc() retains, and for the test's rows and log
-PEER_QUEUES = 3 * 32 * MIB       # an allowance for rows that are queued for the three other nodes of a sharded cluster
+# The extra memory that a node of a sharded cluster may use for its send queues to three peers.
+PEER_QUEUES = 3 * 32 * MIB
 FILES = 640                      # a node's limit of open files, which allows 384 client connections
 SERVED = 50                      # the minimum number of legitimate requests to serve during each attack
 P99_TIMES_MAX = 5                # the largest factor by which an attack may raise the p99 latency on a quiet machine
@@ -82,13 +83,14 @@ def is_open(s):
 
 
 def crowd(stop, ports, count, *texts):
-    """Keeps connections open that each send one of the texts and then stall. Reopens those that the server closes."""
+    """Keeps `count` connections open that each send one of the payloads in `texts` and then stall. Reopens those that
+    the server closes."""
     selector, members, turns = selectors.DefaultSelector(), {}, itertools.cycle(texts)
 
     def join(port):
         try:
             s = connect(port)
-        except OSError:          # The node's listen queue is full.
+        except OSError:          # Connecting fails when the node's listen queue is full.
             return
         s.setblocking(False)
         members[s] = [port, memoryview(next(turns))]
@@ -130,8 +132,8 @@ def responses(stop, ports):
 
 
 def escapes(stop, ports):
-    """Requests values that grow sixfold when escaped in JSON, and reads nothing. Requests and nodes are used in turn;
-    there are five requests, so that each reaches every node in a cluster of three or four."""
+    """Attacks the nodes by requesting values that grow sixfold when escaped in JSON, and never reading the responses.
+    Five kinds of request rotate, so that each kind reaches every node of a cluster of three or four."""
     txn = '{"then":[{"op":"get","key":"control"}]}'
     texts = [f"GET {path} HTTP/1.1\r\nHost: t\r\n\r\n" for path in
              ("/v1/kv?prefix=control", "/v1/kv?prefix=control&limit=1", "/kvs?key=control", "/key-value-store/control")]
@@ -207,7 +209,8 @@ def window_changes(fields):
 
 
 def cheap_frames():
-    large_field = b"\x40\x01x\x7f\xa1\x1e" + b"v" * 4000            # This field gets index 62 in HPACK's dynamic table.
+    # A 4,000-byte header that gets index 62 in HPACK's dynamic table.
+    large_field = b"\x40\x01x\x7f\xa1\x1e" + b"v" * 4000
     return [OPENING + streams(10000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream, GET_LIVEZ)),
             OPENING + streams(5000, lambda stream: frame(HEADERS, END_HEADERS | END_STREAM, stream,
                                                          GET_LIVEZ + (large_field if stream == 1 else b"\xbe" * 30))),
@@ -217,7 +220,7 @@ def cheap_frames():
 
 
 def send_once(port, text, tls):
-    """Returns a connection that has sent as much of the text as the kernel takes, or None if it has failed."""
+    """Connects to `port` and sends as much of `text` as the kernel accepts. Returns the socket, or None on failure."""
     s = socket.socket()
     s.settimeout(2)
     try:
@@ -234,7 +237,7 @@ def send_once(port, text, tls):
 
 
 def waves(stop, port, count, texts, tls=None):
-    """Opens connections that each send one of the texts, and replaces them every second."""
+    """Opens `count` connections that each send one of the payloads in `texts`, and replaces them every second."""
     while not stop.is_set():
         end = time.monotonic() + 1
         sockets = [send_once(port, text, tls) for text in itertools.islice(itertools.cycle(texts), count) if not stop.is_set()]
@@ -314,7 +317,7 @@ def measure_beside(function, attacked, cluster, args):
     attacker.start()
     try:
         measured = measure(cluster, args.seconds, args.seed)
-        cluster.wait_ready(timeout=20)      # New connections must be served during the attack too.
+        cluster.wait_ready(timeout=20)      # A node under attack must still serve new connections.
         assert attacker.exitcode is None, f"{function.__name__}: the attacker ended with {attacker.exitcode}"
         return measured
     finally:
@@ -471,7 +474,8 @@ def unfinished(cluster, node, args):
         with strangers(node, *attacks):
             use_watches(client, watches, args.seconds)
         attacks += [(2000, [unfinished_block()]), *floods_of(cluster)[:2]]
-        # As a baseline, a follower is attacked instead of the leader, which costs the machine the same CPU time.
+        # Measure the leader's baseline rate while a follower is attacked, so that the attackers use as much CPU time as
+        # when they attack the leader.
         with strangers(next(other for other in cluster.nodes if other is not node), *attacks):
             control = rate_of(node, args.seconds)
         with judging_turns("all attacks", cluster), strangers(node, *attacks):

@@ -108,11 +108,13 @@ def secured():
             for more, body in (((("content-length", str(MIB)),), None), ((), bytes(20000))):
                 refused = expect(client.wait(client.begin(fields_of("PUT", "/v1/kv/a", *more), body, is_complete=False)), 401)
                 assert refused.headers["www-authenticate"] == "Bearer", refused
-            for _ in range(200):  # A client without a token gets little memory, even if it sends many small bodies.
+            # A node must limit the memory of an unauthenticated client, even if the client sends many small bodies.
+            for _ in range(200):
                 client.begin(fields_of("PUT", "/v1/kv/a"), bytes(10000), is_complete=False)
             client.sync()
             assert MIB // 8 < node.metrics()["trilith_http_strangers_bytes"] < MIB // 2
-        with Client(node) as client:                 # Without TLS, the first request other than a health check ends the connection.
+        # A secured node closes a plaintext connection at the first request that is not a health check.
+        with Client(node) as client:
             expect(client.request("GET", "/livez"), 200)
             expect(client.request("GET", "/v1/kv/large"), 403, b"tls_required")
             client.wait_closed()

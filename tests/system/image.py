@@ -61,7 +61,8 @@ def the_context_builds(directory):
             for source in words[:-1]:
                 assert os.path.exists(os.path.join(context, source)), f"COPY: .dockerignore hides {source}"
     [build] = [command for command in instructions("RUN") if "./configure" in command]
-    if h2o := h2o_directory():          # This machine may need its private libh2o, although the image uses Debian's.
+    # Outside Docker, the build may need a locally built libh2o instead of Debian's package.
+    if h2o := h2o_directory():
         build = build.replace("./configure", f"./configure --with-h2o={h2o}")
     # -O0 cuts the build time to a third. The environment is cleared, because a Docker build would not inherit make's
     # variables.
@@ -95,7 +96,7 @@ def the_image_has_the_tools_for_backups():
 
 def the_compose_files_name_the_image():
     """Checks that the compose files build a target of the Dockerfile, and set TRILITH_ADDRESS, because SOCKET_ADDRESS
-    would enable tentative writes."""
+    would let nodes accept writes without a quorum."""
     targets = [arguments.split()[-1] for arguments in instructions("FROM")]
     for name in COMPOSE_FILES:
         for service in yaml.safe_load(read(name))["services"].values():

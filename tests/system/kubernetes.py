@@ -68,7 +68,8 @@ class Writers:
                 self.created[kind].update(versions([response.json()]))
                 self.times.append(time.monotonic())
             else:
-                # 409 would mean that the store has executed a write which it reported as not executed.
+                # Kubernetes must not return 409, which would mean that Trilith executed a write that it reported as not
+                # executed.
                 assert response.status == 429 or response.status >= 500, response
                 self.failures.append(response)
 
@@ -163,7 +164,8 @@ def check_failures(plane, cluster):
     watch.request("GET", f"{CORE}/secrets?watch=1&resourceVersion={revision}", headers=bearer(TOKEN))
     pool = concurrent.futures.ThreadPoolExecutor(1)
     watched = pool.submit(read_until_last, watch.getresponse())
-    pool.shutdown(wait=False)         # If the test fails, the reading thread ends when the API server is stopped.
+    # Do not wait for the watch's reader thread: after a failure it ends only when the API server stops.
+    pool.shutdown(wait=False)
     with Writers(plane, "failure", KINDS * 2) as writers:
         writers.wait_progress()
         leader = cluster.leader()

@@ -55,7 +55,7 @@ class Lab(Cluster):
         self.run("down")
 
     def lead(self, node):
-        """Makes the node the leader of the data group."""
+        """Makes the node the leader of the Raft group that stores the keys."""
         def leads():
             self.nodes[1].request("POST", "/v1/cluster/leader", body=f'{{"group":1,"address":"{node.address}"}}')
             return self.leader() is node

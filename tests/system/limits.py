@@ -47,7 +47,7 @@ MEASURING = (
 
 
 def measure(test, arguments, path):
-    """Runs a test; returns what went wrong, or None."""
+    """Runs a system test that records its measurements in the file `path`. Returns an error description, or None."""
     directory = os.path.dirname(os.path.abspath(__file__))
     command = [os.path.join(directory, "run.py"), "--measure", test, *arguments]
     began = time.monotonic()

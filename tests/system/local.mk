@@ -31,7 +31,7 @@ system-test-needs: $(system_test_needs)
 system_test_environment = builddir='$(abs_builddir)' PYTHONDONTWRITEBYTECODE=1
 run_system = $(system_test_environment) $(srcdir)/tests/system/run.py
 
-# ---- the first and second tier of tests.txt ----
+# ---- the system tests of `make check` and `make check-system` ----
 TESTS += tests/system/first_tier.sh
 check-system: $(system_test_needs) libtrilith.so.1
 	$(run_system) --batch 1 2

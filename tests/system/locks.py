@@ -127,7 +127,7 @@ def check_expiry(c):
 
 def check_leases(c):
     lease = c.run("lease", "grant", "--ttl", "600")
-    for batch in range(9):                # The lease gets more keys than fit on one page of its listing.
+    for batch in range(9):                # Attach enough keys to the lease that listing them takes several pages.
         puts = [{"op": "put", "key": f"l/{batch}/{i}", "value": "", "lease": lease} for i in range(120)]
         c.run("txn", json.dumps({"then": puts}))
     c.run("append", "l/x", "v", "--lease", lease)
@@ -176,7 +176,8 @@ def check_export(c):
 
     text = export()
     c.run("del", "--all")
-    c.run("put", "x/ttl", "v")            # The import must restore this key's TTL although the value is unchanged.
+    # An import must restore a key's TTL even if the key already exists with the same value.
+    c.run("put", "x/ttl", "v")
     c.run("import", "-", input=text)
     export()
     c.run("import", "-", input='{"key":"a","value":"b","ttl":0}\n{"keys":1}\n', code=1, message="ttl")
@@ -300,7 +301,8 @@ def check_deaths(c):
     holder = c.start("lock", "killed", "--ttl", "600", "--", *SLEEPER, start_new_session=True)
     holder.line(0)
     os.killpg(holder.process.pid, signal.SIGKILL)
-    holder.end(-signal.SIGKILL)  # The output closes only when the command under the lock and its child have ended too.
+    # Waiting for EOF on the output proves that killing `trilith lock` ended its command and that command's child.
+    holder.end(-signal.SIGKILL)
 
     holder = c.start("lock", "unguarded", "--ttl", "600", "--", *SLEEPER)
     holder.line(0)
@@ -323,7 +325,7 @@ def check_stops(c):
     holder.end(128 + signal.SIGKILL, "not renewed in time")
     assert holder.lines[1:] == ["term"]
 
-    # The holder must stop its command when the lease runs out, even though its renewal request is still hanging.
+    # `trilith lock` must stop its command when its lease runs out, even while a renewal request is hanging.
     holder = c.start("lock", "hanging", "--ttl", "3", "--timeout", "600", "--", *STUBBORN)
     pid = holder.pids()[0]
     c.nodes[0].pause()
@@ -392,14 +394,14 @@ def check_hundred_waiters(c):
     expect_order(c, "many", waiters)
     count = log_length(c) - first
     print(f"100 waiters: {count} log entries", flush=True)
-    assert count <= 800  # Each waiter needs six log entries, plus one renewal for every 30 s of waiting.
+    assert count <= 800  # Each client that waits for a lock needs six log entries, plus one lease renewal every 30 s.
 
 
 def check_departures(c):
     c.run("put", "d", "")
     killed, quitter, paused, patient, revoked, last = (enqueue(c, "d", ttl=ttl) for ttl in (3, 600, 3, 9, 600, 600))
     place = next(row for row in queue_of(c, "d") if f" {patient.process.pid} " in row["value"])
-    # This key is a timer: a waiter that is still queued when it expires must have renewed its lease.
+    # An expiring key serves as a timer: a client still in the lock's queue at the expiry must have renewed its lease.
     c.run("put", "d-clock", "", "--ttl", "9")
     quitter.process.terminate()
     quitter.end(128 + signal.SIGTERM)
@@ -414,7 +416,7 @@ def check_departures(c):
     wait_for(lambda: len(queue_of(c, "d")) == 4, 20, "the paused waiter to join again")
     c.run("lease", "revoke", queue_of(c, "d")[1]["lease"])
     c.run("del", "d")
-    revoked.end(0)  # The waiter whose lease was revoked rejoins the queue, so its position is not checked.
+    revoked.end(0)  # A client whose lease was revoked rejoins the lock's queue, so its position is not checked.
     expect_order(c, "d", [patient, last, paused])
     expect_order(c, "d", [last, revoked])
 
@@ -696,7 +698,8 @@ def main():
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}", flush=True)
-    signal.signal(signal.SIGINT, signal.default_int_handler)      # The clients must not inherit an ignored SIGINT.
+    # Reset SIGINT, because child processes would inherit an ignored signal and could not be interrupted.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
     def run_test(name):
         begin = time.monotonic()

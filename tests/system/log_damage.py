@@ -187,7 +187,7 @@ def rebuilt(options=()):
         start(cluster)
         assert node.put("last", b"only-in-the-log").status == 201
         node.kill()
-        # The tables are discarded, because a flush may have saved the entries that must exist only in the log.
+        # Restore older copies of the table files, so that the last write exists only in the log.
         for table in tables:
             shutil.rmtree(table)
             os.rename(node.dir + os.path.basename(table), table)

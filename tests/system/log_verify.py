@@ -94,7 +94,7 @@ def shown_on_the_command_line(cluster):
     assert code == 0 and len(out.splitlines()) == 6 and "decided" in out, out
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--group", "0", "--from", "1")
     assert code == 0 and json.loads(out)["blocks"][0]["type"] == "genesis", out
-    # Showing 1,500 entries requires two requests.
+    # Ask for more log entries than one response holds, so that `log show` must fetch two pages.
     code, out, _ = trilith(*on(cluster), "-o", "json", "log", "show", "--limit", "1500")
     page = json.loads(out)
     assert code == 0 and [b["index"] for b in page["blocks"]] == list(range(page["last"] - 1499, page["last"] + 1))
@@ -169,7 +169,7 @@ def a_flipped_byte_is_named(cluster):
     damage = json.loads(trilith("-o", "json", "inspect", victim.dir)[1])["damage"]
     assert [(d["group"], d["index"]) for d in damage] == [(1, index)], damage
 
-    # Create the folder set-aside: while it exists, the node cannot move its damaged data there and rejoin empty.
+    # An existing set-aside directory stops the node from moving its damaged data there and rejoining empty.
     os.mkdir(os.path.join(victim.dir, "set-aside"))
     logged = len(victim.log_text())
     victim.start()

@@ -26,8 +26,10 @@ from lib.cluster import Cluster, program
 from lib.limits import at_most, quantile, turns
 
 MB = 1000 * 1000
-CPU_MS_MAX = 5.12                # The limit must equal a bucket boundary of the histogram.
-TXN_CPU_MS_MAX = 7.168  # Transactions get a higher limit, because a log entry is applied within one loop iteration.
+# The CPU time limit per event loop iteration, which must be a bucket boundary of the node's histogram.
+CPU_MS_MAX = 5.12
+# The CPU time limit per event loop iteration for large transactions, which are applied in one iteration.
+TXN_CPU_MS_MAX = 7.168
 
 
 class Connection:

@@ -5,7 +5,7 @@ source_dir=${srcdir:-.}/docs
 build_dir=${builddir:-.}
 failures=0
 
-# trilith shows the options of a verb only in the help of that verb.
+# `trilith` lists a subcommand's options only in that subcommand's help.
 help_of()
 {
     "$build_dir/$1" --help

@@ -149,7 +149,7 @@ def grow_and_shrink(cluster, killer):
         try:
             leader = cluster.leader()
         except AssertionError:
-            pass                          # The random kills may leave the cluster without a leader at this moment.
+            pass                          # There may be no leader, because another thread keeps killing random nodes.
     remove(cluster, leader, killer)
     remove(cluster, random.choice(cluster.nodes), killer)
 
@@ -311,7 +311,8 @@ def cloned():
     """Checks that the clone of a running node exits, and that the original remains a member and can restart."""
     with Cluster(3) as cluster:
         cluster.wait_equal()
-        # The node with the lowest store id opens the connections, so its clone reaches both other members.
+        # Clone the node with the lowest store id: it initiates all its peer connections, so its clone contacts both
+        # other members.
         original, *rest = sorted(cluster.nodes, key=lambda n: n.request("GET", "/v1/status").json()["store_id"])
         clone, = cluster.make_nodes(1)
         cluster.removed.append(clone)
@@ -362,7 +363,7 @@ def two_emptied(which):
         identity = cluster.nodes[0].request("GET", "/v1/cluster").json()["cluster_id"]
         third = cluster.nodes[which]
         two = [n for n in cluster.nodes if n is not third]
-        # The surviving node is killed first, because voting in an election would also save its commit index.
+        # Kill the node that keeps its data first, so that no election makes it save its commit index along with a vote.
         for node in (third, *two):
             node.kill()
         for node in two:
@@ -408,9 +409,9 @@ def inspected():
         node = cluster.add(join=a).start()
         cluster.wait_members(cluster.nodes)
         fill = [program("trilith-bench"), "--targets", a.address, "--fill", "--keys", "5000"]
-        subprocess.check_output(fill)  # The log must grow first, because a log of only a few pages is never truncated.
+        subprocess.check_output(fill)  # Fill the Raft log, because a log of only a few pages is never compacted.
         wait_for(lambda: a.request("GET", "/v1/status").json()["groups"][0]["flushed"] > 2, 30, "a flush")
-        # The removal appends log entries, which triggers the deletion of flushed entries.
+        # Remove a member to append entries to the metadata log, which triggers that log's compaction.
         remove(cluster, node, NoKiller())
         wait_for(lambda: a.request("GET", "/v1/log?group=0").json()["first"] > 2, 30,
                  "the genesis to be deleted from the log")

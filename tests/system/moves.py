@@ -138,8 +138,8 @@ def expect_named(cluster, node, reason):
 
 @contextlib.contextmanager
 def slow_disk(node, leader):
-    """Slows the node's disk, so that creating a replica takes seconds. First makes `leader` lead group 0, because
-    placement changes would time out on the slow disk."""
+    """Slows the node's disk, so that creating a replica takes seconds. First makes `leader` lead the metadata Raft
+    group, whose writes would time out on the slow disk."""
     def set_delay(ms):
         assert node.request("POST", "/v1/faults/slow-disk", body=json.dumps({"ms": ms})).status == 200
 
