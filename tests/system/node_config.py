@@ -14,7 +14,7 @@ from lib.secured import Certificate, replace
 CONFIG, SECRET = "/etc/trilith/trilith.conf", "/etc/trilith/secret"
 INSTANCES = "/etc/trilith/nodes"
 SECURED = f"secret-file = {SECRET}"
-# Without capabilities, root cannot read a file of mode 000.
+# A command prefix that drops all capabilities, so that even root cannot read a file of mode 000.
 UNPRIVILEGED = ("setpriv", "--bounding-set=-all", "--inh-caps=-all")
 
 
@@ -68,8 +68,8 @@ def test_mistakes():
 
 
 def test_instances(cluster):
-    """Checks that the files of trilithd@.service are used if trilith.conf has no address, and only if they describe one
-    cluster."""
+    """Checks that trilith falls back to the configuration files in /etc/trilith/nodes if trilith.conf has no address,
+    but only if they all describe one cluster."""
     def instance(name, *lines, mode=0o644):
         replace(f"{INSTANCES}/{name}", *lines)
         os.chmod(f"{INSTANCES}/{name}", mode)
@@ -127,7 +127,7 @@ def test_other_endpoints(cluster):
     assert "name a token" in trilith("get", "stone", code=1, env=variables)
     assert trilith("--config", CONFIG, "get", "stone", env={"TRILITH_ENDPOINTS": "127.0.0.1:1"}) == "granite"
     trilith("get", "stone", code=2, env={"TRILITH_ENDPOINTS": ""})
-    # A server that has taken over a node's address must not receive any request.
+    # A server that listens on the configured address but lacks the cluster's secret must not receive any request.
     impostor = Fake(lambda *_: {})
     configure(f"address = {impostor.address}", SECURED)
     trilith("--timeout", "500ms", "get", "stone", code=5)

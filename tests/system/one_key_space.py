@@ -16,7 +16,8 @@ PAGE = os.path.join(ROOT, "docs", "older-apis.md")
 
 
 def read_table():
-    """Parses the table "One key space", including its heading. Each cell becomes (HTTP status, list of code spans)."""
+    """Parses the table "One key space" of docs/older-apis.md, including its heading. Each cell becomes (HTTP status,
+    list of code spans)."""
     with open(PAGE) as file:
         section = re.search(r"^## One key space\n(.*?)^## ", file.read(), re.DOTALL | re.MULTILINE)[1]
     rows = [line.strip("|").split("|") for line in section.splitlines() if line.startswith("|")]

@@ -144,7 +144,8 @@ def restarts():
         assert total(first, "writes") == 1
 
         for node, via in (first, second), (second, third), (third, first):
-            wait_connected(cluster)     # A node announces its stop only to connected members.
+            # Wait for all peer connections, because a node announces a planned stop only to connected members.
+            wait_connected(cluster)
             assert node.kill(signal.SIGTERM) == 0
             wait_for(lambda: node.address not in get(via, "/key-value-store-view")["view"], 10, "the node to be down")
             assert overview(via)[node.address]["reason"] == "stopped"
@@ -198,13 +199,13 @@ def partition():
         links = [(a, b) for a in (companion, old) for b in majority]
 
         def write():
-            # Each write has its own thread. A write that has already reached the majority's side hangs without making
-            # the logs diverge, and must not delay the next write.
+            # Each write has its own thread, because a write that hangs during the network partition must not delay the
+            # next.
             while not done.wait(0.05) and cluster.data_group(old)["role"] == "leader":
                 writers.append(threading.Thread(target=old.put, args=("split", "minority"), kwargs={"repeats": False}))
                 writers[-1].start()
 
-        # The leader steps down soon after its last link is broken, so writes must be under way by then.
+        # Start writing before partitioning the network, because the leader steps down soon after it loses its majority.
         done = threading.Event()
         writers = [threading.Thread(target=write)]
         writers[0].start()
@@ -259,8 +260,8 @@ def shown(via, *words, code=0):
 
 
 def non_voter():
-    """Checks that a non-voting member is reported with its role, and counts neither for `can_lose` nor as an incomplete
-    replica."""
+    """Checks that a non-voting member is reported with its role, and counts neither toward the tolerated node failures
+    nor as an incomplete replica."""
     with Cluster(3).spread_over("a", "a", "b") as cluster:
         via = cluster.nodes[0]
         added = cluster.add(via).start(["--non-voting", "--zone", "c"])

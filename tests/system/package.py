@@ -32,7 +32,8 @@ FILES = ("/usr/share/man/man1/trilith.1.gz", "/usr/share/man/man8/trilithd.8.gz"
 
 
 def make_older(package, directory):
-    """Returns a copy of the package that has a lower version, also in its programs. upgrade.py tests really older programs."""
+    """Returns a copy of the Debian package with a lower version number in its metadata and executables, to test package
+    upgrades."""
     version = field(package, "Version")
     lower = re.sub(r"\d", "0", version)
     tree, older = f"{directory}/older", f"{directory}/trilith_{lower}_{field(package, 'Architecture')}.deb"
@@ -129,7 +130,8 @@ def back_up_on_schedule(manual):
     """Follows the manual's steps for scheduled backups, with a local directory as the rclone remote. backup_s3.py tests
     the timers and S3."""
     first = manual.cluster[0]
-    # The timers are stopped so that db1 makes the backup, because the machines share no directory.
+    # Stop the backup timers, so that no other machine makes the backup that the test expects on the first machine's
+    # disk.
     for machine in manual.cluster:
         machine.run("systemctl is-active trilith-backup.timer; sudo systemctl stop trilith-backup.timer")
     assert ".backup.zst " in manual.follow("backup.md", "Backups on a schedule")

@@ -36,7 +36,7 @@ from lib.shim import Shim
 LIFE_CUTS = 30                            # the approximate number of power cuts for each cluster
 LARGE_KEYS = 16
 LARGE_BYTES = 1 << 20
-# For each kind of step: its relative frequency, and the number of power cuts that it makes.
+# For each power-cut scenario: its relative frequency, and the number of power cuts that it makes.
 KINDS = {"one": (10, 1), "all": (4, 1), "two": (2, 1), "snapshot": (3, 2), "member": (2, 2)}
 
 
@@ -94,7 +94,7 @@ class LargeClient(Client):
 
 
 class HeldSharer(linear.Sharer):
-    """A client of the shared keys that the test can pause between operations."""
+    """A client that records its operations for the linearizability check, and can be paused between them."""
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -179,8 +179,8 @@ def range_of(node):
 # ---- the sequence of power cuts for one cluster ----
 
 def plan_of(life, cuts, kinds):
-    """Returns the steps for one cluster, derived from the seed `life`. Each is a kind, and random numbers in [0, 1)
-    that select nodes and delays."""
+    """Returns one cluster's sequence of power-cut scenarios, derived from the seed `life`. Each is a name, and random
+    numbers in [0, 1) that select nodes and delays."""
     chooser = random.Random(life)
 
     def step(kind):
@@ -208,7 +208,7 @@ class Life:
         self.cluster.cut(nodes)
 
     def victims(self, kind, pick):
-        """Returns the nodes that lose power in a step of this kind. Unless all nodes do, the leader is included half of
+        """Returns the nodes that lose power in the given scenario. Unless all nodes do, the leader is included half of
         the time."""
         nodes = list(self.cluster.nodes)
         if kind == "all":
@@ -494,7 +494,9 @@ def in_cache_only(directory):
         shim.set("lose", 0)
         before = shim.get("commits")
         follower.start(env=shim.env)
-        writer.join()  # The write completes with the entry that the follower has found only in its page cache.
+        # The pending write commits once the restarted follower acknowledges the log entry that it found only in its
+        # page cache.
+        writer.join()
         commits = shim.get("commits") - before
         cluster.cut([leader, follower])
         assert responses and responses[0].status == 201, responses

@@ -43,7 +43,8 @@ def temporary_directory():
 
 @contextlib.contextmanager
 def checkout():
-    """Yields a directory with what the quickstart needs of a checkout. Nothing is installed or built there."""
+    """Yields a directory with the parts of the source tree that scripts/quickstart needs. Nothing is installed or built
+    there."""
     with temporary_directory() as directory:
         copy_scripts(directory, "quickstart", "fs-option")
         os.makedirs(os.path.join(directory, "build"))
@@ -90,8 +91,8 @@ def output_of(directory):
 
 
 def is_stopping(directory):
-    """Returns whether a node of the quickstart has logged that it is stopping. The logs may already have been
-    deleted."""
+    """Returns whether a node started by scripts/quickstart has logged that it is stopping. The logs may already have
+    been deleted."""
     return subprocess.run(f"grep -qs event=stopping {directory}/build/quickstart.*/*.log", shell=True).returncode == 0
 
 
@@ -109,7 +110,7 @@ def leaves_others_alone():
         with checkout() as directory, socket.create_server(("127.0.0.1", port)) as other, quickstart(directory) as process:
             assert process.wait(30) == 1
             other.settimeout(1)
-            # This is the connection with which the script detected that the port is in use.
+            # scripts/quickstart connects to a port to detect that it is in use, but must send nothing.
             connection, _ = other.accept()
             assert connection.recv(1) == b"", "it was asked something"
             connection.close()
@@ -117,7 +118,8 @@ def leaves_others_alone():
 
 
 def leaves_no_files():
-    """Checks that a complete quickstart leaves no files. Returns whether the nodes needed --allow-any-fs."""
+    """Checks that a complete run of scripts/quickstart leaves no files. Returns whether the nodes needed
+    --allow-any-fs."""
     with checkout() as directory, quickstart(directory) as process:
         wait_for(lambda: "stays until" in output_of(directory) or process.poll() is not None, 60, "the demonstration")
         text = output_of(directory)
@@ -143,8 +145,8 @@ def leaves_no_files():
 
 
 def reports_exit():
-    """Checks that the quickstart reports the nodes that exit because of an invalid option, and not the node that waits
-    for them."""
+    """Checks that scripts/quickstart reports the nodes that exit because of an invalid option, and not the node that
+    waits for them."""
     with checkout() as directory:
         wrapper = os.path.join(directory, "build", "trilithd")
         os.rename(wrapper, os.path.join(directory, "trilithd"))
@@ -191,7 +193,8 @@ def names_missing_packages():
     done = install_without(["jq"], "--no-tests", "jq")
     assert done.returncode == 1 and "Debian package jq" in done.stderr, done.stderr
 
-    # The result is compared with a baseline run, because this machine may lack a required package such as Criterion.
+    # Missing optional programs must not change the result of scripts/install-packages. A baseline run is needed,
+    # because this machine may lack a required package.
     before, done = install_without([]), install_without(["etcdctl", "pyflakes3"])
     assert (done.returncode, done.stderr) == (before.returncode, before.stderr), done.stderr
     assert done.returncode != 0 or re.fullmatch(r".*optional.* etcd-client pyflakes3.*\n", done.stdout), done.stdout

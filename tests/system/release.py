@@ -69,7 +69,8 @@ class Repository:
         self.run("git", "commit", "-q", "--all", "--allow-empty", "-m", "change")
 
     def release(self, code, *texts, **variables):
-        """Runs the script, checks its exit code and output, and returns the calls of its steps. A failure must not set a tag."""
+        """Runs scripts/release, checks its exit code and output, and returns the build and test commands that it ran. A
+        failed release must not create a Git tag."""
         calls, tags = self.path / "calls", self.run("git", "tag")
         calls.write_text("")
         done = subprocess.run([self.path / "scripts/release"], env={**self.environment, "CODE": "2", **variables}, text=True,

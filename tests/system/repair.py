@@ -100,8 +100,8 @@ class Prober(Caller):
         self.expect("PUT", f"/v1/kv/{key}", lambda r: r.status == 412, "wrong", {"If-None-Match": "*"})
 
     def probe_node(self, node, key):
-        """Sends a random subset of the requests for the key to this node. If the subset is empty, only the scrub can
-        find the damage."""
+        """Reads or otherwise accesses a damaged key on this node with a random subset of the request types. The subset
+        may be empty, which leaves the damage for a checksum scan (scrub) to find."""
         for probe in self.random.sample(self.probes, self.random.randrange(len(self.probes) + 1)):
             self.hang_up()
             self.connection = http.client.HTTPConnection(node.host, node.port, timeout=8)
@@ -111,7 +111,7 @@ class Prober(Caller):
     def run(self):
         while not self.stop_now.wait(0.005):
             if self.random.randrange(10) == 0:
-                self.hang_up()                      # After the disconnect, the next request goes to a random node.
+                self.hang_up()                      # Disconnect, so that the next request goes to a random node.
             self.random.choice(self.probes)(self.random.choice(self.keys))
 
 
@@ -147,7 +147,8 @@ def await_repairs(cluster):
 
 def flip_rows(args, chance):
     with filled_cluster(3, chance, 600) as (cluster, rows), verified_load(cluster, rows, args.seed) as prober:
-        # Only middle rows are damaged, because the load may rewrite the pages at either end.
+        # Damage only rows in the middle of the key range, because concurrent writes may rewrite the pages at either
+        # end.
         keys = sorted(rows)[40:-40]
         leaders_count = 0
         for number in range(args.flips):
@@ -169,7 +170,8 @@ def flip_rows(args, chance):
 
 
 def restart_until_healthy(cluster, node, what):
-    """Scrubs until all tables are healthy, and returns whether the node had to be restarted. One restart must suffice."""
+    """Repeats the checksum scan (scrub) until all tables are healthy, and returns whether the node had to be restarted.
+    One restart must suffice."""
     restarts = []
 
     def is_healthy():
@@ -199,7 +201,8 @@ def flip_structure(args, chance):
             wait_for(lambda: len(table_dirs(node, 1)) == 1, 10, "the deletion of a replaced table", node)
             before = table_dirs(node, 1)
             key, what = flip(node, 1, part, chance, sorted(rows)[40:-40], place)
-            # No requests follow the flip that crashes LMDB, so that the crash happens in the scrub's thread.
+            # After the bit flip that crashes LMDB, do not request the damaged key, so that the crash happens in the
+            # background checksum scan.
             if place is None:
                 prober.probe_node(node, key)
             restarts_count += restart_until_healthy(cluster, node, what)
@@ -221,7 +224,7 @@ def two_flips(args, chance):
         lines = trilith(1, cluster.nodes, "scrub")
         assert lines.count("1 damaged table found") == 2 and f"{cluster.nodes[2].address}: no damage" in lines, lines
         await_equal(cluster)
-        cluster.nodes[2].kill()  # With the third node down, the two repaired nodes must serve all rows.
+        cluster.nodes[2].kill()  # Kill the undamaged node, to prove that the two repaired nodes have all rows.
         for node in cluster.nodes[:2]:
             check_rows(node, rows)
         assert "not checked: the node does not respond" in trilith(1, cluster.nodes, "scrub")
@@ -324,12 +327,12 @@ def unappliable(args, chance):
         node.patience = 0
         assert node.put(first, "new").status == 200 and node.put(last, "new").status == 200
         flip(node, 1, "header", chance, [first])
-        for _ in range(2):  # The second restart begins with the table already marked as damaged.
+        for _ in range(2):  # Restart twice, to cover a start with the table already marked as damaged.
             node.kill()
             node.start()
             wait_for(lambda: refuses_as_damaged(node, first), 10, "the refusal of the damaged key", node)
             response = node.get(last)
-            # The new value is available only if it was flushed before the table was damaged.
+            # A read must return the latest value or report the table's damage, but never return an older value.
             if response.body != b"new":
                 check_damaged(response)
     print("repair: a node that cannot apply an acknowledged write serves no older value")
@@ -342,7 +345,7 @@ def all_damaged(args, chance):
         for number, (node, part) in enumerate(zip(cluster.nodes, ("value", "header", "key"))):
             flip(node, 1, part, chance, [keys[10 * number + 10]], (-1, 0))
             flip(node, 1, "value", chance, [keys[-1]])
-        for _ in range(2):  # The second restart begins with the tables already marked as damaged.
+        for _ in range(2):  # Restart twice, to cover a start with the tables already marked as damaged.
             for node in cluster.nodes:
                 node.kill()
             for node in cluster.nodes:
@@ -365,7 +368,7 @@ def defrag(args, chance):
     with filled_cluster(3, chance, 200) as (cluster, rows):
         large = {f"large/{n}": bytes(512 << 10) for n in range(48)}
         put_all(cluster, large)
-        trilith(0, cluster.nodes, "defrag")         # Defragmenting flushes the large values to the table files.
+        trilith(0, cluster.nodes, "defrag")         # Defragment only to force a flush to the table files.
         for key in large:
             assert cluster.nodes[0].request("DELETE", f"/v1/kv/{key}").status == 200
         await_equal(cluster)
@@ -391,7 +394,7 @@ def automatic_defrag(args, _):
     with Cluster(3, ["--defrag-after", "1s"]) as cluster:
         rows = {f"cold/{n}": "x" for n in range(10)}
         put_all(cluster, {**rows, **{f"large/{n}": bytes(512 << 10) for n in range(128)}})
-        trilith(0, cluster.nodes, "defrag")         # Defragmenting flushes the large values to the table files.
+        trilith(0, cluster.nodes, "defrag")         # Defragment only to force a flush to the table files.
         trilith(0, cluster.nodes, "delete", "--prefix", "large/")
         with verified_load(cluster, rows, args.seed):
             for node in cluster.nodes:

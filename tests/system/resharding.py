@@ -40,7 +40,8 @@ from lib.older_apis import DIALECTS, SUCCESS, Store, await_view, waits
 WRITES = 600
 SHARES = {2: (226, 374), 3: (151, 249)}     # the minimum and maximum number of keys per shard, by number of shards
 PATH = "/key-value-store-shard"
-TIMEOUT = 70                                # A node responds to a reshard request after a minute at the latest.
+# The request timeout in seconds, which exceeds the minute that a node may take to respond to a reshard request.
+TIMEOUT = 70
 VALUE_BYTES = 256
 CHANGES = 7                                 # the number of reshards to measure, each of which takes only a few seconds
 
@@ -147,7 +148,8 @@ def add_member(node, shard, member):
 
 
 def add_seventh(store, dialect):
-    """Starts a seventh node with the full VIEW but without SHARD_COUNT, and adds it to a shard."""
+    """Starts a seventh node whose environment lists all members (VIEW) but lacks SHARD_COUNT, and adds it to a
+    shard."""
     seventh = store.make_node(len(store.nodes))
     del store.env["SHARD_COUNT"]
     store.nodes.append(seventh)
@@ -326,7 +328,8 @@ def find_holders(cluster):
         for group in node.request("GET", "/v1/cluster").json()["groups"]:
             if group["leader"] != node.address:
                 continue
-            # Group 0 has permanent learners in a cluster of more than seven members.
+            # Learners indicate a replica move, except in the membership group (group 0), which has permanent learners
+            # in a cluster of more than seven members.
             if (group["learners"] and group["group"] > 0) or "outgoing" in group:
                 return None
             holders[group["group"]] = {*group["voters"], *group["learners"]}
@@ -339,7 +342,7 @@ def tables_of(node):
     for name in os.listdir(f"/proc/{node.process.pid}/fd"):
         try:
             opened.update(re.findall(r"/(kv\.\d+\.\d+)/", os.readlink(f"/proc/{node.process.pid}/fd/{name}")))
-        except FileNotFoundError:   # The node has closed the descriptor in the meantime.
+        except FileNotFoundError:   # The descriptor was closed after /proc was listed.
             pass
     return sorted(name for name in os.listdir(node.dir) if name.startswith("kv.")), sorted(opened)
 

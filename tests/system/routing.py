@@ -16,7 +16,8 @@ import threading
 from lib.cluster import Cluster, Fake, program, run_trilith, wait_for
 
 WRITES = 60
-# All lines of this import write the same key, so they cannot share a transaction and each needs its own request.
+# The input for `trilith import`. All lines write the same key, so they cannot be batched and each needs its own
+# request.
 LINES = "".join(json.dumps({"key": "stone", "value": str(i)}) + "\n" for i in range(WRITES))
 LINES += json.dumps({"keys": WRITES}) + "\n"
 
@@ -26,8 +27,8 @@ def tablets(node):
 
 
 def places(cluster):
-    """Returns the leader for the key "stone", which is in tablet 10, and a node of the other shard that leads
-    nothing."""
+    """Returns the node that leads the Raft group of the test key "stone", and a node in another shard that leads no
+    group."""
     shards = cluster.nodes[0].request("GET", "/v1/cluster").json()["shards"]
     own, other = shards if 10 in shards[0]["tablets"] else reversed(shards)
     by_address = {node.address: node for node in cluster.nodes}

@@ -56,7 +56,7 @@ def data_directory(test, is_measuring):
     is_in_memory = "memory" in test.needs or (not prefers_disk and needs.check_memory(MEMORY_GIB) is None)
     default = needs.MEMORY_DIRECTORY if is_in_memory else BUILD
     path = tempfile.mkdtemp(prefix="trilith-", dir=os.path.abspath(os.environ.get("TRILITH_TEST_DIR", default)))
-    os.chmod(path, 0o755)  # The directory must be accessible, because some tests start programs as another user.
+    os.chmod(path, 0o755)  # Open the data directory to all users, because some tests start programs as another user.
     try:
         yield path
     finally:

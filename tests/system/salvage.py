@@ -68,7 +68,8 @@ def compare_range(node, start, end, key, **comparison):
 
 
 class Source:
-    """The data directory of a stopped node, plus an earlier copy of its table onto which the log can be replayed."""
+    """A stopped node's data directory, copies of which the tests damage. An earlier version of its table is kept, to
+    test log replay."""
 
     def __init__(self, cluster, generator):
         self.node, self.generator = cluster.nodes[0], generator
@@ -118,12 +119,14 @@ class Source:
         post(node, "/v1/kv/counter?op=incr")
         transact(node, [{"key": "counter", "value": "11"}], [put_op("follower", "right")], [put_op("follower", "wrong")])
         assert node.put("condition", "wrong", {"If-None-Match": "*"}).status == 412
-        # A salvage that cannot replay the conditional put above cannot know the revision of this write.
+        # Make a write conditional on a revision, which `backup --salvage` cannot compute once it has skipped an earlier
+        # log entry.
         etag = node.put("etag", "first").headers["ETag"]
         assert node.put("etag", "second", {"If-Match": etag}).status == 200
         self.values["etag"].add(b"first")
         transact(node, [{"key": "guard", "exists": True}], [put_op("then", "right")], [put_op("else", "wrong")])
-        # A salvage that cannot replay one of the requests above cannot know the revision of this write.
+        # Use a revision in an etcd comparison. `backup --salvage` cannot compute revisions once it has skipped a log
+        # entry.
         revision = node.put("stamp", "1").revision
         compare_range(node, "compared/", "compared0", "all_compared", target="VALUE", value=encoded("10"))
         compare_range(node, "stamp", "stamq", "all_stamped", target="MOD", mod_revision=revision)
@@ -153,7 +156,8 @@ class Source:
         wait_for(lambda: node.get("expiring").status == 404, 30, "the key to expire")
 
     def copy(self, pattern=None, how=None, is_early=False):
-        """Returns a damaged copy of the directory. With is_early it has the earlier table, so the log must be replayed."""
+        """Returns a copy of the data directory in which `how` has damaged the files that match `pattern`. With
+        `is_early` the copy has an outdated table, so the log must be replayed."""
         copy = self.node.dir + ".copy"
         shutil.rmtree(copy, ignore_errors=True)
         shutil.copytree(self.node.dir, copy)
@@ -168,7 +172,8 @@ class Source:
 
 
 class Salvage:
-    """Salvages a data directory, and checks that each key in the backup is either correct or declared as uncertain."""
+    """Runs `trilith backup --salvage` on a damaged data directory, and checks that each key in the backup is either
+    correct or declared as uncertain."""
 
     def __init__(self, directory, wanted, values):
         self.directory, self.path = directory, directory + ".backup"
@@ -198,12 +203,13 @@ class Salvage:
 
 
 def inspect_damaged(directory):
-    """Returns the reasons of the damage that inspect reports, and the descriptions of what is lost."""
+    """Runs `trilith inspect` on a damaged data directory, and returns its descriptions of the damage and of the lost
+    data."""
     report = json.loads(expect(1, "", [], "-o", "json", "inspect", directory).stdout)
     return [damage["reason"] for damage in report["damage"]], [lost["text"] for lost in report["lost"]]
 
 
-# ---- tests of the salvage ----
+# ---- tests of `trilith backup --salvage` ----
 
 def test_intact(source, _):
     assert source.salvage().is_complete() and source.salvage(is_early=True).is_complete()
@@ -244,7 +250,8 @@ def test_items(source, _):
     saved = source.salvage(TABLE, flip_items(b"m"))
     assert saved.rows == source.wanted and saved.is_truncated and "state row" in saved.messages, saved.messages
 
-    for at in (17, 40):  # These offsets in the identity file belong to the format version and the store id.
+    # Damage the format version (offset 17) and the store id (offset 40) in the node's identity file.
+    for at in (17, 40):
         saved = source.salvage("identity", lambda data, at=at: data[:at] + bytes([data[at] ^ 2]) + data[at + 1:])
         assert saved.is_complete() and "identity is ignored" in saved.messages, saved.messages
     report = json.loads(expect(1, "", [], "-o", "json", "inspect", saved.directory).stdout)
@@ -261,8 +268,8 @@ def test_page_numbers(source, _):
 
 
 def test_whole_log(*_):
-    """Checks that `inspect` reports no loss for a missing or damaged table while the log is complete. Without the log,
-    damage to the change history, which is stored after the last row, must not count as lost keys."""
+    """Checks that `trilith inspect` reports no loss for a missing or damaged table while the Raft log is complete.
+    Without the log, damage that affects only the table's history of past changes must not count as lost keys."""
     with Cluster(1) as cluster:
         node = cluster.nodes[0]
         assert all(node.put(key, "value").status == 201 for key in "xyz")
@@ -287,7 +294,7 @@ def test_whole_log(*_):
 
 
 def test_table_file(source, _):
-    # If the newest meta page is lost, the salvage uses the older meta page and replays the log from there.
+    # If LMDB's newest meta page is lost, `backup --salvage` uses the older meta page and replays the log from there.
     assert source.salvage(TABLE, lambda data: with_page(data, newest_meta(data), bytes(PAGE))).is_complete()
 
     assert source.salvage(TABLE, lambda data: with_page(data, PAGE * root_of(data), bytes(PAGE))).is_complete()
@@ -327,11 +334,13 @@ def test_log(source, _):
 
 
 def test_replay(source, arguments):
-    """Checks that, when logged requests depend on a damaged row, the salvage loses only that row and the keys that
-    those requests may write."""
-    # When the salvage skips a request, later revisions become uncertain, and so do writes that are conditional on them.
+    """Checks that, when logged requests depend on a damaged row, `backup --salvage` loses only that row and the keys
+    that those requests may write."""
+    # Keys whose writes may be conditional on a revision. `backup --salvage` may lose them, because it cannot compute
+    # revisions after skipping a log entry.
     uncertain = {"etag", "all_stamped", *RANDOM_KEYS}
-    # If a row that may expire is lost, the salvage skips lease revocations and expiries.
+    # Keys that a lease revocation or a TTL deletes. `backup --salvage` does not replay such deletions if a row that may
+    # expire is damaged.
     ending = ["revoked/a", "revoked/b", "expiring"]
     for key, dependents in (("append", ()), ("counter", ["follower"]), ("condition", ()), ("guard", ["then"]),
                             ("compared/b", ["all_compared"]), ("replaced", ()), ("revoked/a", ending),
@@ -352,7 +361,8 @@ def sample(source, choices, arguments):
 
 
 def test_pages(source, arguments):
-    """Tests the salvage after a page of the table or log is zeroed, overwritten with garbage, or has a bit flipped."""
+    """Tests `backup --salvage` after a page of the table or log is zeroed, overwritten with garbage, or has a bit
+    flipped."""
     generator = source.generator
     for pattern, path in ((TABLE, source.early_table), (LOG, f"{source.node.dir}/{LOG}")):
         data = read(path)
@@ -396,7 +406,7 @@ def test_lost_lease(source, _):
 
 
 def test_three_disks(*_):
-    """Tests the salvage of a sharded cluster in which a different row is damaged on each of three nodes."""
+    """Tests `backup --salvage` on a sharded cluster in which a different row is damaged on each of three nodes."""
     with filled_cluster(3, 200, "--shards", "1") as old:
         for i in range(3):
             assert old.nodes[0].put(f"key{i}", f"precious{i}").status == 201
@@ -409,7 +419,7 @@ def test_three_disks(*_):
         for i, node in enumerate(old.nodes):
             change(node.dir, "kv.*/data.mdb", lambda data, i=i: data.replace(b"precious%d" % i, b"prebious%d" % i))
             if i == 0:
-                # The salvage recovers everything, because the log is still complete.
+                # While the Raft log is complete, `backup --salvage` recovers a damaged row from it.
                 assert Salvage(node.dir, wanted, values).is_complete()
             shutil.rmtree(node.dir + "/log")
             assert Salvage(node.dir, wanted, values).rows.keys() == wanted.keys() - {f"key{i}"}

@@ -33,13 +33,14 @@ def member_of(view, node):
 
 
 def sort_into_zones(nodes):
-    """Gives consecutive nodes the same zone, which is the worst order for a plan that ignores zones."""
+    """Gives consecutive nodes the same zone, so that a placement that ignored zones would put a shard's replicas into
+    one zone."""
     for i, node in enumerate(nodes):
         node.env["TRILITH_ZONE"] = ZONES[i * len(ZONES) // len(nodes)]
 
 
 def reshard(cluster, count):
-    """Changes the number of shards, and returns the settled /v1/cluster."""
+    """Changes the number of shards, waits until all data has moved, and returns the response of /v1/cluster."""
     expect(0, f"The cluster has {count} shards.", cluster.nodes[:1], "reshard", str(count), timeout=600)
     return wait_view(cluster.nodes[0], lambda view: is_settled(view) and len(view["shards"]) == count, "settled shards")
 
@@ -51,7 +52,8 @@ def replacements(cluster):
 
 
 def wait_obstacle(cluster, obstacle):
-    """Waits until the leader of group 0 reports `obstacle` as its reason for not replacing a dead member."""
+    """Waits until the leader of the membership Raft group reports `obstacle` as its reason for not replacing a dead
+    member."""
     def is_reported():
         time.sleep(0.1)
         assert not replacements(cluster), replacements(cluster)
@@ -83,8 +85,8 @@ def stay_idle(cluster, seconds):
 
 
 def lose_zone(cluster, wait_progress):
-    """Kills all nodes in the zone of group 0's leader. Checks that they are not replaced, because so many dead members
-    suggest a network failure."""
+    """Kills all nodes in the zone of the membership Raft group's leader. Checks that they are not replaced, because so
+    many dead members suggest a network failure."""
     zone = zone_of(leader_of_members(cluster) or cluster.nodes[0])
     lost = [node for node in cluster.nodes if zone_of(node) == zone]
     others = [node for node in cluster.nodes if node not in lost]
@@ -130,7 +132,7 @@ def lose_node(cluster, wait_progress):
     assert (len(new) == 1 and new <= set(spares) and not shard["guests"]) if spares else (shard["guests"] and not new), shard
     wait_progress()
 
-    # After the replacement, the shard must survive the loss of another of its original members.
+    # Once its dead member has been replaced, a shard must survive the loss of another of its original members.
     second = next(node for node in cluster.nodes if node.address in set(shard["members"]) - new and node is not first)
     expect(0, "", [first], "members", "pause-replacement", "--for", "2h")
     second.kill()
@@ -174,8 +176,8 @@ def check_watch(watched, writer):
 
 
 def non_voting(_):
-    """Checks that a non-voting member counts neither for the quorum nor for can_lose. With two voters, a third vote
-    would change both."""
+    """Checks that a non-voting member counts neither toward the quorum nor toward the tolerated node failures. The
+    cluster has two voters, so a third vote would change both."""
     with Cluster(2) as cluster:
         voters = list(cluster.nodes)
         first, second = voters
@@ -277,8 +279,8 @@ def main():
     parser.add_argument("--shards", type=int, default=3)
     parser.add_argument("--spares", type=int, default=1)
     parser.add_argument("--idle", type=int, default=0)
-    # The default must exceed 2 s, the spread with which members are detected as down. Otherwise a lost zone would look
-    # like one dead node.
+    # --replace-after must exceed 2 s, because nodes that fail together are detected up to 2 s apart. Otherwise a lost
+    # zone would look like one dead node.
     parser.add_argument("--replace-after", type=int, default=5)
     parser.add_argument("--nodes", type=int, default=36)
     parser.add_argument("--old", help="directory of the old trilithd")

@@ -32,7 +32,7 @@ def idle_share(shards, seconds):
     with cluster_of(shards) as cluster:
         wait_leaders(cluster)
         cluster.wait_flushed()
-        # Wait out the ten seconds after a request in which members exchange status reports more often.
+        # Wait until the cluster is idle: for ten seconds after a request, members exchange status reports more often.
         time.sleep(12)
         pids = [node.process.pid for node in cluster.nodes]
         began, before = time.monotonic(), cpu_us(pids)

@@ -334,7 +334,7 @@ def revocation():
 
         def refuses():
             status = status_with(third, removed)
-            # The node may accept the removed token only if it has logged that it could not confirm its tokens.
+            # A node may accept a removed access token only if it has logged that its list of tokens may be outdated.
             if status == 200:
                 wait_logged(third, "event=tokens_unconfirmed")
             return status == 401
@@ -460,8 +460,8 @@ def joining_by_snapshot():
             return first.request("GET", "/v1/status").json()["groups"]
 
         def is_cut():
-            """Writes to both Raft groups to trigger log truncation, and returns whether the earlier entries have been
-            deleted."""
+            """Writes to the membership and data Raft groups to trigger log truncation, and returns whether their
+            earlier entries have been deleted."""
             first.request("DELETE", "/v1/tokens/absent")
             first.put("other", b"")
             return all(group["first"] > before["applied"] for group, before in zip(groups(), written))
@@ -739,7 +739,7 @@ def core_dumps():
         assert not is_memory_readable() and dumped_mappings(node.process.pid) == 0
         resource.prlimit(node.process.pid, resource.RLIMIT_CORE, (resource.getrlimit(resource.RLIMIT_CORE)[1],) * 2)
         node.process.send_signal(signal.SIGABRT)
-        # A core dump would be reported as CLD_DUMPED.
+        # The aborted node must not dump core, which waitid() would report as CLD_DUMPED.
         assert os.waitid(os.P_PID, node.process.pid, os.WEXITED | os.WNOWAIT).si_code == os.CLD_KILLED
 
 
@@ -1099,7 +1099,8 @@ class Writers:
 
 
 def set_lines(node, *lines):
-    """Writes a separate secret file for the node. Each of `lines` is a Keys object or the word "open"."""
+    """Writes a separate secret file for the node. Each of `lines` is an object with a secret, or the word "open", which
+    permits access without credentials."""
     node.env["TRILITH_SECRET_FILE"] = node.dir + ".secret"
     replace(node.env["TRILITH_SECRET_FILE"], *(getattr(line, "secret", line) for line in lines))
 
@@ -1142,7 +1143,7 @@ def rotate(count, options):
             take_step(cluster, old, new)
             assert (status_with(node, old.root), status_with(node, new.root)) == (200, 200)
             connects = total(cluster, "trilith_peer_connects_total")
-            # Each change of the first secret makes the nodes replace all peer connections.
+            # Whenever another secret becomes the first line of the secret file, the nodes replace all peer connections.
             for lines in ((new, old), (old, new), (new, old)):
                 take_step(cluster, *lines)
             assert total(cluster, "trilith_peer_connects_total") >= connects + 3 * 3 * count * (count - 1) // 2

@@ -27,7 +27,8 @@ from lib.namespaces import enter
 from lib.secured import Certificate, ask, curve, wait_logged
 
 TOKEN = re.compile(r"trl_[0-9a-f]{64}")
-# This timeout exceeds the test's own, so a command that retries instead of failing at once fails the test.
+# A --timeout longer than the test waits for a command, so that the test fails if trilith retries instead of failing at
+# once.
 NO_RETRY = ("--timeout", "1000")
 PATIENCE_S = 90
 
@@ -141,7 +142,7 @@ def check_failures(cluster, keys, other, scratch):
             for verb in verbs:
                 expect(code, message, *where, *NO_RETRY, *verb)
             expect(1, message.removesuffix("; not executed"), *where, *NO_RETRY, "restore", backup)
-        # The client skips the endpoint without TLS and uses the next endpoint.
+        # A client with credentials must skip an endpoint without TLS and use the next endpoint.
         expect(0, "granite", *at(*plain.nodes, a), *keys.root, "get", "stone")
         expect(0, "The cluster is open", *at(*plain.nodes, scheme="http://"), *keys.root, "status")
         expect(1, "does not manage tokens", *at(*plain.nodes), "token", "list")
@@ -269,8 +270,8 @@ def check_bench(cluster, keys, other):
 
 
 def check_lagging(cluster, keys):
-    """Kills the shell's node. Checks that the shell continues on another member, and that token commands report the
-    dead node as lagging."""
+    """Kills the node to which `trilith shell` is connected. Checks that the shell continues on another member, and that
+    `trilith token` reports the dead node as lagging."""
     victim, b, _ = cluster.nodes
     with subprocess.Popen([program("trilith"), *at(victim), *keys.root, "shell"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                           stderr=subprocess.PIPE, text=True) as shell:
@@ -283,7 +284,8 @@ def check_lagging(cluster, keys):
             shell.kill()
     assert output == "'granite'\n" and "from now on" in errors, (output, errors)
     root = (*at(victim, b), *keys.root)
-    # Removing an unknown token is a write to group 0, so its completion shows that the group has a leader.
+    # Wait until the Raft group that stores access tokens has a leader. Removing an unknown token is a harmless write to
+    # that group.
     wait_for(lambda: run(*root, "token", "remove", "absent").returncode == 3, 30, "a leader of group 0")
     assert TOKEN.fullmatch(expect(0, f"until they catch up: {victim.address}\n", *root, "token", "add", "late").strip())
     expect(5, f"may accept the token until they catch up: {victim.address}\n", *root, "token", "remove", "late")
@@ -322,7 +324,7 @@ def test_plain_members(scratch):
     keys = Keys(scratch)
     with Cluster(2, [*keys.root, "--allow-plain-http"]) as cluster:
         a, b = cluster.nodes
-        # The wrong CA would make TLS fail, so success proves that both nodes were contacted over plain HTTP.
+        # Use another cluster's CA, so that TLS would fail and success proves that the client used plain HTTP.
         options = ("--token-file", keys.token, "--ca", Keys(scratch).ca)
         expect(0, "Secrets of every node", *at(a, scheme="http://"), *options[:2], "status", env={"TRILITH_CA": options[3]})
         expect(0, f"The credentials fail at {b.address}", "-e", f"http://{a.address},{a.address}", *options, "status")

@@ -73,8 +73,8 @@ def check_hand_made(node, other):
     assert len(frames) > 5
 
     def is_counted(attack):
-        """Runs the attack, and returns whether the node counted a refusal for a wrong secret. On a busy machine the
-        handshake may time out instead."""
+        """Calls a function that connects with a wrong secret, and returns whether the node counted a refusal. On a busy
+        machine the handshake may time out instead."""
         before = node.metrics()[SECRET_REFUSALS]
         assert FRAME_MAGIC not in attack()
         return node.metrics()[SECRET_REFUSALS] > before
@@ -113,7 +113,7 @@ def end_stranger(node):
 
 
 def strangers_at_formation():
-    """Checks that no cluster forms when either address of the view belongs to a node without the correct secret."""
+    """Checks that two nodes form no cluster if either of them lacks the correct secret."""
     with Cluster(2, secured=True, start=False) as cluster:
         other = Keys(os.path.join(cluster.dir, "other"))
         for node, stranger in (cluster.nodes, cluster.nodes[::-1]):
@@ -145,8 +145,8 @@ def strangers_at_a_running_cluster():
             end_stranger(stranger)
 
         def refusals():
-            """Counts the logged refusals on all nodes, because the random store ids decide which side of a connection
-            refuses."""
+            """Counts the peer connections that were refused for a wrong secret. All nodes' logs are searched, because
+            either side of a connection may refuse it."""
             return sum(len(re.findall(REFUSED_FOR_SECRET, node.log_text())) for node in cluster.nodes)
 
         stop(third)
@@ -305,8 +305,8 @@ def floods():
         elections = elections_of(cluster.nodes)
         with Load(cluster, clients=1) as load:
             def outlasts_flood():
-                """Checks that a handshake begun before the flood survives it. Returns False if the handshake timed out
-                on a busy machine."""
+                """Checks that a pending TLS handshake survives a flood of handshakes from another address. Returns
+                False if it timed out on a busy machine."""
                 before = node.metrics()
                 with connect(node) as older, contextlib.ExitStack() as stack:
                     older.sendall(hello[:1])
@@ -558,7 +558,8 @@ def vanishing_clients():
     with Cluster(1, secured=True) as cluster:
         node, root = cluster.nodes[0], f"Authorization: Bearer {cluster.keys.root}"
         expect(node.put("large", bytes(MIB)), 201)
-        # The baseline is not zero, because the gauge includes the /metrics response itself.
+        # Record the memory held for clients as a baseline. It is not zero, because it includes the /metrics response
+        # itself.
         held = node.metrics()["trilith_http_held_bytes"]
         requests = (b"", head("GET", "/v1/kv/large", root) * 4, head("PUT", "/v1/kv/a", root, "Content-Length: 99999") + bytes(20000),
                     head("POST", "/v1/tokens", root, "Content-Length: 12") + b'{"name":"a"}', head("DELETE", "/v1/tokens/a", root))

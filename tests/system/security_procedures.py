@@ -82,7 +82,8 @@ class Operator:
             return file.read().strip()
 
     def execute(self, commands):
-        """Runs the commands in the operator's shell, and returns their standard output."""
+        """Runs commands in the shell that all steps of a documented procedure share, and returns their standard
+        output."""
         self.shell.stdin.write(f"{{\n{commands}\n}} </dev/null >output; echo $?\n")
         self.shell.stdin.flush()
         has_ended = select.select([self.shell.stdout], [], [], COMMANDS_S_MAX)[0]
@@ -173,7 +174,7 @@ class Writer:
         assert not self.failure, self.failure
 
     def avoid(self, node):
-        """Like a load balancer, the writer sends nothing to a node that is being restarted."""
+        """Stops writing through `node`, as a load balancer would while that node is restarted."""
         self.avoided = node and node.address
         self.wait_for_writes()
 
@@ -263,7 +264,8 @@ def rotation(operator):
 
 
 def waiting(operator):
-    """Checks that `trilith secret wait` succeeds only when every member responds and has exactly the file's lines."""
+    """Checks that `trilith secret wait FILE` succeeds only when every member responds and has exactly the secrets in
+    FILE."""
     def wait(name, code):
         output = operator.execute(f"trilith secret wait {name} --timeout 600ms 2>&1 || echo code $?")
         assert output.endswith(f"code {code}"), output

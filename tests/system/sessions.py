@@ -45,7 +45,7 @@ def check_sequences(cluster):
     for sequence, count in ((3, 1), (3, 1), (4, 1)):
         assert write(c, "t", sequence, "DELETE", "/v1/kv?prefix=range/").json() == {"deleted": count}
         a.put("range/a", "1")
-    for number in range(8):                 # Eight keys are enough to cover several tablets.
+    for number in range(8):                 # Eight keys are enough to reach several Raft groups of a sharded cluster.
         assert write(a, f"r{number}", 2, "PUT", f"/v1/kv/late/{number}", "new").status == 201
         assert error_of(write(b, f"r{number}", 1, "DELETE", f"/v1/kv?prefix=late/{number}"))[1] == "stale_sequence"
         assert a.get(f"late/{number}").body == b"new"

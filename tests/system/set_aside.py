@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Checks that a node with a damaged log sets its store aside and joins again, but only if the cluster can do without
-the store.
+"""Checks that a node with a damaged log moves its data into the folder set-aside and rejoins empty, but only if the
+cluster can do without that data.
 
 Every case has its own cluster, and the cases run at the same time, because each of them mostly waits.
 """
@@ -16,7 +16,8 @@ from lib.set_aside import check_keys, fail_by_check, fill, heals, overwrite_head
 
 
 def fails_in_place(node, reason):
-    """Starts a damaged node, and checks that it exits with code 4 without setting its data aside."""
+    """Starts a node with a damaged log, and checks that it exits with code 4 and leaves its data in place instead of
+    rejoining empty."""
     identity, logged = read(path_of(node, "identity")), len(node.log_text())
     assert node.start().wait() == 4
     assert re.search(f"event=damaged_store_kept .*{reason}", node.log_text()[logged:]), node.log_text()[logged:]
@@ -38,8 +39,8 @@ def first_of_the_view_heals():
 
 
 def heals_through_the_mark():
-    """Checks that a damaged node rejoins through the addresses in its file `damaged` when its options name no running
-    member."""
+    """Checks that a node with a damaged log rejoins through the addresses saved in its marker file `damaged` when its
+    options name no running member."""
     with Cluster(3) as cluster:
         fill(cluster)
         node = cluster.nodes[1]
@@ -80,8 +81,7 @@ def damage_everywhere_forms_no_cluster():
         for node in cluster.nodes:
             assert node.wait() == 4 and not os.path.exists(path_of(node, "set-aside"))
 
-        # No new cluster may form while one node has set its data aside and all others are empty, whichever node that
-        # is.
+        # Empty nodes must not form a new cluster while any of them still has damaged data in its folder set-aside.
         for kept in cluster.nodes[:2]:
             for node in cluster.nodes:
                 node.kill()

@@ -57,7 +57,8 @@ def without_partition(store, partition):
     at_most("one node of a partition connected again: until its keys are read", took, 5, " s")
     store.network.plug(away[1].i)
     store.wait_ready()
-    store.put(elsewhere, key, "again")  # The key is overwritten, because the outcome of the earlier write is unknown.
+    # Give the key a known value, because a write during the outage may or may not have been executed.
+    store.put(elsewhere, key, "again")
     return took
 
 

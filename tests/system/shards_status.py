@@ -65,7 +65,8 @@ def check_healthy(nodes):
     assert len(table.splitlines()) == 1 + sum(len(s["members"]) + 1 for s in (first, second)), table
     assert len(re.findall(r"\n[12] +2 others +guest +yes ", table)) == 2, table
     assert "has no" not in table, table
-    lines = trilith(a, "status").splitlines()    # The status has one row per node, and not one per tablet.
+    # `trilith status` must print one row per node, and not one per Raft group.
+    lines = trilith(a, "status").splitlines()
     assert len(lines) == 1 + len(nodes) + 3 and lines[-2:] == ["No backup has been recorded.", "Can lose 1 more node."], lines
     assert all(line.split()[2] == "ready" for line in lines[1:-3]), lines
     *lines, last = trilith(a, "-o", "table", "members").splitlines()[1:]
@@ -128,7 +129,7 @@ def check_losses(nodes, first, second):
 
 
 def wait_settled(node):
-    """Waits until the node reports all shards as settled and counts all keys, which takes a moment after an
+    """Waits until the node reports that no replica is being moved and counts all keys, which takes a moment after an
     election."""
     wait_for(lambda: all(s["settled"] and s["replicas_to_fill"] == 0 for s in shards(node))
              and sum(s["keys"] or 0 for s in shards(node)) == KEYS, 30, "all tablets to be where they belong")
@@ -175,7 +176,8 @@ def check_unsharded():
 
 
 def check_healing():
-    """Checks what the status says while a node fails, a node without a zone replaces it, and a disk stalls."""
+    """Checks the output of `trilith status` while a node fails, a node without a zone replaces it, and a disk
+    stalls."""
     with Cluster(3, ["--shards", "1", "--replace-after", "5s", "--enable-fault-injection"]).spread_over("a", "b", "c") as cluster:
         asked, _, victim = cluster.nodes
         wait_output([asked], ["status"], 0, "Can lose 1 more node.", absent=["limited", "Next step", "Action needed", "no zone"])

@@ -104,7 +104,8 @@ def has_set(value):
 
 
 def check_literal(printed, literal):
-    """Checks that the shell has printed the literal's value as repr() would, ignoring the order within sets."""
+    """Checks that `trilith shell` has printed a Python literal's value as repr() would, ignoring the order within
+    sets."""
     wanted = ast.literal_eval(literal)
     assert ast.literal_eval(printed) == wanted, (literal, printed)
     if not has_set(wanted):
@@ -112,8 +113,8 @@ def check_literal(printed, literal):
 
 
 def identity(literal):
-    """Returns a canonical form of a literal. Two literals must name the same key exactly if their canonical forms are
-    equal."""
+    """Returns a canonical form of a Python literal. In `trilith shell`, two literals must name the same key exactly if
+    their canonical forms are equal."""
     value = ast.literal_eval(literal)
 
     def name(v):
@@ -141,7 +142,8 @@ def test_values(cluster, seed, count):
 
 
 def test_keys(cluster, seed, count):
-    """Checks that different literals name different keys, by writing all of them before reading any."""
+    """Checks that different Python literals name different keys in `trilith shell`, by writing all of them before
+    reading any."""
     literals = Literals(seed + 1)
     keys = {}
     for key in ["1", "'1'", "1.0", "True", "b'1'", "(1,)", "[1]", "{1}", "0.0", "-0.0", "''", "'a'", "['a']",
@@ -161,7 +163,7 @@ def test_keys(cluster, seed, count):
 
 
 def test_v1(cluster):
-    """Checks that the HTTP APIs can read the values that the shell writes, and vice versa."""
+    """Checks that the HTTP APIs can read the values that `trilith shell` writes, and vice versa."""
     shell(cluster, ["put 'dir/stone é' 'granite\\n'", "put 'list' ['cat', 'dog']", "put 'number' 41",
                     "put 'tuple' (1, 2)", "put [1, '\\xe9'] 'of docs/older-apis.md'"])
     node = cluster.nodes[2]
@@ -211,7 +213,7 @@ def test_bare_words(cluster):
 
 
 def test_options(cluster):
-    """Checks that the shell's key commands accept the same options as on the command line."""
+    """Checks that commands such as put and get accept the same options in `trilith shell` as on the command line."""
     for line in ("put c 1 --if-absent", "incr c --by=2", "get c --consistency causal"):
         shell(cluster, [line])
     for verb in ("put c 9", "incr c", "append c x", "delete c"):
@@ -224,8 +226,8 @@ def test_options(cluster):
 
 
 def test_every_verb(cluster):
-    """Runs every command in the shell. The input is a file, whose read position the commands' child processes must not
-    disturb."""
+    """Runs every command in `trilith shell`. The input is a file, whose read position the commands' child processes
+    must not disturb."""
     base, address = cluster.dir, cluster.nodes[1].address
     with open(f"{base}/txn", "w") as file:
         file.write('{"then": [{"op": "put", "key": "from a file", "value": "1"}]}')
@@ -248,7 +250,7 @@ def test_every_verb(cluster):
     shell(cluster, [f"inspect {base}/absent", "get foo"], expect=3)
 
 
-# ---- the shell during node failures ----
+# ---- `trilith shell` during node failures ----
 
 class Killer:
     """Repeatedly kills the leader, and restarts it once another node has been elected."""
@@ -266,7 +268,7 @@ class Killer:
                 self.cluster.leader(30)
                 leader.start()
                 self.cluster.wait_ready([leader], 60)
-        except BaseException as error:  # The main thread reports the error.
+        except BaseException as error:  # Save the exception for the main thread to report.
             self.error = error
 
     def __enter__(self):
@@ -279,8 +281,8 @@ class Killer:
 
 
 def test_failures(cluster, count, kills):
-    """Checks that each of the shell's appends is applied exactly once while leaders are killed, beginning with the
-    shell's own node. Runs for at least `count` requests and `kills` kills."""
+    """Checks that each append from `trilith shell` is applied exactly once while leaders are killed, beginning with the
+    node to which it is connected. Runs for at least `count` requests and `kills` kills."""
     process = subprocess.Popen([program("trilith"), "-e", cluster.leader().address, "shell"],
                                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     messages = []
@@ -309,7 +311,7 @@ def test_failures(cluster, count, kills):
     print(f"{sent} puts and as many appends, each once, over the end of {killer.kills} leaders")
 
 
-# ---- the shell on a terminal ----
+# ---- `trilith shell` on a terminal ----
 
 
 def test_terminal(cluster):
@@ -318,7 +320,7 @@ def test_terminal(cluster):
     words = "-e", cluster.nodes[0].address, "shell"
     terminal = Terminal(history, *words)
     terminal.expect("trilith> ")
-    # Completion is checked through the command's result, because the echoed text depends on the terminal.
+    # Tab completion is checked through the command's result, because the echoed text depends on the terminal.
     terminal.complete("ge\t'termi\t\n", r"'seen'\r\n")
     terminal.expect("trilith> ")
     terminal.type("put [1, 'ß1'] 'straße'\n")  # UTF-8 input must work even in the C locale.
@@ -333,7 +335,8 @@ def test_terminal(cluster):
     terminal.expect("trilith> ")
     os.mkfifo(fifo := os.path.join(cluster.dir, "fifo"))
     terminal.type(f"import {fifo}\n")
-    # open() returns once the import is running. Ctrl-C must then end the import, but not the shell.
+    # Opening the FIFO blocks until the `import` command has opened it. Ctrl-C must then end that command, but not
+    # `trilith shell`.
     with open(fifo, "w"):
         terminal.type("\x03")
         terminal.expect("trilith> ")
@@ -346,9 +349,10 @@ def test_terminal(cluster):
     assert terminal.wait() == 0, terminal.shown
     assert os.stat(history).st_mode & 0o777 == 0o600
 
-    terminal = Terminal(history, *words)  # A new shell must load the history of the previous session.
+    terminal = Terminal(history, *words)  # A new `trilith shell` must load the command history of the previous session.
     terminal.expect("trilith> ")
-    with open(history) as lines:  # The history may have extra lines from retried completions.
+    # Look up the command's position in the history file, because retried tab completions may have added lines.
+    with open(history) as lines:
         lines = [line for line in lines if line.strip()]
     first = max(i for i, line in enumerate(lines) if line.startswith("get") and "terminal" in line)
     terminal.type("\x10" * (len(lines) - first) + "\n")

@@ -122,7 +122,8 @@ def small_memory(limit, seconds, *options):
         nodes[2].kill()
         load(nodes[:2], "--fill", "--keys", "1500", "--value-bytes", "100000", "--connections", "8")
         assert int(run_trilith(nodes[:2], "scan", "--count", text=True).stdout) == 1501
-        nodes[2].start()        # This node needs a snapshot, because it has missed more entries than the log retains.
+        # The restarted node needs a snapshot, because it has missed more entries than the log retains.
+        nodes[2].start()
         load(nodes[:2], "--seconds", seconds, "--keys", "1000000", "--value-bytes", "100")
         cluster.wait_ready()
         with contextlib.ExitStack() as stack:

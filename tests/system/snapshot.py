@@ -101,7 +101,7 @@ def kill_during_transfer(cluster, away, rows, kills):
             leader = cluster.leader(30)
             least = random.random() * 0.6
             def is_under_way():
-                # The snapshot transfer finished between two polls, so another transfer is needed.
+                # If the snapshot transfer finished before a poll could observe it, force another transfer.
                 if installs_of(away) > 0:
                     compact_past(cluster, away, rows)
                     away.start()

@@ -57,7 +57,7 @@ def expect_refused(cluster, code):
 
 
 def expect_no_space(node, code):
-    """Expects that the node reports that it has no free space."""
+    """Checks that the node stays ready, and reports its lack of free space in /readyz, /v1/status and /metrics."""
     wait_for(node.ready, 10, "a node without free space to be ready", node)
     assert b"no free space for new data" in node.request("GET", "/readyz").body
     verbose = node.request("GET", "/readyz?verbose").json()
@@ -114,7 +114,7 @@ def leader_full(cluster, images):
     leader = cluster.leader()
     image = images[cluster.nodes.index(leader)]
     other = next(n for n in cluster.nodes if n is not leader)
-    for number in range(20):                 # These keys are deleted later, when all disks are full.
+    for number in range(20):                 # Create keys with which to test deletions once all disks are full.
         assert other.put(f"small{number}", "x").status == 201
     refused, number, began = 0, 0, time.monotonic()
     image.leave(100 * MIB)
@@ -233,8 +233,8 @@ def reuse():
         for image in images:  # Fill all disks to the same level, regardless of which node refused a write first.
             if image.free() > 100 * MIB:
                 image.leave(100 * MIB)
-        # Wait for fresh measurements of free space. With an older value just below the limit, a table's free pages
-        # would still allow writes.
+        # Wait until all nodes have measured the full disks, because they may accept writes based on an older
+        # measurement.
         wait_for(lambda: all(member["free_bytes"] < 102 * MIB for node in cluster.nodes
                              for member in node.request("GET", "/v1/cluster").json()["members"]), 10, "all to know of the full disks")
         expect_refused(cluster, "disk_full")
@@ -248,7 +248,8 @@ def reuse():
             response = cluster.nodes[number % 3].put(f"new{number}", VALUE)
             assert response.status == 201, response
         before = [image.free() for image in images]
-        # The disks are still too full, so the writes must have reused free pages of the tables.
+        # The disks are still below the free-space limit, which proves that the accepted writes reused free pages within
+        # the tables.
         assert max(before) < 128 * MIB, before
         done = run_trilith(cluster.nodes, "defrag", text=True)
         assert done.returncode == 0, done
@@ -271,13 +272,16 @@ def repair():
         # Defragmenting flushes all rows to the table files at once.
         assert run_trilith(cluster.nodes, "defrag").returncode == 0
         wait_for(lambda: len([d for d in os.listdir(damaged.dir) if d.startswith("kv.1.")]) == 1, 10, "one table")
-        # The leader's table size is used, because the replicas keep different amounts of history.
+        # Take the size of the table to repair from the leader, because replicas keep different amounts of change
+        # history.
         table_bytes = data_groups(leader)[1]["map_used_bytes"]
         # Leave too little free space for a repair, which needs the table's size plus 32 MiB.
         image.leave(table_bytes + 12 * MIB)
         flip(damaged, 1, "value", random.Random(1), keys)
         scrub_node(damaged)
-        for number in range(420):  # These writes exceed the free disk space plus the log file's initial 128 MiB.
+        # Write more than fits into the free disk space plus the log file's initial 128 MiB, to check that the log stops
+        # growing.
+        for number in range(420):
             assert leader.put("hot", VALUE + b"%d" % number).status in (200, 201)
         assert damaged.running and image.free() > table_bytes, f"the log has left {image.free()} bytes"
         group = data_groups(damaged)[1]

@@ -40,7 +40,7 @@ class Kubelet(threading.Thread):
     def __init__(self, plane, network, image):
         super().__init__()
         self.plane, self.network, self.image = plane, network, image
-        self.containers, self.volumes = {}, set()         # The keys of `containers` are the uids of the pods.
+        self.containers, self.volumes = {}, set()         # the containers by pod uid, and the Docker volumes
         self.is_over, self.paused, self.error = threading.Event(), threading.Lock(), None
 
     def __enter__(self):
@@ -83,7 +83,8 @@ class Kubelet(threading.Thread):
                 self.start_pod(pod)
 
     def prepare_volume(self, volume, group):
-        """Returns the name of a Docker volume with the owner and the mode that fsGroup gives, or None if its claim is not usable."""
+        """Returns the name of a Docker volume that emulates a PersistentVolumeClaim, with the owner and mode that
+        fsGroup gives, or None if the claim is not usable."""
         if "secret" in volume:
             source = self.plane.get(f"{CORE}/secrets/{volume['secret']['secretName']}")
             setup = f"""mkdir ..data; while read -r key value; do echo "$value" | base64 -d >..data/$key; done
@@ -161,7 +162,8 @@ class Page:
         print(f"ok {heading}", flush=True)
 
     def client(self, *words):
-        """Runs the command line in another container, with only the Secret of a client and the name of the service."""
+        """Runs `trilith` in a separate container that has only a client's Kubernetes Secret and the name of the
+        Service."""
         data = self.plane.get(f"{CORE}/secrets/shop")["data"]
         return docker("run", "--rm", "--network", self.kubelet.network.name, f"--env=TOKEN={data['token']}", f"--env=CA={data['ca.pem']}",
                       "--entrypoint", "sh", self.kubelet.image, "-ec",
@@ -298,7 +300,7 @@ def main():
     with Cluster(1) as store, ControlPlane(store.dir) as plane, Network() as network:
         plane.start_api_server([f"http://{store.view}"])
         plane.start_controllers()
-        # Without any Kubernetes nodes, the scheduler would only overwrite the pods' conditions.
+        # Stop kube-scheduler: without any Kubernetes nodes, it would only overwrite the pods' conditions.
         plane.kill("kube-scheduler")
         with Kubelet(plane, network, image) as kubelet:
             test(Page(plane, kubelet))

@@ -107,7 +107,9 @@ def write_kind(kind, directory):
             json.dump({"tokens": tokens, "responses": responses}, file, indent=1)
         cluster.node.kill()
         subprocess.run(["cp", "-r", "--sparse=always", cluster.node.dir, os.path.join(directory, "data")], check=True)
-        cluster.node.start()                        # The backup comes last, because it would flush the tables.
+        # Take the backup after copying the data directory, because a backup flushes the tables and the copy must need
+        # log replay.
+        cluster.node.start()
         cluster.wait_ready()
         cluster.trilith("backup", os.path.join(directory, "backup"))
         return cluster.read("/v1/cluster")["format_version"]
@@ -176,7 +178,8 @@ def check_too_old():
             done = run_trilith(empty.nodes, *words, text=True)
             assert done.returncode != 0 and "too old" in done.stderr and "damaged" not in done.stderr, done
         assert digests_of(directory) == before
-        expect(empty.nodes[0].put("new", "value"), 201)     # The refused restore must leave the cluster writable.
+        # A cluster must remain writable after it has refused to restore a backup.
+        expect(empty.nodes[0].put("new", "value"), 201)
     print("stored_formats: a directory and a backup in format 4 are refused and unchanged")
 
 

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Tests tentative writes on nodes that lose their quorum. Each node has its own network namespace.
+"""Tests tentative writes, which a node accepts without a quorum and delivers later. Each node has its own network
+namespace.
 
 The nodes get their addresses from SOCKET_ADDRESS or ip_port, so tentative writes are the default.
 
@@ -25,7 +26,7 @@ from lib.limits import at_most
 from lib.namespaces import Network, enter, run
 from lib.older_apis import UNAVAILABLE, FormMember, Store
 
-KNOWN_S = 0.7                   # A node notices the loss of its quorum after half a second.
+KNOWN_S = 0.7  # The seconds to wait for a node to notice the loss of its quorum, which takes half a second.
 KEYS = 40
 
 
@@ -81,7 +82,7 @@ class Tentative(Store):
 
 def write(node, key, value=None):
     """Writes a key through /key-value-store, or deletes it if `value` is None. Returns the status, and whether the
-    write is tentative."""
+    write is tentative (accepted without a quorum)."""
     method, body = ("DELETE", None) if value is None else ("PUT", json.dumps({"value": value}))
     response = node.request(method, f"/key-value-store/{key}", body=body)
     return response.status, response.headers.get("Trilith-Durability") == "tentative"
@@ -120,7 +121,8 @@ def dropped(node):
 def two_of_three(network):
     with Tentative(network) as store:
         assert write(store.alone, "old", 0) == (201, False)
-        time.sleep(0.5)  # Give the last node time to receive the write and to hear from its peers.
+        # Let the node catch up before isolating it, because only an up-to-date replica accepts writes without a quorum.
+        time.sleep(0.5)
         began = store.cut()
         assert write(store.alone, "first", 1) == (201, True)
         loss = time.monotonic() - began
@@ -159,7 +161,7 @@ def one_of_two(network):
         time.sleep(0.5)
         store.cut()
         payload, responses = response["causal_payload"], []
-        # The write is retried, because an isolated leader accepts tentative writes only after it has stepped down.
+        # Retry the write, because an isolated leader accepts writes without a quorum only after it has stepped down.
         wait_for(lambda: responses.append(other.ask_once("PUT", "/kvs", key="cat", value="during", causal_payload=payload))
                  or responses[-1] != UNAVAILABLE, 10, "a tentative write", other)
         assert responses[-1][0] == 200, responses
@@ -172,7 +174,7 @@ def one_of_two(network):
     print(f"tentative: one of two nodes cut off: it has the other one's write {took:.2f} s after the heal", flush=True)
 
 
-# ---- the conflicts that docs/older-apis.md lists ----
+# ---- conflicts between writes on both sides of a network partition ----
 
 def both_sides(network):
     with Tentative(network) as store:
@@ -208,7 +210,8 @@ def started_again(network):
         wait_for(lambda: store.alone.ask("GET", "/v1/status")[0] == 200, 20, "a response", store.alone)
         assert write(store.alone, "kept", 2)[0] == 503, "it cannot know how much it has missed"
         store.alone.kill()
-        store.env = older_apis.STRICT  # Pending tentative writes must be delivered even after the feature is disabled.
+        # Writes accepted without a quorum must still reach the cluster after a restart that disables such writes.
+        store.env = older_apis.STRICT
         store.alone.start()
         store.heal()
         store.wait_ready()
@@ -244,11 +247,11 @@ def removed(network):
     print("tentative: a member that is removed has sent its writes", flush=True)
 
 
-# ---- killing a node that has tentative writes ----
+# ---- killing a node that has accepted writes without a quorum ----
 
 def kill_round(store, i, dice):
-    """Makes tentative writes on an isolated node, some of which conflict with the majority's writes, and checks the
-    result after killing that node."""
+    """Makes an isolated node accept writes without a quorum, some of which conflict with the majority's writes, and
+    checks the result after killing that node."""
     created, replaced, taken = ([f"{kind}-{i}-{k}" for k in range(KEYS // 3)] for kind in "crt")
     store.cut()
     store.await_leader()
@@ -287,7 +290,8 @@ def killed(network, rounds, seed):
     with Tentative(network) as store:
         for i in range(rounds):
             kill_round(store, i, dice)
-            time.sleep(0.5)                     # Give the restarted node time to hear from its peers.
+            # Let the restarted node catch up, because only an up-to-date replica accepts writes without a quorum.
+            time.sleep(0.5)
         store.wait_equal()
     print(f"tentative: killed {rounds} times before, while and after it sent its writes: each is there once, or "
           "a quorum had written its key", flush=True)

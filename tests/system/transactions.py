@@ -108,14 +108,15 @@ def contention(cluster, args):
     assert sum(each.metrics()["trilith_lock_waits_total"] for each in cluster.nodes) > 0
 
 
-# ---- a transaction whose deciding tablet has no quorum ----
+# ---- a transaction whose coordinating Raft group has no quorum ----
 
 def locked(cluster, _):
     (key, participant), (home_key, home) = keys_on_two_nodes(cluster)
     shards = participant.request("GET", "/v1/cluster").json()["shards"]
     home_nodes = [n for shard in shards if home.address in shard["members"] for n in cluster.nodes if n.address in shard["members"]]
     tablet, body, headers = tablet_of(participant, key), increments((key, 1), (home_key, 1)), {"Idempotency-Key": "locked"}
-    # Slow disks keep the transaction's DECIDE entry from committing before these nodes are killed.
+    # Slow down the disks of the nodes that decide the transaction's outcome, so that they can be killed before the
+    # decision commits.
     for node in home_nodes:
         assert node.request("POST", "/v1/faults/slow-disk", '{"ms":5000}').status == 200
     with ThreadPoolExecutor() as pool:
@@ -176,7 +177,8 @@ class Scanner(Worker):
         rows, after = {}, ""
         while after is not None:
             response = self.insist("GET", f"/v1/kv?prefix=bank/&end=bank/receipt&limit=400&at={position}&after={quote(after)}")
-            # A replica that was recently moved or restarted may lack the history for this checkpoint.
+            # A replica that was recently moved or restarted may lack the history for a scan at a past position, and
+            # responds with 410.
             if response.status == 410:
                 return False
             rows.update((item["key"], int(item["value"])) for item in response.json()["items"])

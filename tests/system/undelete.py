@@ -35,8 +35,8 @@ def store(nodes, rows, *words):
 
 
 def follow_page(cluster):
-    """Runs the commands of undelete.md and checks the resulting keys. Other output differs with shards, so only
-    documents.py compares it."""
+    """Runs the commands of docs/operations/undelete.md and checks the recovered keys. The remaining output depends on
+    sharding, and is checked by documents.py."""
     store(cluster.nodes, {"shop/apples": {"value": "10"}, "shop/pears": {"value": "20"}, "shop/plums": {"value": "30"}})
     commands = [part for part in transcripts.parse(read(PAGE).decode()) if not isinstance(part, str)]
     assert sum(command.endswith("| sort") for command, _ in commands) == 2
@@ -132,7 +132,7 @@ def test_large_deletion(keys_count):
 
 @contextlib.contextmanager
 def overwriting(node, value):
-    """Writes a key up to 200 times while the block runs."""
+    """Overwrites a key in the background, up to 200 times, during a `with` block."""
     with ThreadPoolExecutor(1) as pool:
         for _ in range(200):
             pool.submit(node.put, "filler", value)

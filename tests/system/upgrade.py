@@ -38,7 +38,8 @@ OLD_FORMAT, NEW_FORMAT = 5, 6
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 LARGE = 1024 * 1024 - 64
 OUTAGE_S = 5                    # the longest time that a write may take while nodes are restarted
-# How long both versions run together. This exceeds the 10 s after which a restarted node leads again.
+# The seconds for which old and new versions run together. This exceeds the 10 s after which a restarted node leads
+# again.
 MIXED_S = 16
 # The limit of leader changes per group while versions are mixed. One change is expected, whereas nodes that disagree
 # about the preferred leader cause about two per second.
@@ -100,7 +101,7 @@ def status_text(nodes):
 
 
 def check_equal_increments(nodes, key):
-    """Sends equal requests in one session, and checks that none of them is taken for a retry."""
+    """Sends three identical increments from one `trilith shell`, and checks that none is mistaken for a retry."""
     expect(0, "", nodes, "shell", input=f"incr {key}\n" * 3)
     assert nodes[0].get(key).body == b"3", nodes[0].get(key)
 
@@ -124,7 +125,8 @@ def is_connected(node):
 # ---- the stages of an upgrade ----
 
 def check_mixed(c, upgraded):
-    """Checks a cluster with both versions, and returns the number of leader changes in MIXED_S."""
+    """Checks a cluster in which only some nodes are upgraded, and returns the number of leader changes within MIXED_S
+    seconds."""
     end, before = time.monotonic() + MIXED_S, terms_of(c.nodes)
     new, old = upgraded[0], next(node for node in c.nodes if node not in upgraded)
     for node in (new, old):
@@ -295,7 +297,8 @@ def kill_before_flush(c):
 
 
 def upgrade_directories(old):
-    """Opens directories in which the identity or the tables have no format version yet."""
+    """Checks that the new version opens data directories in which the old version had not yet recorded a format
+    version, in the identity file or the tables."""
     with Cluster(1, start=False) as c:
         first = c.nodes[0]
         first.program = os.path.join(old, "trilithd")

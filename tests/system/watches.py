@@ -50,7 +50,7 @@ TRANSACTION_KEYS = 20
 
 
 class Follower:
-    """A watch client that checks the events of transactions, each of which increments all keys with one hash tag. It
+    """A watch client that checks the events of transactions, each of which increments all keys that share a {tag}. It
     can resume on any node."""
 
     def __init__(self, cluster):
@@ -197,7 +197,7 @@ def dropped_watches(node):
     sizes = []
     for _ in range(10):
         connections = [open_raw(node, f"key=d{n}") for n in range(1000)]
-        # Only half of the watches are awaited, so that the rest are dropped at arbitrary stages.
+        # Wait for the responses of only half of the watches, so that the rest are disconnected at arbitrary stages.
         for connection in connections[::2]:
             assert connection.recv(12) == b"HTTP/1.1 200"
         for connection in connections:
@@ -242,8 +242,8 @@ def compaction(node):
 
 
 def idle_ranges(_):
-    """Checks that a watch can resume from a position older than the history if its range is unchanged, even after
-    restarts and on a node without a replica."""
+    """Checks that a watch can resume from a position older than the retained change history if no key in its range has
+    changed, even after restarts and on a node without a replica."""
     for count, options in ((1, []), (2, ["--replicas", "1"])):
         with Cluster(count, ["--history", "16MiB", *options]) as cluster:
             for key in ("same/1", "put/1", "deleted/1"):
@@ -343,7 +343,8 @@ def large_lease(cluster):
     write(cluster, "PUT", "/v1/kv/l/brief?ttl=1", "")
     for each in cluster.nodes:
         each.request("POST", "/v1/faults/full-disk", '{"on":true}')
-    # The injected fault also blocks expiry. If l/brief becomes due meanwhile, the leader must delete it afterwards.
+    # A simulated full disk blocks the expiry of keys. If the TTL of l/brief ends meanwhile, the leader must delete that
+    # key afterwards.
     wait_for(lambda: node.put("refused", "").status == 507, 20, "a full disk")
     for each in cluster.nodes:
         each.request("POST", "/v1/faults/full-disk", '{"on":false}')
@@ -417,7 +418,8 @@ def tagged_lease(cluster, tag, keys_count, ttl=1000):
 
 
 def expect_leases(cluster, leases):
-    """Checks that every node reports the leases. `leases` maps each hash tag to (lease id, number of keys)."""
+    """Checks that every node reports the leases. `leases` maps the {tag} that a lease's keys share to (lease id, number
+    of keys)."""
     for node, (tag, (lease, keys_count)) in itertools.product(cluster.nodes, leases.items()):
         page = read(node, f"/v1/leases/{lease}").json()
         keys = page["keys"]
@@ -463,7 +465,8 @@ def leases_with_shards(_):
         brief = tagged_lease(first, "brief", 0, ttl=1)
         wait_for(lambda: read(first.nodes[0], f"/v1/leases/{brief}").status == 404, 30, "a lease to expire")
 
-        # An unsharded cluster accepts a lease with a hash tag, and also lets keys without that tag use the lease.
+        # With shards, a lease is limited to keys with one {tag}. An unsharded cluster accepts the tag, but lets any key
+        # use the lease.
         leases["plain"] = (lease := tagged_lease(plain, "plain", 2), 2)
         write(plain, "PUT", f"/v1/kv/stray?lease={lease}", "")
         backup, content = save(plain)
@@ -475,7 +478,7 @@ def leases_with_shards(_):
         write(plain, "DELETE", "/v1/kv/stray")
         restore_leases(plain, second, leases)
 
-        # Leases must survive the move of their tablets, which removing a node causes.
+        # Leases must survive when the removal of a node moves their data to another node.
         done = run_trilith(second.nodes[:1], "members", "remove", second.nodes[1].address, timeout=300)
         assert done.returncode == 0, done
         wait_for(lambda: len(read(second.nodes[0], "/v1/cluster").json()["members"]) == 1, 60, "the end of the removal")

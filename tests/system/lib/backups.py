@@ -31,7 +31,7 @@ def command(nodes, *words):
 
 
 def expect(code, text, nodes, *words, **options):
-    """Runs the command line, and checks its exit code and that one of its outputs contains the text."""
+    """Runs `trilith` against the nodes, and checks that it exits with `code` and prints `text` on stdout or stderr."""
     done = subprocess.run(command(nodes, *words), capture_output=True, timeout=300, **options)
     assert done.returncode == code and text.encode() in done.stdout + done.stderr, (
         words, done.returncode, done.stdout[:300], done.stderr)
@@ -49,7 +49,7 @@ def read(path):
 
 @contextlib.contextmanager
 def new_cluster(count, *options):
-    """Yields a cluster that waits for a restore."""
+    """Yields a new, empty cluster that was started with --await-restore, so that a backup can be restored into it."""
     with Cluster(count, ["--await-restore", *options], start=False) as cluster:
         for node in cluster.nodes:
             node.start()
@@ -199,7 +199,7 @@ def back_up_directory(node, code=0, text="Saved", suffix=".backup"):
 
 
 def flush(node, group):
-    """Makes the node flush the group's table to disk, by requesting a snapshot."""
+    """Makes the node flush a Raft group's LMDB table to disk, by requesting a snapshot."""
     response = node.request("POST", "/v1/snapshots", json.dumps({"group": group}), {"Content-Type": "application/json"})
     path = "/v1/snapshots/" + response.json()["id"]
     assert node.request("GET", path + "/0").status == node.request("DELETE", path).status == 200

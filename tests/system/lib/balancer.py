@@ -69,7 +69,7 @@ class Balancer:
         for connection in self.connections:
             try:
                 connection.client.shutdown(socket.SHUT_RDWR)
-            except OSError:               # The connection is already closed.
+            except OSError:
                 pass
 
     def _accept(self):
@@ -132,7 +132,9 @@ class Balancer:
                 connection.client.sendall(data)
             elif source is connection.client or nodes[source] is connection.node:
                 return
-            else:                         # The node that served an earlier request has closed its idle connection.
+            else:
+                # An idle connection to a node that no longer serves this client was closed, which must not disconnect
+                # the client.
                 connection.upstreams.pop(nodes[source]).close()
 
     def _begin_request(self, connection, head):

@@ -46,7 +46,9 @@ class Browser:
     def __enter__(self):
         chromium, driver = map(shutil.which, ("chromium", "chromedriver"))
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
-        self.port, = free_ports(1)      # Without IPv6, chromedriver does not print a port that it has chosen itself.
+        # The test chooses chromedriver's port, because without IPv6 chromedriver does not report a port that it chose
+        # itself.
+        self.port, = free_ports(1)
         self.process = subprocess.Popen([driver, f"--port={self.port}"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
                                         text=True)
         self.path = "/session"
@@ -138,7 +140,7 @@ class Browser:
 
         def is_shown():
             seen[:] = self.texts(selector)
-            # Polling is slowed down, because each poll costs CPU time in three processes.
+            # Sleep between polls of the page, because each costs CPU time in the test, chromedriver and Chromium.
             return holds(seen) or time.sleep(0.1)
 
         try:

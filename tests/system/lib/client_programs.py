@@ -40,7 +40,8 @@ PATIENCE = 60                           # Seconds after which a lack of progress
 
 
 def check_examples(path_of):
-    """Checks that the examples are short, and handle no failures. `path_of` returns the source file for a name."""
+    """Checks that a client library's example programs are short, and leave failure handling to the library. `path_of`
+    returns a program's source file."""
     for path in map(path_of, EXAMPLES):
         with open(path) as file:
             text = file.read()
@@ -100,7 +101,7 @@ class Workload(contextlib.ExitStack):
         return self.programs[-1]
 
     def wait_for(self, condition, what):
-        """Waits for the condition, and fails at once if a program fails meanwhile."""
+        """Waits for the condition, and fails at once if an example program exits with an error."""
         def holds():
             for program in self.programs:
                 assert not program.process.poll(), f"{program.process.args} ended with {program.process.returncode}"
@@ -129,7 +130,8 @@ class Workload(contextlib.ExitStack):
         self.wait_for(lambda: self.service.lines == ["registered"] and self.follower.lines, "the registration")
 
     def feed(self):
-        """Sends more transfers and jobs to the example programs, and waits until the first transfer has finished."""
+        """Sends more input to the example programs bank and job_queue, and waits until the first bank transfer has
+        finished."""
         before = len(self.tellers[0].lines)
         for teller in self.tellers:
             for _ in range(10):
@@ -140,8 +142,8 @@ class Workload(contextlib.ExitStack):
         self.wait_for(lambda: len(self.tellers[0].lines) > before, "a transfer")
 
     def drain(self, node):
-        """Registers a service through the node, and waits until the bank and job_queue programs have processed their
-        input."""
+        """Writes a key for the example program discovery to find, and waits until the examples bank and job_queue have
+        processed their input."""
         self.put(node, f"services/static{self.chance.getrandbits(32)}", node.address)
         self.wait_for(lambda: all(len(p.lines) == len(p.sent) for p in (*self.tellers, self.adder)), "the programs")
 
@@ -208,7 +210,7 @@ def pause(victim):
 
 
 def reshard(cluster, work, count):
-    """Changes the number of shards, and keeps the programs busy until all tablets have moved."""
+    """Changes the number of shards, and keeps sending input to the example programs until all data has moved."""
     results = []
     words = ("--secret-file", cluster.keys.secret_file, "reshard", str(count))
     mover = threading.Thread(target=lambda: results.append(run_trilith(cluster.nodes, *words, timeout=600)), daemon=True)
@@ -229,7 +231,8 @@ def run_under_faults(command, seed, rounds=1):
         work.begin()
         for shards in itertools.islice(itertools.cycle((1, 2)), rounds):
             for fault in (kill, pause):
-                # The first leader in the list is chosen, because clients prefer the first endpoints.
+                # Inject the fault into the leader that comes first among the endpoints, because clients prefer the
+                # first endpoints.
                 victim = (leaders_of(cluster) or cluster.nodes)[0]
                 work.feed()
                 with fault(victim):

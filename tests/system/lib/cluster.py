@@ -25,7 +25,9 @@ from urllib.parse import quote
 
 BUILD = os.environ.get("builddir", ".")
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", ".."))
-TIMING = "TRILITH_TEST_TIMING"  # the environment variable in which run.py passes the test's timing mode from tests.txt
+# The environment variable in which run.py tells a test whether to tolerate slow nodes: "long", "default" or "strict"
+# (see tests.txt).
+TIMING = "TRILITH_TEST_TIMING"
 IS_STRICT = os.environ.get(TIMING) == "strict"
 PATIENCE_S = 90 if os.environ.get(TIMING) == "long" else 0
 os.umask(os.umask(0) | 0o022)  # The umask is restricted, because a node refuses group-writable credential files.
@@ -83,7 +85,7 @@ def run_on_terminal(command, timeout=120):
         try:
             while data := os.read(ours, 4096):
                 shown.append(data)
-        except OSError:                   # The command's side of the terminal has been closed.
+        except OSError:                   # Reading a pseudoterminal fails once the child process has closed it.
             pass
 
     reader = threading.Thread(target=read)
@@ -119,7 +121,7 @@ def cpu_us(pids):
             try:
                 with open(f"/proc/{pid}/task/{thread}/schedstat") as file:
                     total += int(file.read().split()[0])
-            except FileNotFoundError:         # The thread has exited in the meantime.
+            except FileNotFoundError:         # The thread exited after /proc was listed.
                 pass
     return total / 1000
 
@@ -359,7 +361,7 @@ class Cluster:
     """A context manager that starts a cluster and waits until it is ready. Requests to a secured cluster use TLS and
     the root token."""
 
-    keys, tls, headers = None, None, {}   # `tls` and `headers` are the TLS context and the headers of every request.
+    keys, tls, headers = None, None, {}   # the cluster's credentials, and the TLS context and headers for requests
 
     def __init__(self, count=3, options=(), env=None, start=True, secured=False):
         self.dir = tempfile.mkdtemp(prefix="trilith-system-", dir=base_directory())
@@ -376,7 +378,7 @@ class Cluster:
         return [Node(self, port) for port in free_ports(count)]
 
     def spread_over(self, *zones):
-        """Gives the nodes these zones in turn, from their next start on. Returns the cluster."""
+        """Assigns the zones to the nodes round-robin, effective from each node's next start. Returns the cluster."""
         for i, node in enumerate(self.nodes):
             node.env["TRILITH_ZONE"] = zones[i % len(zones)]
         return self
@@ -403,8 +405,8 @@ class Cluster:
         self.removed.append(node)
 
     def wait_members(self, nodes, timeout=60):
-        """Waits until these nodes all report the same placement epoch, exactly themselves as the members of every
-        group, and no membership change in progress."""
+        """Waits until each given node reports exactly these nodes as the members of every Raft group, the same version
+        (epoch) of the replica placement, and no membership change in progress."""
         wanted = sorted(n.address for n in nodes)
         seen = []
 
@@ -446,7 +448,7 @@ class Cluster:
                 if os.path.exists(node.log):
                     print(f"--- {node.log}")
                     print("".join(open(node.log, errors="replace").readlines()[-30:]))
-            sys.stdout.flush()                  # The nodes' logs must appear before the traceback.
+            sys.stdout.flush()  # Flush, so that the nodes' logs appear before the failed test's traceback.
         if "TRILITH_TEST_KEEP" not in os.environ:
             shutil.rmtree(self.dir, ignore_errors=True)
 
@@ -477,7 +479,8 @@ class Cluster:
         return found[0]
 
     def wait_preferred_leaders(self, timeout=60):
-        """Waits until the first member of each shard leads all its tablets, as every node sees it."""
+        """Waits until every node reports that each shard's first member leads all of that shard's tablets (Raft
+        groups)."""
         def has_them(node):
             shards = node.request("GET", "/v1/cluster").json()["shards"]
             return all(s["leaders"] == [{"address": s["members"][0], "tablets": len(s["tablets"])}] for s in shards)
@@ -489,7 +492,8 @@ class Cluster:
         wait_for(have_them, timeout, "the preferred leaders")
 
     def wait_flushed(self, timeout=60):
-        """Waits until all tables of keys are flushed, which happens up to 30 s after the last write."""
+        """Waits until every node has flushed all applied writes to its key/value tables, which happens up to 30 s after
+        the last write."""
         def is_flushed():
             time.sleep(0.5)
             groups = (g for node in self.nodes for g in node.request("GET", "/v1/status").json()["groups"])

@@ -25,7 +25,7 @@ MAP_LOCKED = 0x2000
 CLONE_NEWNS = 0x00020000
 PR_SET_PDEATHSIG = 1
 MIB = 1024 * 1024
-# The image is sparse. It must be large, because a node refuses writes below 128 MiB of free space.
+# The size of a sparse disk image. It must be large, because a node refuses writes below 128 MiB of free space.
 IMAGE_BYTES = 512 << 20
 # With these mount options, ext4 flushes only on request. "discard" is omitted, because it would erase blocks freed by
 # an uncommitted journal transaction, which a power cut does not do.

@@ -19,7 +19,8 @@ LARGEST = 2**31 - 1                      # the largest flow-control window and t
 CLIENT_MEMORY = 32 * MIB
 MALLOC_KEEPS = 32 * MIB                  # an allowance for freed memory that malloc() does not return to the system
 HELD = "trilith_http_held_bytes"
-METRICS_BYTES = 128 * 1024  # an allowance for the /metrics response, which trilith_http_held_bytes includes
+# An allowance for the /metrics response itself, when a test checks how much memory a node holds for its clients.
+METRICS_BYTES = 128 * 1024
 VALUE = os.urandom(MIB)
 
 

@@ -34,7 +34,8 @@ def at_least(name, value, limit, unit=""):
 def turns(node):
     """Returns the node's histogram of CPU time per event loop iteration, as (upper bound in seconds, cumulative
     count)."""
-    # The timeout is long, because after a flood thousands of connections may be waiting to be accepted.
+    # The timeout is long, because a test that floods the node may leave thousands of connections waiting to be
+    # accepted.
     metrics = node.metrics(timeout=60)
     return sorted((float(name[len(BUCKET):-2]), count) for name, count in metrics.items()
                   if name.startswith(BUCKET))

@@ -24,7 +24,7 @@ from lib import load
 from lib.cluster import wait_for
 from lib.load import NOT_SENT, Caller
 
-# The hash tag puts all keys into one tablet, so that their revisions are comparable.
+# Keys with the same {tag} are stored in the same Raft group, so their revisions are comparable.
 KEYS = ("{shared}/a", "{shared}/b", "{shared}/c")
 NEVER = float("inf")
 
@@ -236,7 +236,7 @@ class Sharer(Caller):
         while not self.stop_now.wait(self.pause):
             self.operations += 1
             if self.random.random() < 0.3:
-                self.hang_up()      # The next request may go to another node, which must not return older data.
+                self.hang_up()      # Reconnect to a random node, to test that switching nodes never returns older data.
             key = self.random.choice(KEYS)
             kind = self.random.choices(("get", "put", "swap", "delete"), (40, 25, 25, 10))[0]
             if kind != "swap":

@@ -71,7 +71,7 @@ class Client(Caller):
         self.tried = [0] * REGISTERS      # the highest number that was sent for each key
         self.tokens_acked, self.tokens_tried = [], []
         self.wrong = []                   # descriptions of the consistency violations that this client has seen
-        # The time of the last acknowledgment, and the longest gap between two.
+        # The time of the client's last acknowledged write, and the longest interval between two such writes.
         self.acked_at, self.longest_gap = None, 0
 
     def acknowledged(self):
@@ -127,11 +127,11 @@ class Client(Caller):
                 time.sleep(self.pause)
 
     def operate(self):
-        # Only one operation in ten is an append, so that the lists stay below the maximum value size.
+        # Only one operation in ten is an append, so that the growing values stay below the size limit.
         self.random.choices((self.put, self.append, self.get), (5, 1, 4))[0]()
 
     def check(self, node):
-        """Compares the present values, read linearizably, with the acknowledged writes."""
+        """Reads this client's keys linearizably, and compares their values with its acknowledged writes."""
         for i in range(REGISTERS):
             response = node.get(f"register/{self.number}/{i}")
             value = int(response.body) if response.status == 200 else 0

@@ -18,7 +18,7 @@ def run(*command, **more):
 
 
 def build_old(revision):
-    """Returns the directory of the old programs, and builds them if necessary."""
+    """Returns the directory with trilithd and trilith of an earlier Git revision, and builds them if necessary."""
     source = cluster.ROOT
     target = os.path.join(os.path.abspath(cluster.BUILD), f"old-{revision}")
     build = os.path.join(target, "build")
@@ -48,7 +48,7 @@ def groups_of(node):
 
 
 def terms_of(nodes):
-    """Returns the highest term of each group. Every change of the leader raises it."""
+    """Returns the highest term of each Raft group, from which tests count leader changes."""
     return dict(sorted((group["group"], group["term"]) for node in nodes for group in groups_of(node)))
 
 
@@ -62,7 +62,7 @@ def steps_of(c):
 
 
 def replace(c, nodes, program):
-    """Restarts the nodes with another program."""
+    """Restarts the nodes with the trilithd executable `program`, to upgrade or downgrade them."""
     for node in nodes:
         assert node.kill(signal.SIGTERM) == 0, f"{node.address} ended with {node.process.returncode}"
     for node in nodes:

@@ -17,8 +17,8 @@ UNAVAILABLE = (503, {"msg": "error", "error": "key value store is not available"
 
 PORT = 8085
 STRICT = {"TRILITH_TENTATIVE_WRITES": "no"}
-# The environment variables that make the older APIs return lists as arrays or as strings. Only "array" accepts writes
-# without a quorum, which must not affect the responses.
+# The environments in which the older HTTP APIs are tested: lists are returned as arrays or as strings. The second also
+# disables writes without a quorum, which must not affect the responses.
 DIALECTS = {
     "array": {},
     "string": {"TRILITH_LIST_FORMAT": "string", **STRICT},
@@ -26,8 +26,8 @@ DIALECTS = {
 
 
 class KvsMember(Node):
-    """A node that is started as scripts for /kvs do: in its data directory, and configured only by environment
-    variables."""
+    """A node that is started as users of the older /kvs API do: in its data directory, and configured only by
+    environment variables."""
 
     has_view = True
 
@@ -123,7 +123,8 @@ class FormMember(Member, KvsMember):
 
 
 def await_view(store, asked, members, timeout=30):
-    """Waits until the view of each node in `asked` consists of exactly `members`, in the order of VIEW."""
+    """Waits until each node in `asked` reports exactly `members` as its member list, ordered as in the environment
+    variable VIEW."""
     wanted = ",".join(n.address for n in store.nodes if n in members)
     seen = []
 

@@ -44,7 +44,8 @@ def build_image(stage, suite, depends=()):
 
 
 def build_machine_image(suite, packages):
-    """Returns an image that can install these packages, those that they recommend, and the tools of the test."""
+    """Builds a Docker image in which the given Debian packages, their recommended packages and the test's tools can be
+    installed offline."""
     depends = {entry for package in packages for name in ("Depends", "Recommends") for entry in field(package, name).split(", ")
                if entry and "trilith" not in entry}
     return build_image("machine", suite, depends | {*COMPILER.split(), *SESSION_TOOLS.split()})

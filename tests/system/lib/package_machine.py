@@ -6,7 +6,7 @@ from lib.cluster import wait_for
 from lib.engine import docker
 
 CONFIG = "/etc/trilith/trilith.conf"
-# The boot script for a Docker engine that uses cgroups v1, where the memory controller is not available in v2.
+# A script that boots systemd in a container on a host with cgroups v1, where v2 lacks the memory controller.
 BOOT_WITH_CGROUPS_1 = """umount -R /sys/fs/cgroup; mount -t tmpfs cgroup /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir memory systemd
     mount -t cgroup -o memory cgroup memory; mount -t cgroup -o none,name=systemd cgroup systemd
     exec /lib/systemd/systemd SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1 systemd.unified_cgroup_hierarchy=0"""

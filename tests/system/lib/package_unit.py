@@ -38,7 +38,8 @@ def expect_restarts(machine, code):
 
 
 def expect_no_restart(machine, code):
-    """Checks that the service stays in the state `failed`, without a restart, after the node exits with `code`."""
+    """Checks that systemd leaves the service in the state `failed`, without a restart, after the node exits with
+    `code`."""
     machine.run("sudo systemctl restart --no-block trilith")
     machine.wait_log(f"Main process exited, code=exited, status={code}/")
     machine.wait_service("SubState", "failed")

@@ -1,4 +1,5 @@
-"""The processes of other projects that a test runs on a cluster, and the failures of the cluster that they must survive."""
+"""Runs third-party programs that store their data in a Trilith cluster, and injects node failures that they must
+survive."""
 
 import os
 import signal

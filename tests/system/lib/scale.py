@@ -11,7 +11,7 @@ from lib.transactions import Teller, Workers, check_receipts, read_rows
 
 ZONES = ("east", "north", "west")
 VOTERS_MAX = 7                  # the maximum number of voters in Raft group 0, which stores the membership
-# A key of each tablet, in the order of the tablets.
+# One key for each tablet (partition of the key space), ordered by tablet number.
 PROBES = [f"probe/{n}" for n in (0, 25, 7, 35, 8, 21, 77, 24, 11, 19, 20, 2, 15, 31, 23, 26, 5, 10, 30, 29, 1, 4, 6, 12)]
 
 
@@ -48,7 +48,7 @@ def wait_view(node, condition, what, timeout=60):
 
 
 def leader_of_members(cluster):
-    """Returns the running node that leads group 0, or None."""
+    """Returns the running node that leads the membership Raft group (group 0), or None."""
     running = [node for node in cluster.nodes if node.running]
     leader = next(group["leader"] for group in view_of(running[0])["groups"] if group["group"] == 0)
     return next((node for node in running if node.address == leader), None)
@@ -70,7 +70,7 @@ def write_probes(nodes, value):
     """Writes a key of every tablet, and reads it through another node. Returns the seconds until the last write."""
     began = time.monotonic()
     for i, key in enumerate(PROBES):
-        # A request that was sent to a leader just before its death has an unknown outcome.
+        # Retry the write, because it may have been forwarded to a leader that has just been killed.
         wait_for(lambda: nodes[i % len(nodes)].put(key, value).status in (200, 201), 20, f"a write of {key}")
     seconds = time.monotonic() - began
     for tablet, key in enumerate(PROBES, 1):
@@ -85,8 +85,8 @@ def is_settled(view):
 
 
 def has_preferred_leaders(view):
-    """Returns whether each shard is led by its preferred member: leaders rotate among the zones, or else the first
-    member leads."""
+    """Returns whether each shard is led by its preferred member. With zones, the preferred members rotate among the
+    zones; otherwise each is its shard's first member."""
     zones = {member["address"]: member["zone"] for member in view["members"]}
 
     def preferred(shard):
@@ -101,7 +101,8 @@ def wait_leaders(cluster):
 
 
 def check_spread(cluster, view):
-    """Checks that each shard has a node of each zone, and that no zone has a majority of the voters of group 0."""
+    """Checks that each shard has a node in each zone, and that no zone has a majority of the membership Raft group's
+    voters."""
     zones = {node.address: zone_of(node) for node in cluster.nodes}
     assert {member["address"]: member["zone"] for member in view["members"]} == zones, view["members"]
     for shard in view["shards"]:

@@ -1,4 +1,5 @@
-"""Damages the log of a node, and checks that the node sets its data aside and recovers."""
+"""Damages a node's Raft log, and checks that the node moves its data into the folder set-aside and rejoins the
+cluster."""
 
 import glob
 import os
@@ -65,7 +66,7 @@ def fail_by_check(node):
         pass
     assert node.wait() == 4
     assert os.path.exists(path_of(node, "damaged"))
-    # A table is destroyed too, so that the node cannot rebuild its log from the tables.
+    # Destroy an LMDB table, so that the node cannot rebuild its damaged log from its tables.
     overwrite_head(*glob.glob(path_of(node, "kv.0.*", "data.mdb")))
 
 

@@ -11,7 +11,8 @@ from lib.older_apis import STRICT, FormMember, Store
 
 KVS_KEYS = 60
 TABLETS = 24
-TABLET_REPLICAS = 3  # A tablet has three replicas even in a shard of two nodes; another shard holds the third.
+# Each tablet (Raft group) has three replicas. If its shard has only two nodes, a node of another shard holds the third.
+TABLET_REPLICAS = 3
 PROBES = [f"probe/{i}" for i in range(120)] # enough keys that every tablet stores at least one
 CLIENTS, SHARERS = 24, 8
 

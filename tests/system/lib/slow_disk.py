@@ -17,7 +17,7 @@ import threading
 import time
 
 FORGET, GETATTR, OPEN, READ, WRITE, STATFS, RELEASE, FSYNC, INIT, INTERRUPT = 2, 3, 14, 15, 16, 17, 18, 20, 26, 36
-# The server enables FUSE_ASYNC_READ, FUSE_BIG_WRITES, FUSE_ASYNC_DIO and FUSE_MAX_PAGES.
+# The FUSE features to enable: FUSE_ASYNC_READ, FUSE_BIG_WRITES, FUSE_ASYNC_DIO and FUSE_MAX_PAGES.
 FEATURES = 1 << 0 | 1 << 5 | 1 << 15 | 1 << 22
 REQUEST_BYTES = 1 << 20
 SPARE_BYTES = 8 << 30                               # the free space to leave in the sparse disk image

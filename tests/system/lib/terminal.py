@@ -58,7 +58,7 @@ class Terminal:
             while select.select([self.fd], [], [], max(0, deadline - time.monotonic()))[0]:
                 self.shown += os.read(self.fd, 4096).decode(errors="replace")
             raise AssertionError(f"waited {timeout} s for the end: {self.shown!r}")
-        except OSError:  # The process has closed the terminal.
+        except OSError:  # Reading a pseudoterminal fails once the child process has closed it.
             pass
         finally:
             os.close(self.fd)  # Closing the terminal sends SIGHUP to a shell that is still running.
@@ -79,7 +79,7 @@ class NodeTerminal:
         os.close(child)
 
     def type(self, line, expected):
-        """Types the line, waits until the output after it matches, and returns the output."""
+        """Types a line on the node's terminal, and returns the output once it matches the pattern `expected`."""
         self.text = ""
         os.write(self.fd, f"{line}\n".encode())
 

@@ -8,7 +8,8 @@ from collections import Counter
 from lib.cluster import wait_for
 from lib.load import NOT_SENT, Caller
 
-BANKS, ACCOUNTS = 8, 125                  # A bank is small enough that one transaction can read all its accounts.
+# Accounts are grouped into banks, each small enough that one transaction can read all its accounts.
+BANKS, ACCOUNTS = 8, 125
 
 
 def tablet_of(node, key):
@@ -20,8 +21,8 @@ def tablet_of(node, key):
 
 
 def keys_on_two_nodes(cluster):
-    """Returns two (key, leader) pairs in different shards: for a participant of a transaction, and for its home tablet,
-    which decides the outcome."""
+    """Returns two (key, leader) pairs in different shards for a distributed transaction: one in a participating Raft
+    group, and one in the group that decides the outcome."""
     node = cluster.nodes[0]
     tablets = {each["tablet"]: each for each in node.request("GET", "/v1/tablets").json()["tablets"]}
     found = {}
@@ -104,7 +105,8 @@ class Teller(Worker):
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.transfers = {}  # for each receipt key, the transfer's changes and the values that the receipt may have
+        # For each transfer, by the key that counts its executions: its balance changes, and the permitted counts.
+        self.transfers = {}
 
     def step(self):
         receipt, bank = f"bank/receipt/{self.number}/{len(self.transfers)}", self.random.randrange(BANKS)

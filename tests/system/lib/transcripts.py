@@ -20,7 +20,7 @@ VARYING = (
     (r"@[0-9a-f]{16}", "@CLUSTER"),
     (r"\d+\.\d+\.\d+~dev\S*", "0.1.0"),
     (r"leads(, previously NODE:8080| already)", "leads"),
-    # The error is no_quorum or no_leader, depending on whether the node has noticed that its peers are gone.
+    # A node without a majority reports no_quorum or no_leader depending on timing, so both are treated as equal.
     (r'"code":"(no_quorum|no_leader)","message":"[^"]*"', "NO MAJORITY"),
     (r"\d+(\.\d+)?", "N"),
     (r"[ \t]+", " "),
@@ -52,7 +52,7 @@ def run(command):
     try:
         while part := os.read(terminal, 4096):
             response += part
-    except OSError:                             # The last process has closed the terminal.
+    except OSError:  # Reading a pseudoterminal fails once all child processes have closed it.
         pass
     os.close(terminal)
     process.wait()
@@ -63,7 +63,8 @@ def run(command):
 
 
 def shape(lines):
-    """Returns the part of an output that must be the same in every run."""
+    """Normalizes a command's output for comparison: masks the parts that vary between runs, such as numbers, and sorts
+    the lines."""
     text = "\n".join(lines)
     for pattern, word in VARYING:
         text = re.sub(pattern, word, text)
