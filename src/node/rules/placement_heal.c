@@ -100,9 +100,12 @@ static struct member_set find_desired(const struct healer *healer, uint32_t tabl
     struct member_set pool = member_set_union(member_set_minus(held, healer->lost), targets);
     struct member_set best = select_best(plan, tablet, pool, size_max);
     if (member_set_is_empty(best)) return held;
-    /* A lost member may return with its data, so a tablet shrinks only to gain tolerance. */
-    bool shrinks = member_set_count(best) < TL_MIN(member_set_count(held), size_max);
-    return shrinks && compare(healer, best, held, HEAL_ABSENT, size_max) <= 0 ? held : best;
+    if (member_set_count(best) >= TL_MIN(member_set_count(held), size_max)) return best;
+    /* A lost member may return with its data, so a tablet shrinks only to gain tolerance. If the
+     * target of a move is lost, the tolerance is still that of the voters before the move. */
+    struct member_set filled = plan->filled[tablet];
+    struct member_set voters = member_set_is_empty(member_set_minus(held, filled)) ? held : filled;
+    return compare(healer, best, voters, HEAL_ABSENT, size_max) > 0 ? best : held;
 }
 
 /* Returns the replicas after one step from `held` towards `desired`, or `held` if no step is

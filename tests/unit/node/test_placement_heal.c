@@ -388,3 +388,16 @@ Test(placement_heal, converges_with_uneven_zones)
 {
     enumerate("aabcaab-a", "ac");
 }
+
+Test(placement_heal, a_tablet_shrinks_when_the_only_target_of_its_move_is_lost)
+{
+    form("abcabc", 1);
+    world.states[0] = world.states[3] = HEAL_LOST;
+    CHECK(join('a'));
+    complete_moves();
+    world.states[6] = HEAL_TRUSTED;
+    CHECK(take_step());
+    world.states[6] = HEAL_LOST;
+    take_steps();
+    check_converged();
+}
