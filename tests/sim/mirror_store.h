@@ -43,8 +43,7 @@
 int mirror_store_txn_commit(MDB_txn *txn);
 #define mdb_txn_commit(txn) mirror_store_txn_commit(txn)
 
-/* Passes a crash point of the LMDB log to the simulator, unless the simulated log has the same
- * point. */
+/* Lets the simulator crash the node at a crash point that only the real LMDB log has. */
 void mirror_store_crash_point(const char *name);
 #undef CRASH_POINT
 #define CRASH_POINT(name) mirror_store_crash_point(name)

@@ -130,7 +130,7 @@ struct swarm {
     uint64_t pause_max_ns;
     uint32_t pause_again_ppm; /* the chance that a resumed process is paused again at once */
     bool isolates;            /* true if partitions isolate only nodes that lead no group */
-    bool wipes_most;          /* true if all disks but one are emptied at the end */
+    bool wipes_most;          /* true if all disks but one are emptied after the faults */
     uint32_t commit_error_ppm;
     uint32_t crash_in_commit_ppm; /* the chance of a crash during each log commit */
     uint32_t crash_in_flush_ppm;

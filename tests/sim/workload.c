@@ -52,8 +52,8 @@ struct reply {
     uint32_t key;
 };
 
-/* Returns the name of the key with this number. Names sort like their numbers, even with the hash
- * tags that keep some keys in one tablet. */
+/* Writes the name of the key with this number, and returns its length. Names sort like their
+ * numbers, even with the hash tags that keep some keys in one tablet. */
 size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[16])
 {
     if (sim_is_sharded(sim)) {

@@ -363,7 +363,7 @@ def two_emptied(which):
         identity = cluster.nodes[0].request("GET", "/v1/cluster").json()["cluster_id"]
         third = cluster.nodes[which]
         two = [n for n in cluster.nodes if n is not third]
-        # Kill the node that keeps its data first, so that no election makes it save its commit index along with a vote.
+        # First kill the node that is not wiped: a vote would store its commit index, and the last write must look uncommitted.
         for node in (third, *two):
             node.kill()
         for node in two:

@@ -98,7 +98,7 @@ Test(http_head, any_bytes_are_judged)
             memcpy(text + count, part, strlen(part));
             count += strlen(part);
         }
-        uint8_t *exact = malloc(count + 1);
+        uint8_t *exact = malloc(TL_MAX(count, 1u));
         memcpy(exact, text, count);
         struct head head;
         const struct failure *failure = head_check(bytes_make(exact, count), &head);
