@@ -116,6 +116,19 @@ uint32_t node_get_tablets(const struct node *node,
     return TABLETS_COUNT;
 }
 
+/* Returns whether the replacement of a member is complete. Until its replicas have moved, the
+ * member still votes, and its return may restore a quorum. */
+static bool is_replaced(const struct placement *placement, uint32_t position)
+{
+    const struct placement_member *member = &placement->members[position];
+    if (!member->is_replaced || member->role != MEMBER_ACTIVE) return false;
+    raft_id store = store_id_raft(&member->member.store_id);
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        if (placement_replica(placement, tablet, store) != NULL) return false;
+    }
+    return true;
+}
+
 /* Fills in the per-member fields of *out_status. `own_space` is this node's current free space. */
 static void describe_members(const struct node *node, const struct node_space *own_space,
                              struct node_status *out_status)
@@ -137,7 +150,7 @@ static void describe_members(const struct node *node, const struct node_space *o
         out_status->member_is_connected[i] = peer->id == node->self || peer->is_up[PEER_CLASS_RAFT];
         out_status->member_is_up[i] = node_peer_is_up(node, peer);
         out_status->member_faults[i] = node_peer_fault(node, peer);
-        out_status->member_is_replaced[i] = node_member_newest(node)->members[i].is_replaced;
+        out_status->member_is_replaced[i] = is_replaced(node_member_newest(node), i);
         out_status->member_log_commit_age_ms[i] =
             peer->id == node->self ? out_status->log_commit_age_ms : peer->log_commit_age_ms;
     }

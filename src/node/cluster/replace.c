@@ -233,6 +233,15 @@ static void set_obstacle(struct node *node, const struct obstacle *obstacle, uin
     memcpy(status->reason, text, sizeof text);
 }
 
+static bool has_tablet_without_quorum(const struct node *node, raft_id store)
+{
+    for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
+        bool is_held = placement_replica(node->placement, tablet, store) != NULL;
+        if (is_held && node_tablet_lacks_quorum(node, tablet)) return true;
+    }
+    return false;
+}
+
 /* Publishes the delay of an overdue replacement, or else the obstacle that the planner has met. */
 static void publish_obstacle(struct node *node, const struct heal_outlook *outlook,
                              const struct heal_step *step)
@@ -243,7 +252,9 @@ static void publish_obstacle(struct node *node, const struct heal_outlook *outlo
         enum heal_state state = health_state(&peer->observation.health, node->now_ns, 0,
                                              node->options.replace_after_ns);
         if (state != HEAL_LOST || !has_wanted_replica(node->placement, peer->id)) continue;
-        set_obstacle(node, outlook->moves_replicas ? &outage_obstacle : &pause_obstacle, i, 0);
+        const struct obstacle *delay = outlook->moves_replicas ? &outage_obstacle : &pause_obstacle;
+        bool is_stuck = has_tablet_without_quorum(node, peer->id);
+        set_obstacle(node, is_stuck ? &obstacles[HEAL_NO_QUORUM] : delay, i, 0);
         return;
     }
     set_obstacle(node, &obstacles[step->obstacle], step->blocked_member, step->blocked_shard);

@@ -685,7 +685,8 @@ static bool restore_cluster(struct restore *restore)
     trilith_client_destroy(client);
     if (is_begun && !is_done) {
         (void)fprintf(stderr, "trilith: restore: the restore is incomplete; repeat it with the "
-                              "same backup, or empty the new cluster to restore another one\n");
+                              "same backup or an intact copy of it, or empty the new cluster to "
+                              "restore another one\n");
     }
     return is_done;
 }

@@ -232,7 +232,7 @@ void cli_print_obstacle(FILE *file, const json_t *obstacle)
                   address);
     if (strcmp(cli_json_text(obstacle, "reason"), "down") == 0) {
         (void)fprintf(file,
-                      "is down. Start it, plan without it with `trilith reshard`, or remove it.\n");
+                      "is down. Start it, or plan without it with `trilith reshard SHARDS`.\n");
     } else {
         (void)fprintf(file,
                       "lacks %llu MiB of free space. Enlarge its disk, or undo the change with "

@@ -81,6 +81,16 @@ Test(node_replace, after_an_outage_the_last_member_gets_the_whole_time_to_return
     cluster_destroy(cluster);
 }
 
+Test(node_replace, a_lost_quorum_is_reported_in_place_of_the_outage)
+{
+    struct cluster *cluster = form(6, 2);
+    site_kill(&cluster->sites[4]);
+    site_kill(&cluster->sites[5]);
+    cluster_pass(cluster, NOTICED_NS);
+    cr_assert_str_eq(find_leader(cluster)->node->replacement.status.obstacle, "no_quorum");
+    cluster_destroy(cluster);
+}
+
 Test(node_replace, a_member_that_no_other_can_replace_keeps_its_shard)
 {
     struct cluster *cluster = form(3, 1);
