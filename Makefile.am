@@ -30,7 +30,10 @@ EXTRA_DIST += docker/partition/compose.yml docker/partition/groups.sh docker/par
 EXTRA_DIST += clients/javascript/package.json clients/javascript/src clients/javascript/test \
     clients/javascript/tsconfig.json
 EXTRA_DIST += clients/python/pyproject.toml clients/python/tests clients/python/trilith
-EXTRA_DIST += $(lint_tests) tests/fuzz tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
+# The folder tests/fuzz cannot be listed as a whole, because the build puts object files into it.
+EXTRA_DIST += tests/fuzz/corpus tests/fuzz/fuzz_api.c tests/fuzz/fuzz_backup.c tests/fuzz/fuzz_client.c \
+    tests/fuzz/guarded_pool.c tests/fuzz/programs.mk tests/fuzz/run.py tests/fuzz/zero_hash.c
+EXTRA_DIST += $(lint_tests) tests/lib/lsan.supp tests/model tests/planted tests/run tests/sim/coverage.min \
     tests/sim/coverage.py tests/unit/no_criterion.sh
 EXTRA_DIST += tests/lint/analyze.sh tests/lint/shellcheck.sh tests/lint/words.sh
 dist-hook:
