@@ -306,6 +306,7 @@ paths:
         - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
         - {name: since, in: query, description: The position after which the watch begins, schema: {$ref: '#/components/schemas/Position'}}
         - {name: Trilith-Tie-Positions, in: header, description: Asks for positions that another cluster refuses, schema: {type: string, enum: ['true']}}
+        - {name: Trilith-Progress-Interval, in: header, description: The seconds after which an idle watch gets a line, schema: {type: integer, minimum: 1, maximum: 30, default: 30}}
         - {name: Last-Event-ID, in: header, description: Overrides since, schema: {$ref: '#/components/schemas/Position'}}
         - {name: previous, in: query, allowEmptyValue: true, schema: {type: boolean}}
         - {name: keys_only, in: query, allowEmptyValue: true, schema: {type: boolean}}
@@ -315,6 +316,7 @@ paths:
             A stream with one line for each revision; the schema describes one line. An error ends the stream with
             a line in the form of Error. With Accept: text/event-stream, each line is the data of a server-sent event.
           headers:
+            Trilith-Progress-Interval: {description: The seconds after which the idle watch gets a line, schema: {type: integer}}
             X-Accel-Buffering: {description: Asks a proxy not to buffer the stream, schema: {type: string, enum: ['no']}}
             Content-Security-Policy: {$ref: '#/components/headers/ValuePolicy'}
             X-Content-Type-Options: {$ref: '#/components/headers/NoSniff'}

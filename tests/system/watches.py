@@ -169,6 +169,13 @@ def forms(node):
         assert [watch.response.readline() for _ in range(3)] == [
             b"id: %d@%s\n" % (revision, node.request("GET", "/v1/status").json()["cluster_id"][:16].encode()),
             b'data: {"position":"%d","events":[]}\n' % revision, b"\n"]
+        assert watch.response.headers["Trilith-Progress-Interval"] == "30"
+    with Watch(node, "key=other", {"Trilith-Progress-Interval": "1"}) as watch:
+        began = time.monotonic()
+        assert watch.response.headers["Trilith-Progress-Interval"] == "1"
+        assert watch.line() == watch.line() and time.monotonic() - began < 25
+    for interval in ("", "0", "31", "-1", "1.5", "9" * 30):
+        assert Watch(node, "key=other", {"Trilith-Progress-Interval": interval}).error == "bad_request", interval
     assert Watch(node, f"since={revision + 1}").error == "position_ahead"
     other = "0123456789abcdef"
     for position in (f"1@{other}", ".".join("1" * 24) + f"@{other}"):

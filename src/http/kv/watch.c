@@ -9,7 +9,9 @@
 #include "kv.h"
 #include "watch_lines.h"
 
-#define SILENCE_NS_MAX 30000000000ull
+#define PROGRESS_HEADER "Trilith-Progress-Interval"
+#define PROGRESS_S_MAX 30u /* the default and the maximum of the progress interval */
+#define NS_PER_S 1000000000ull
 #define TEXT_BYTES 1000u /* a piece's initial capacity; fits in one chunk of an h2o pool */
 /* Events up to this size are encoded at once, and their text is small (HTTP_SMALL_BYTES). */
 #define SMALL_EVENTS_BYTES 2048u
@@ -22,8 +24,9 @@ struct watch {
     struct scan_range range; /* the range against which the caller's rights are checked */
     uint8_t bound[KEY_BYTES_MAX];
     bool has_since;
-    uint32_t behind;  /* bit n is set if position n is below its group's revision */
-    uint64_t sent_ns; /* when the last piece was sent */
+    uint32_t behind;     /* bit n is set if position n is below its group's revision */
+    uint64_t sent_ns;    /* when the last piece was sent */
+    uint64_t progress_s; /* the time after which an idle watch gets a line */
     /* The error that ends the stream after the pending events, or NULL. */
     const struct failure *failure;
 };
@@ -143,7 +146,9 @@ static void on_tick(struct exchange *exchange)
 {
     if (!is_still_allowed(exchange)) return;
     bool has_moved = take_positions(exchange, UINT32_MAX);
-    if (has_moved || http_now_ns() >= exchange->watch->sent_ns + SILENCE_NS_MAX) {
+    /* Ticks are a second apart, so the time is rounded to the nearest second. */
+    uint64_t silence_s = (http_now_ns() - exchange->watch->sent_ns + NS_PER_S / 2) / NS_PER_S;
+    if (has_moved || silence_s >= exchange->watch->progress_s) {
         send_text(exchange, add_progress, false);
     }
 }
@@ -166,6 +171,7 @@ static void open_stream(struct exchange *exchange)
     }
     raft_id_format(exchange->server->cluster_number, watch->lines.cluster);
     watch->stream = (struct stream){.on_sent = proceed, .on_tick = on_tick, .on_stop = on_stop};
+    respond_number(exchange, PROGRESS_HEADER, watch->progress_s);
     stream_begin(exchange, &watch->stream,
                  watch->lines.is_event_stream ? "text/event-stream" : "application/x-ndjson");
     send_text(exchange, add_progress, false);
@@ -294,6 +300,23 @@ static const struct failure *take_since(struct exchange *exchange, struct query_
     return failure;
 }
 
+/* Parses the progress interval. A header carries it, because older nodes refuse an unknown query
+ * parameter. */
+static const struct failure *take_progress(struct exchange *exchange)
+{
+    uint64_t seconds = PROGRESS_S_MAX;
+    for (size_t i = 0; i < exchange->request.fields_count; i++) {
+        const struct http_field *field = &exchange->request.fields[i];
+        if (!text_is(field->name, "trilith-progress-interval")) continue;
+        if (!parse_u64(text_trim(field->value), &seconds) || seconds < 1 ||
+            seconds > PROGRESS_S_MAX) {
+            return exchange_wrong_param(exchange, PROGRESS_HEADER, "a number from 1 to 30");
+        }
+    }
+    exchange->watch->progress_s = seconds;
+    return NULL;
+}
+
 static const struct failure *take_request(struct exchange *exchange)
 {
     struct watch *watch = exchange->watch;
@@ -309,6 +332,7 @@ static const struct failure *take_request(struct exchange *exchange)
         failure = kv_take_flag(exchange, &params[PARAM_KEYS_ONLY], &filter->has_no_values);
     if (failure == NULL) failure = take_keys(exchange, params);
     if (failure == NULL) failure = take_since(exchange, params[PARAM_SINCE]);
+    if (failure == NULL) failure = take_progress(exchange);
     watch->lines.has_no_values = filter->has_no_values;
     watch->lines.is_event_stream = exchange_accepts(exchange, "text/event-stream");
     return failure;
