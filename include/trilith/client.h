@@ -416,7 +416,7 @@ struct trilith_watch_options {
 };
 
 /* Passes each change of the keys to on_line, once and in order. The first line has no events, and
- * shows that the watch is open. When a node ends the watch, fails, or sends nothing for 40 s, the
+ * shows that the watch is open. When a node ends the watch, fails, or sends nothing for 6 s, the
  * watch continues on the next endpoint after the last complete line.
  *
  * TRILITH_OK           on_line or the function of trilith_client_set_stop() has ended the watch.
@@ -483,8 +483,8 @@ uint64_t trilith_lock_clock_ms(void);
  * caller does not wait or was stopped. After TRILITH_UNKNOWN the key may exist: the next call with
  * this struct recognizes it, and otherwise it expires.
  *
- * In a cluster without shards, waiters are served in the order of their arrival. Each has a key
- * KEY~waiter~ID while it waits. A stopped call takes up to three more seconds to remove that key.
+ * Waiters are served in the order of their arrival. Each has a key with the prefix
+ * KEY~waiter~ while it waits. A stopped call takes up to three more seconds to remove that key.
  * After TRILITH_UNAVAILABLE or TRILITH_UNKNOWN, the caller keeps its place if it calls again at
  * once with the same client. */
 enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct trilith_lock *lock,

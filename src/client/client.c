@@ -305,8 +305,21 @@ static size_t on_stream(char *data, size_t size, size_t count, void *context)
     if (is_from_other_node(client, client->response, status)) return 0;
     if (!client->stream->take(client->stream, data, size * count)) return 0;
     /* Restart the idle timer only now, so that a slow consumer is not mistaken for an idle node. */
-    client->idle_deadline_ms = clock_ms() + client->stream->idle_ms;
+    client->idle_deadline_ms =
+        clock_ms() +
+        (client->stream->has_progress ? CLIENT_PROGRESS_IDLE_MS : client->stream->idle_ms);
     return size * count;
+}
+
+/* Stores a header of a stream for libcurl, and notes whether it confirms the progress interval. */
+static size_t on_stream_header(char *data, size_t size, size_t count, void *context)
+{
+    static const char line[] = CLIENT_PROGRESS_HEADER "\r\n";
+    struct trilith_client *client = context;
+    if (size * count == sizeof line - 1 && curl_strnequal(data, line, sizeof line - 1) != 0) {
+        client->stream->has_progress = true;
+    }
+    return client_on_header(data, size, count, client->response);
 }
 
 /* libcurl progress callback: returns 1 to abort if the HTTP request is idle or the client is
@@ -419,6 +432,8 @@ static void set_stream(struct trilith_client *client, const struct request *requ
     (void)curl_easy_setopt(client->curl, CURLOPT_TIMEOUT_MS, 0L);
     (void)curl_easy_setopt(client->curl, CURLOPT_WRITEFUNCTION, on_stream);
     (void)curl_easy_setopt(client->curl, CURLOPT_WRITEDATA, client);
+    (void)curl_easy_setopt(client->curl, CURLOPT_HEADERFUNCTION, on_stream_header);
+    (void)curl_easy_setopt(client->curl, CURLOPT_HEADERDATA, client);
 }
 
 static void set_request(struct trilith_client *client, const struct request *request,
@@ -963,6 +978,7 @@ static bool follow_once(struct trilith_client *client, struct following *followi
 {
     struct client_stream *stream = following->stream;
     stream->is_over = stream->is_broken = stream->has_served = stream->has_moved = false;
+    stream->has_progress = false;
     stream->failure = (struct trilith_response){.http_status = 0};
     char *path = stream->begin(stream);
     if (path == NULL) {
@@ -974,7 +990,9 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     uint64_t limit_ms = clock_ms() + CLIENT_WATCH_IDLE_MS;
     if (limit_ms > following->deadline_ms) limit_ms = following->deadline_ms;
     static char tie[] = "Trilith-Tie-Positions: true";
-    struct curl_slist headers = {.data = tie};
+    static char progress[] = CLIENT_PROGRESS_HEADER;
+    struct curl_slist last_header = {.data = progress};
+    struct curl_slist headers = {.data = tie, .next = &last_header};
     const struct request request = {.method = "GET",
                                     .path = path,
                                     .headers = &headers,

@@ -67,6 +67,9 @@ void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s);
 
 /* Idle timeout of a watch; a node sends a line at least every 30 s. */
 #define CLIENT_WATCH_IDLE_MS 40000u
+/* The header that asks for more frequent lines, and the idle timeout if the response repeats it. */
+#define CLIENT_PROGRESS_HEADER "Trilith-Progress-Interval: 2"
+#define CLIENT_PROGRESS_IDLE_MS 6000u
 
 /* A GET request whose response does not end, such as a watch. The caller sets the first four
  * fields. */
@@ -76,7 +79,8 @@ struct client_stream {
     /* Consumes a piece of the body of a 200 response. Returns whether the attempt continues. */
     bool (*take)(struct client_stream *stream, const char *data, size_t bytes);
     void *context;
-    uint32_t idle_ms; /* how long the node may send nothing, once the body has begun */
+    uint32_t idle_ms;  /* how long the node may send nothing, once the body has begun */
+    bool has_progress; /* true if the current response has CLIENT_PROGRESS_HEADER */
     /* The remaining fields are set by take(), and reset before each attempt. */
     bool is_over;    /* true if the consumer wants no more data */
     bool is_broken;  /* true if another attempt would fail in the same way */
@@ -103,12 +107,12 @@ struct client_kv_key {
     size_t bytes;
 };
 
-enum client_leases { CLIENT_LEASES_UNKNOWN, CLIENT_LEASES_PRESENT, CLIENT_LEASES_ABSENT };
+enum client_shards { CLIENT_SHARDS_UNKNOWN, CLIENT_SHARDS_ABSENT, CLIENT_SHARDS_PRESENT };
 
 /* The client's state in the queue of the lock that it has last waited for or released. It outlives
  * a call, so that a waiter keeps its place during an outage. All zeros is the initial state. */
 struct client_queue {
-    enum client_leases leases;   /* the cluster's support for leases without a tag */
+    enum client_shards shards;   /* whether the cluster has shards */
     struct client_kv_key prefix; /* the prefix of the entries, which begins with the lock's key */
     uint64_t lease;              /* the lease of the client's entry; 0 if it is not waiting */
     uint64_t revision;           /* the revision of that entry; 0 until it has been written */
@@ -118,8 +122,10 @@ struct client_queue {
 };
 
 struct client_queue *client_queue_of(struct trilith_client *client);
-/* Returns false if the lock cannot have a queue, because its key is too long or the cluster is
- * known to have shards. */
+/* Returns the prefix of the entries in a lock's queue, which is empty if the key allows no queue.
+ * With shards, the prefix has a tag in the tablet of the key. */
+struct client_kv_key client_queue_prefix(const void *key, size_t key_bytes, bool has_shards);
+/* Returns false if the lock's key is known to allow no queue in this cluster. */
 bool client_queue_is_usable(struct trilith_client *client, const struct trilith_lock *lock);
 void client_queue_record_release(struct trilith_client *client, const struct trilith_lock *lock);
 /* Returns whether the client has to wait for its turn even if the lock is free: it still has an
@@ -204,6 +210,8 @@ struct client_routes {
     struct client_leader leaders[CLIENT_LEADERS_MAX];
 };
 
+/* Returns the tag within the key and sets *out_bytes, or returns NULL if the key has no tag. */
+const char *client_tag_of_key(const void *key, size_t key_bytes, size_t *out_bytes);
 /* Returns a tablet number, 1 to 24. */
 uint32_t client_tablet_of_key(const void *key, size_t key_bytes);
 void client_routes_clear(struct client_routes *routes);

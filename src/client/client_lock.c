@@ -178,8 +178,8 @@ struct waiter {
     bool is_queued; /* false if the waiter has no order */
     /* The entry that the waiter watches; empty if it watches the lock's key. */
     struct client_kv_key predecessor;
-    /* The position at which the next watch resumes, or "". Queues exist only without shards, where
-     * a position is valid for every key. */
+    /* The position at which the next watch resumes, or "". A lock and its entries are in one
+     * group, so a position is valid for all of them. */
     char position[TRILITH_POSITION_BYTES];
     enum wake wake;
     struct client_stop stop; /* the caller's stop function, during a watch */

@@ -3,6 +3,9 @@
  * A waiter's entry is the key LOCK~waiter~ID, attached to the lease ID. Entries are ordered by
  * their revisions. The queue only decides who tries to create the lock's key next, so no failure in
  * this file can break mutual exclusion.
+ *
+ * With shards, the leases and entries are in the tablet of the lock's key, so that a lock depends
+ * on no other tablet. If that key has no tag, an entry is LOCK~waiter~{N}ID.
  */
 
 #include <stdio.h>
@@ -13,6 +16,8 @@
 #define INFIX "~waiter~"
 #define INFIX_BYTES (sizeof INFIX - 1)
 #define LEASE_DIGITS_MAX 20u
+#define PREFIX_BYTES_MAX (CLIENT_KV_KEY_BYTES_MAX - LEASE_DIGITS_MAX)
+#define TAGS_COUNT 1000u /* the numbers that are tried as a tag; one in 24 fits */
 /* The lower bound of a waiter's TTL. A watch notices only once a second that a renewal is due. */
 #define WAITER_TTL_S_MIN 3u
 /* The upper bound of a waiter's TTL, which is how long a dead waiter can delay the others. */
@@ -22,25 +27,46 @@
 #define HANDOVER_MS 1000u
 #define PAGE_ITEMS_MAX 1000u
 
-static bool has_short_key(const struct trilith_lock *lock)
+struct client_kv_key client_queue_prefix(const void *key, size_t key_bytes, bool has_shards)
 {
-    return lock->key_bytes <= CLIENT_KV_KEY_BYTES_MAX - INFIX_BYTES - LEASE_DIGITS_MAX;
+    struct client_kv_key prefix = {.bytes = 0};
+    if (key_bytes == 0 || key_bytes > PREFIX_BYTES_MAX - INFIX_BYTES) return prefix;
+    const size_t stem_bytes = key_bytes + INFIX_BYTES;
+    memcpy(prefix.data, key, key_bytes);
+    memcpy(prefix.data + key_bytes, INFIX, INFIX_BYTES);
+    prefix.bytes = stem_bytes;
+    size_t tag_bytes;
+    if (!has_shards || client_tag_of_key(key, key_bytes, &tag_bytes) != NULL) return prefix;
+    uint32_t tablet = client_tablet_of_key(key, key_bytes);
+    for (unsigned number = 0; number < TAGS_COUNT; number++) {
+        int count =
+            snprintf(prefix.data + stem_bytes, sizeof prefix.data - stem_bytes, "{%u}", number);
+        prefix.bytes = stem_bytes + (size_t)count;
+        if (prefix.bytes > PREFIX_BYTES_MAX) break;
+        if (client_tag_of_key(prefix.data, prefix.bytes, &tag_bytes) == NULL) break;
+        if (client_tablet_of_key(prefix.data, prefix.bytes) == tablet) return prefix;
+    }
+    return (struct client_kv_key){.bytes = 0};
+}
+
+static struct client_kv_key prefix_of(const struct client_queue *queue,
+                                      const struct trilith_lock *lock)
+{
+    return client_queue_prefix(lock->key, lock->key_bytes, queue->shards == CLIENT_SHARDS_PRESENT);
 }
 
 static bool is_queue_of(const struct client_queue *queue, const struct trilith_lock *lock)
 {
-    return has_short_key(lock) && queue->prefix.bytes == lock->key_bytes + INFIX_BYTES &&
-           memcmp(queue->prefix.data, lock->key, lock->key_bytes) == 0;
+    const struct client_kv_key prefix = prefix_of(queue, lock);
+    return prefix.bytes != 0 && prefix.bytes == queue->prefix.bytes &&
+           memcmp(queue->prefix.data, prefix.data, prefix.bytes) == 0;
 }
 
 /* Makes the state refer to this lock. An entry in the queue of another lock is left to expire. */
 static void select_lock(struct client_queue *queue, const struct trilith_lock *lock)
 {
     if (is_queue_of(queue, lock)) return;
-    *queue = (struct client_queue){.leases = queue->leases};
-    memcpy(queue->prefix.data, lock->key, lock->key_bytes);
-    memcpy(queue->prefix.data + lock->key_bytes, INFIX, INFIX_BYTES);
-    queue->prefix.bytes = lock->key_bytes + INFIX_BYTES;
+    *queue = (struct client_queue){.shards = queue->shards, .prefix = prefix_of(queue, lock)};
 }
 
 static struct client_kv_key entry_key(const struct client_queue *queue, uint64_t lease)
@@ -99,6 +125,9 @@ static enum trilith_status read_queue(struct trilith_client *client,
                                            .prefix_bytes = queue->prefix.bytes,
                                            .limit = PAGE_ITEMS_MAX,
                                            .keys_only = true};
+    if (queue->shards == CLIENT_SHARDS_PRESENT) {
+        options.group = client_tablet_of_key(lock->key, lock->key_bytes);
+    }
     *out_survey = (struct survey){.has_own_entry = false};
     for (;;) {
         client_limit_attempts(client, waiter_ttl_s(lock));
@@ -142,7 +171,7 @@ enum trilith_status client_queue_find_predecessor(struct trilith_client *client,
 
 bool client_queue_is_usable(struct trilith_client *client, const struct trilith_lock *lock)
 {
-    return has_short_key(lock) && client_queue_of(client)->leases != CLIENT_LEASES_ABSENT;
+    return prefix_of(client_queue_of(client), lock).bytes != 0;
 }
 
 void client_queue_record_release(struct trilith_client *client, const struct trilith_lock *lock)
@@ -153,15 +182,17 @@ void client_queue_record_release(struct trilith_client *client, const struct tri
     queue->handover_end_ms = trilith_lock_clock_ms() + HANDOVER_MS;
 }
 
-/* Records whether the cluster has leases without a tag, if the response to a request for such a
- * lease shows that. */
-static void learn_leases(struct client_queue *queue, const struct trilith_response *response)
+/* Records whether the cluster has shards, if the response to a request for a lease without a tag
+ * shows that, and updates the prefix. */
+static void learn_shards(struct client_queue *queue, const struct trilith_lock *lock,
+                         const struct trilith_response *response)
 {
     if (strcmp(response->code, "sharded") == 0) {
-        queue->leases = CLIENT_LEASES_ABSENT;
+        queue->shards = CLIENT_SHARDS_PRESENT;
     } else if (response->http_status != 0 && response->http_status < 500) {
-        queue->leases = CLIENT_LEASES_PRESENT;
+        queue->shards = CLIENT_SHARDS_ABSENT;
     }
+    queue->prefix = prefix_of(queue, lock);
 }
 
 bool client_queue_must_yield(struct trilith_client *client, const struct trilith_lock *lock)
@@ -171,15 +202,14 @@ bool client_queue_must_yield(struct trilith_client *client, const struct trilith
     if (queue->lease != 0) return true;
     if (trilith_lock_clock_ms() >= queue->handover_end_ms) return false;
     struct trilith_response response;
-    /* With shards there is no queue, and a scan would wait for every tablet. */
-    if (queue->leases == CLIENT_LEASES_UNKNOWN) {
+    if (queue->shards == CLIENT_SHARDS_UNKNOWN) {
         client_limit_attempts(client, waiter_ttl_s(lock));
         (void)trilith_lease_get(client, 1, NULL, 0, &response); /* any id without a tag */
         client_limit_attempts(client, 0);
-        learn_leases(queue, &response);
+        learn_shards(queue, lock, &response);
         trilith_response_clear(&response);
     }
-    if (queue->leases != CLIENT_LEASES_PRESENT) return false;
+    if (queue->shards == CLIENT_SHARDS_UNKNOWN || queue->prefix.bytes == 0) return false;
     struct survey survey;
     enum trilith_status status = read_queue(client, lock, &survey, &response);
     trilith_response_clear(&response);
@@ -188,20 +218,38 @@ bool client_queue_must_yield(struct trilith_client *client, const struct trilith
 
 /* ---- the client's entry ---- */
 
+/* Grants a lease for an entry. The lease has a tag once the cluster has demanded that. */
+static enum trilith_status grant_lease(struct trilith_client *client, struct client_queue *queue,
+                                       const struct trilith_lock *lock,
+                                       struct trilith_response *out_response)
+{
+    uint32_t ttl_s = waiter_ttl_s(lock);
+    if (queue->shards != CLIENT_SHARDS_PRESENT) {
+        enum trilith_status status = trilith_lease_grant(client, ttl_s, NULL, out_response);
+        learn_shards(queue, lock, out_response);
+        if (queue->shards != CLIENT_SHARDS_PRESENT || queue->prefix.bytes == 0) return status;
+        trilith_response_clear(out_response);
+    }
+    size_t tag_bytes = 0;
+    const char *tag = client_tag_of_key(queue->prefix.data, queue->prefix.bytes, &tag_bytes);
+    return trilith_lease_grant_tagged(client, ttl_s, tag, tag_bytes, NULL, out_response);
+}
+
 /* Grants the lease if there is none, and otherwise renews it. Renewals are log entries, and a late
  * renewal only costs the place in the queue, so they are sent after half of the TTL. */
 static enum trilith_status extend_lease(struct trilith_client *client, struct client_queue *queue,
-                                        uint32_t ttl_s, struct trilith_response *out_response)
+                                        const struct trilith_lock *lock,
+                                        struct trilith_response *out_response)
 {
+    uint32_t ttl_s = waiter_ttl_s(lock);
     uint64_t sent_ms = trilith_lock_clock_ms();
     enum trilith_status status;
     if (queue->lease != 0) {
         status = trilith_lease_renew(client, queue->lease, ttl_s, out_response);
     } else {
         client_limit_attempts(client, ttl_s);
-        status = trilith_lease_grant(client, ttl_s, NULL, out_response);
+        status = grant_lease(client, queue, lock, out_response);
         client_limit_attempts(client, 0);
-        learn_leases(queue, out_response);
         queue->revision = 0;
     }
     if (status != TRILITH_OK) return status;
@@ -236,7 +284,7 @@ enum trilith_status client_queue_stay(struct trilith_client *client,
     *out_response = (struct trilith_response){.http_status = 0};
     enum trilith_status status = TRILITH_OK;
     if (queue->lease == 0 || trilith_lock_clock_ms() >= queue->renewal_ms) {
-        status = extend_lease(client, queue, waiter_ttl_s(lock), out_response);
+        status = extend_lease(client, queue, lock, out_response);
     }
     if (status == TRILITH_OK && queue->revision == 0) {
         trilith_response_clear(out_response);

@@ -19,18 +19,24 @@
 #define PAUSE_FACTOR 1000u
 #define ADDRESS_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"
 
-/* Returns the number of the tablet (partition) that stores the key. The hash is a copy of the one
- * in src/wire/tablet.c, so that clients need no server library; a test compares the two. */
-uint32_t client_tablet_of_key(const void *key, size_t key_bytes)
+const char *client_tag_of_key(const void *key, size_t key_bytes, size_t *out_bytes)
 {
     const char *text = key;
     const char *open = key_bytes > 0 ? memchr(text, '{', key_bytes) : NULL;
     const char *close = open != NULL ? memchr(open, '}', key_bytes - (size_t)(open - text)) : NULL;
-    if (close != NULL && close > open + 1) {
-        text = open + 1;
-        key_bytes = (size_t)(close - text);
-    }
-    uint64_t hash = XXH3_128bits(text, key_bytes).low64;
+    if (close == NULL || close == open + 1) return NULL;
+    *out_bytes = (size_t)(close - open - 1);
+    return open + 1;
+}
+
+/* Returns the number of the tablet (partition) that stores the key. The hash is a copy of the one
+ * in src/wire/tablet.c, so that clients need no server library; a test compares the two. */
+uint32_t client_tablet_of_key(const void *key, size_t key_bytes)
+{
+    size_t tag_bytes = 0;
+    const char *tag = client_tag_of_key(key, key_bytes, &tag_bytes);
+    uint64_t hash =
+        (tag != NULL ? XXH3_128bits(tag, tag_bytes) : XXH3_128bits(key, key_bytes)).low64;
     uint64_t low = (hash & UINT32_MAX) * CLIENT_TABLETS_COUNT;
     uint64_t high = (hash >> 32) * CLIENT_TABLETS_COUNT + (low >> 32);
     return 1 + (uint32_t)(high >> 32);

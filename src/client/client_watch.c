@@ -16,6 +16,8 @@
 #define LINE_BYTES_MAX (256u * 1024u * 1024u)
 #define LINE_HEAD "{\"position\":\""
 #define NO_EVENTS "\",\"events\":[]"
+/* The callback gets one in this number of the frequent lines of an idle watch: one every 30 s. */
+#define IDLE_LINES_PER_CALL 15u
 
 struct watch {
     const struct trilith_watch_options *options;
@@ -23,6 +25,7 @@ struct watch {
     char *line;                            /* owned; the part of the next line that has arrived */
     size_t line_bytes;
     size_t capacity_bytes;
+    uint32_t idle_lines_count; /* number of lines since the last call of the callback */
 };
 
 /* Returns the URL path for opening or resuming the watch. Drops an incomplete line, which the node
@@ -75,9 +78,11 @@ static bool take_line(struct client_stream *stream, struct watch *watch)
         take_error(watch, &stream->failure);
         return false;
     }
-    stream->has_served = true;
-    stream->has_moved |=
+    bool has_moved =
         strlen(watch->position) != count || memcmp(watch->position, position, count) != 0;
+    bool is_repeated = stream->has_progress && stream->has_served && !has_moved;
+    stream->has_served = true;
+    stream->has_moved |= has_moved;
     memcpy(watch->position, position, count);
     watch->position[count] = '\0';
     const struct trilith_watch_line line = {
@@ -85,8 +90,11 @@ static bool take_line(struct client_stream *stream, struct watch *watch)
         .json_bytes = watch->line_bytes,
         .position = watch->position,
         .has_events = strncmp(position + count, NO_EVENTS, strlen(NO_EVENTS)) != 0};
-    stream->is_over = !watch->options->on_line(watch->options->context, &line);
     watch->line_bytes = 0;
+    if (is_repeated && !line.has_events && ++watch->idle_lines_count < IDLE_LINES_PER_CALL)
+        return true;
+    watch->idle_lines_count = 0;
+    stream->is_over = !watch->options->on_line(watch->options->context, &line);
     return !stream->is_over;
 }
 

@@ -7,6 +7,7 @@ import json
 import os
 import pty
 import random
+import re
 import signal
 import subprocess
 import threading
@@ -265,7 +266,13 @@ def test_shards(_):
         lease = c.run("lease", "grant", "--ttl", "600", "--tag", "a&b c")
         c.run("put", "{a&b c}key", "v", "--lease", lease)
         assert c.run("lease", "show", lease) == "{a&b c}key"
-        check_without_queue(c, "a/lock")
+        check_without_queue(c, "{}lock")
+        for key in ("a/lock", "{a}lock", "a}{lock"):
+            c.run("put", key, "")
+            waiters = [enqueue(c, key) for _ in range(3)]
+            c.run("del", key)
+            expect_order(c, key, waiters)
+        check_loop(c)
 
 
 # ---- a lock with a single holder ----
@@ -358,7 +365,8 @@ def test_holder(_):
 def queue_of(c, key):
     """Returns the entries of a lock's queue in their order."""
     rows = c.nodes[0].rows(f"{key}~waiter~")
-    return sorted((row for row in rows if row["key"] == f"{key}~waiter~{row.get('lease')}"), key=lambda row: row["revision"])
+    entries = (row for row in rows if re.fullmatch(rf"{re.escape(key)}~waiter~(\{{\d+\}})?{row.get('lease')}", row["key"]))
+    return sorted(entries, key=lambda row: row["revision"])
 
 
 def pids_in_queue(c, key):

@@ -701,6 +701,21 @@ Test(client, watch_leaves_a_silent_node, .timeout = 600)
     cr_assert_str_eq(scene.seen, "1 9* ");
 }
 
+Test(client, watch_with_a_progress_interval_hides_idle_lines_and_ends_silence_soon, .timeout = 600)
+{
+    static struct scene scene = {
+        .servers = {{.responses = {"HTTP/1.1 200 OK\r\ntrilith-progress-interval: 2\r\n\r\n" QUIET(
+                         "1") QUIET("1") QUIET("2") QUIET("2")},
+                     .responses_count = 1,
+                     .lingers = true},
+                    {.responses = {RESPONSE("200", EVENT("9", "put"))}, .responses_count = 1}}};
+    scene_begin(&scene, 2, 60000);
+    cr_assert_eq(watch(&scene, "1", UINT32_MAX), TRILITH_OK);
+    scene_end(&scene);
+    cr_assert_str_eq(scene.seen, "1 2 9* ");
+    expect_request(&scene.servers[0], 0, "Trilith-Progress-Interval: 2\r");
+}
+
 /* A server refuses a watch because it has discarded the oldest requested events. The client must
  * try that server again once another server has delivered those events. */
 Test(client, watch_is_compacted_only_if_every_endpoint_lacks_the_same_position, .timeout = 600)
@@ -775,7 +790,7 @@ Test(client, waiter_without_leases_checks_the_key_and_tries_after_a_delete, .tim
 {
     static struct scene scene = {
         .servers = {
-            {.responses = {RESPONSE("412", ""), RESPONSE("400", ERROR("sharded")),
+            {.responses = {RESPONSE("412", ""), RESPONSE("404", ERROR("no_route")),
                            RESPONSE("200", QUIET("4")), RESPONSE("200", ""),
                            RESPONSE("200", QUIET("4") EVENT("5", "put") EVENT("6", "delete")),
                            REVISION("201", "7", "")},
@@ -1093,6 +1108,24 @@ static void scene_begin_row(struct scene *scene, const json_t *row)
         scene->servers[0].responses[i] = format_response(json_object_get(responses, name));
     }
     scene_begin(scene, 1, 60000);
+}
+
+Test(cases, queues)
+{
+    json_t *row;
+    for (size_t i = 0; (row = row_of("queues", i)) != NULL; i++) {
+        struct client_kv_key key = key_of(row, "key");
+        size_t padding = (size_t)json_integer_value(json_object_get(row, "padding"));
+        memset(key.data + key.bytes, 'x', padding);
+        key.bytes += padding;
+        bool has_shards = json_is_true(json_object_get(row, "shards"));
+        const char *suffix = json_string_value(json_object_get(row, "suffix"));
+        struct client_kv_key prefix = client_queue_prefix(key.data, key.bytes, has_shards);
+        cr_assert_eq(prefix.bytes, suffix != NULL ? key.bytes + strlen(suffix) : 0, "row %zu", i);
+        if (suffix == NULL) continue;
+        cr_assert_arr_eq(prefix.data, key.data, key.bytes);
+        cr_assert_str_eq(prefix.data + key.bytes, suffix);
+    }
 }
 
 Test(cases, tablets_escapes_etags_and_endpoints)
