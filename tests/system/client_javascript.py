@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import time
 
-from lib import client_programs, npm
+from lib import client_programs, client_scenarios, npm
 from lib.cluster import ROOT, Cluster, base_directory, program
 from lib.secured import Certificate, add_token
 
@@ -69,11 +69,13 @@ def main():
     cases = {"types": lambda: check_types(project, tools),
              "units": lambda: check_units(project),
              "api": lambda: check_api(project),
+             "scenarios": lambda: client_scenarios.run(command),
+             "long": lambda: client_scenarios.run_long(command),
              "lost": lambda: client_programs.run_with_lost_responses(command, options.seed),
              "balancer": lambda: client_programs.run_behind_balancer(command, options.seed),
              "faults": lambda: client_programs.run_under_faults(command, options.seed, options.rounds)}
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=cases, default=cases)
+    parser.add_argument("--only", nargs="+", choices=cases, default=[name for name in cases if name != "long"])
     parser.add_argument("--rounds", type=int, default=1, help="rounds of faults")
     parser.add_argument("--seed", type=int, default=random.getrandbits(32))
     options = parser.parse_args()

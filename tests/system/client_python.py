@@ -4,6 +4,8 @@
 types      `mypy --strict` accepts the library, the examples, and the code in the documents.
 protocol   The tests with prepared responses pass, including those of clients/cases.json.
 cluster    The tests of the interface pass on a secured cluster with shards, and the code in the documents runs.
+scenarios  Transactions end, waiters keep their order, and mirrors load and notice a silent node.
+long       1,200 leases outlast a paused node, and waiters an outage of 30 s. This case runs only with --only.
 faults     The examples survive killed and paused leaders, and a reshard.
 balancer   The examples work through one balanced address.
 proxy      Each of 10,000 increments counts once, although responses are lost.
@@ -19,7 +21,7 @@ import subprocess
 import sys
 import tempfile
 
-from lib import client_programs
+from lib import client_programs, client_scenarios
 from lib.cluster import BUILD, ROOT, Cluster, base_directory
 from lib.secured import Certificate, add_token, read
 
@@ -102,12 +104,14 @@ def main():
         "types": lambda: check_types(directory),
         "protocol": lambda: run_unit_tests("test_protocol"),
         "cluster": lambda: check_cluster(directory),
+        "scenarios": lambda: client_scenarios.run(command),
+        "long": lambda: client_scenarios.run_long(command),
         "faults": lambda: client_programs.run_under_faults(command, args.seed, args.rounds),
         "balancer": lambda: client_programs.run_behind_balancer(command, args.seed),
         "proxy": lambda: client_programs.run_with_lost_responses(command, args.seed),
     }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=cases, default=cases)
+    parser.add_argument("--only", nargs="+", choices=cases, default=[name for name in cases if name != "long"])
     parser.add_argument("--rounds", type=int, default=1, help="rounds of faults")
     parser.add_argument("--seed", type=int, default=random.getrandbits(32))
     args = parser.parse_args()

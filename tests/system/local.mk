@@ -45,8 +45,8 @@ system: $(system_test_needs) libtrilith.so.1
 LONG_TESTS = backup clocks crash disk_damage failover handover hostile large_restart links log_verify loop_latency members \
     power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
 long-backup: OPTIONS = --rows 1000000 --only shapes
-long-client_javascript: OPTIONS = --only faults --rounds 20
-long-client_python: OPTIONS = --only faults --rounds 20
+long-client_javascript: OPTIONS = --only long faults --rounds 20
+long-client_python: OPTIONS = --only long faults --rounds 20
 long-clocks: OPTIONS = --seeds 50
 long-crash: OPTIONS = --rounds 100
 long-disk_damage: OPTIONS = --only rounds --rounds 200

@@ -5,18 +5,19 @@ import {
   checkOptions, decodeBytes, decodeItem, decodeTxn, decodeWritten, encodeTxn, type JsonItem, keyPath, leaseId,
   parseEtag, parseJson, type Query, toBytes, toInteger, toKey, withQuery,
 } from "./encoding.js";
-import { CompactedError, ConflictError, ignore } from "./errors.js";
-import { DEFAULT_TTL, Lease, Lock } from "./leases.js";
+import { ConflictError, ignore } from "./errors.js";
+import { Lease, Lock } from "./leases.js";
 import { Mirror } from "./mirror.js";
 import type { Response } from "./pool.js";
+import { Waiter } from "./queue.js";
 import { type ConnectOptions, loadSettings } from "./settings.js";
-import { Transaction } from "./transaction.js";
+import { timeoutError, Transaction } from "./transaction.js";
 import { type Call, pause, Transport } from "./transport.js";
 import type {
   CallOptions, ConditionOptions, Expiry, Integer, Item, Key, LeaseOptions, LockOptions, Range, ReadOptions,
   ScanOptions, TransactOptions, Txn, TxnResult, Value, ValueOptions, WatchOptions, Written,
 } from "./types.js";
-import { SILENCE_MS, Watch } from "./watch.js";
+import { Watch } from "./watch.js";
 
 const PAGE_ITEMS_MAX = 1000;
 const CONFLICTS_MAX = 100;
@@ -157,7 +158,11 @@ export class Client implements Disposable {
   async *scan(options: ScanOptions = {}): AsyncGenerator<Item, void> {
     checkOptions(options, [...RANGE, "limit", "reverse", "keysOnly", ...READ_OPTIONS]);
     const { signal, limit = Infinity, keysOnly, ...rest } = options;
-    const query = { ...rest, keys_only: keysOnly, content_types: true };
+    yield* this.scanQuery({ ...rest, keys_only: keysOnly, content_types: true }, limit, signal);
+  }
+
+  /** @internal Yields the items of a scan with these parameters of the HTTP API. */
+  async *scanQuery(query: Query, limit: number, signal?: AbortSignal): AsyncGenerator<Item, void> {
     let after: Buffer | undefined;
     for (let left = limit; left !== 0; ) {
       const path = withQuery("/v1/kv", { ...query, after, limit: Math.min(left, PAGE_ITEMS_MAX) });
@@ -221,9 +226,11 @@ export class Client implements Disposable {
   /** Runs the function as a serializable transaction, and returns its result. It runs again after a conflict. */
   async transact<T>(body: (transaction: Transaction) => T | Promise<T>, options: TransactOptions = {}): Promise<T> {
     checkOptions(options, ["lock", "signal"]);
+    const deadline = performance.now() + this.#transport.timeoutMs;
     for (let count = 1; count <= CONFLICTS_MAX; count++) {
-      const committed = await new Transaction(this, options).attempt(body);
+      const committed = await new Transaction(this, this.#transport, deadline, options).attempt(body);
       if (committed) return committed.result;
+      if (performance.now() >= deadline) throw timeoutError();
       await pause(Math.random() * Math.min(2 ** count, CONFLICT_PAUSE_MS_MAX), this.#transport.closed);
     }
     throw new ConflictError("conflict", `the transaction has conflicted with other writes ${CONFLICTS_MAX} times`);
@@ -257,13 +264,10 @@ export class Client implements Disposable {
     return Lock.acquire(this.#transport, toKey(key), options);
   }
 
-  /** Waits for the lock and acquires it. */
+  /** Waits for the lock in the order of arrival, also through outages, and acquires it. */
   async lock(key: Key, options: LockOptions = {}): Promise<Lock> {
-    for (;;) {
-      const lock = await this.tryLock(key, options);
-      if (lock) return lock;
-      await this.#waitForDeletion(key, options);
-    }
+    checkOptions(options, ["ttl", "signal"]);
+    return new Waiter(this, this.#transport, toKey(key), options).acquire();
   }
 
   /** Runs the function under the lock, and returns its result. Throws a LostError if the lock was lost meanwhile. */
@@ -278,20 +282,5 @@ export class Client implements Disposable {
     }
     await lock.release();
     return result;
-  }
-
-  /** Returns when the key does not exist, or when its deletion may have been missed. */
-  async #waitForDeletion(key: Key, { ttl = DEFAULT_TTL, signal }: LockOptions): Promise<void> {
-    // A paused node must not delay the waiter for longer than a dead holder would.
-    const silenceMs = Math.min(ttl * 1000, SILENCE_MS);
-    const watch = await new Watch(this.#transport, { key, keysOnly: true, signal }, silenceMs).open();
-    try {
-      if (!(await this.getItem(key, { signal }))) return;
-      for await (const change of watch) if (change.op === "delete") return;
-    } catch (error) {
-      if (!(error instanceof CompactedError)) throw error;
-    } finally {
-      watch.close();
-    }
   }
 }

@@ -3,9 +3,11 @@
 // The cluster lets nothing expire earlier than its TTL after the request was first sent. The client therefore measures
 // from the beginning of its last successful call, on the monotonic clock.
 
+import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
-import { keyPath, parseEtag, parseJson, withQuery } from "./encoding.js";
+import { keyPath, parseEtag, parseJson, toBytes, withQuery } from "./encoding.js";
 import { ClosedError, hasCode, ignore, LostError } from "./errors.js";
+import { tabletOf } from "./routes.js";
 import { type Call, pause, type Transport } from "./transport.js";
 import type { LeaseOptions, LockOptions } from "./types.js";
 
@@ -15,10 +17,28 @@ const RENEWAL_PAUSE_MS = 200;
 /** The errors by which the cluster reports that a lock or lease has ended. */
 const ENDED = ["no_lease", "not_found", "condition_failed"];
 
-function checkTtl(ttl: number): void {
+/** @internal */
+export function checkTtl(ttl: number): void {
   if (!Number.isInteger(ttl) || ttl < 1 || ttl > TTL_MAX) {
     throw new TypeError(`ttl must be a whole number of seconds from 1 to ${TTL_MAX}`);
   }
+}
+
+/** @internal Returns a value for a lock's key, which names the holder and is unique to one acquisition. */
+export function lockValue(): Buffer {
+  return Buffer.from(`${hostname()} ${process.pid} ${randomBytes(16).toString("hex")}`);
+}
+
+/** @internal Grants a lease that does not renew itself, and returns its id and its tablet. */
+export async function grantLease(
+  transport: Transport, { ttl = DEFAULT_TTL, tag, signal }: LeaseOptions,
+): Promise<{ id: string; tablet: number }> {
+  const path = withQuery("/v1/leases", { ttl, tag });
+  const tablet = tag === undefined ? 0 : tabletOf(transport.hasher, toBytes(tag));
+  return transport.call(
+    { method: "POST", path, isWrite: true, urgentTtl: ttl, tablet, signal },
+    ({ body }) => ({ id: BigInt(parseJson<{ lease: string }>(body).lease).toString(), tablet }),
+  );
 }
 
 /** The part that leases and locks have in common. */
@@ -67,7 +87,7 @@ abstract class Renewable {
     this.#isDeleted = true;
     const wasHeld = this.held;
     this.#end(new ClosedError("closed", `${this.name} was released`));
-    const call: Call = { method: "DELETE", path, headers: this.#renewal.headers, isWrite: true, urgentTtl: this.ttl };
+    const call: Call = { ...this.#renewal, method: "DELETE", path, isWrite: true, signal: undefined };
     try {
       return await this.#transport.call(call, () => wasHeld);
     } catch (error) {
@@ -86,7 +106,8 @@ abstract class Renewable {
       const sentAt = performance.now();
       try {
         // A repeated renewal is harmless, so it needs no idempotency key.
-        await this.#transport.call(this.#renewal, ({ body }) => parseJson(body));
+        const expiresAt = this.#renewedAt + ttlMs;
+        await this.#transport.call({ ...this.#renewal, expiresAt }, ({ body }) => parseJson(body));
         this.#renewedAt = sentAt;
       } catch (error) {
         if (hasCode(error, ...ENDED)) this.#lose("has expired or was deleted");
@@ -112,19 +133,16 @@ abstract class Renewable {
 
 /** A lease that renews itself. Its keys are deleted when it ends. */
 export class Lease extends Renewable implements AsyncDisposable {
-  private constructor(transport: Transport, readonly id: string, ttl: number) {
-    super(transport, `the lease ${id}`, ttl, { method: "POST", path: `/v1/leases/${id}` });
+  private constructor(transport: Transport, readonly id: string, ttl: number, tablet: number) {
+    super(transport, `the lease ${id}`, ttl, { method: "POST", path: `/v1/leases/${id}`, tablet });
   }
 
   /** @internal */
   static async grant(transport: Transport, { ttl = DEFAULT_TTL, tag, signal }: LeaseOptions): Promise<Lease> {
     checkTtl(ttl);
     const sentAt = performance.now();
-    const id = await transport.call(
-      { method: "POST", path: withQuery("/v1/leases", { ttl, tag }), isWrite: true, urgentTtl: ttl, signal },
-      ({ body }) => BigInt(parseJson<{ lease: string }>(body).lease).toString(),
-    );
-    const lease = new Lease(transport, id, ttl);
+    const { id, tablet } = await grantLease(transport, { ttl, tag, signal });
+    const lease = new Lease(transport, id, ttl, tablet);
     if (!(await lease.start(sentAt))) throw new LostError("lost", "granting the lease took longer than its TTL");
     return lease;
   }
@@ -149,11 +167,14 @@ export class Lock extends Renewable implements AsyncDisposable {
     ttl: number,
   ) {
     const path = keyPath(key, { op: "touch", ttl });
-    super(transport, `the lock ${key}`, ttl, { method: "POST", path, headers: { "if-match": `"${fence}"` } });
+    const tablet = tabletOf(transport.hasher, key);
+    super(transport, `the lock ${key}`, ttl, { method: "POST", path, tablet, headers: { "if-match": `"${fence}"` } });
   }
 
   /** @internal Makes one attempt to acquire the lock. */
-  static async acquire(transport: Transport, key: Buffer, options: LockOptions): Promise<Lock | undefined> {
+  static async acquire(
+    transport: Transport, key: Buffer, options: LockOptions, value = lockValue(),
+  ): Promise<Lock | undefined> {
     const { ttl = DEFAULT_TTL, signal } = options;
     checkTtl(ttl);
     const sentAt = performance.now();
@@ -161,14 +182,21 @@ export class Lock extends Renewable implements AsyncDisposable {
       method: "PUT",
       path: keyPath(key, { ttl }),
       headers: { "if-none-match": "*", "content-type": "text/plain" },
-      body: Buffer.from(`${hostname()} ${process.pid}`),
+      body: value,
       isWrite: true,
       urgentTtl: ttl,
+      tablet: tabletOf(transport.hasher, key),
       signal,
     }, (response) => parseEtag(response.header("etag"))).catch(ignore("condition_failed"));
     if (fence === undefined) return undefined;
     const lock = new Lock(transport, key, fence, ttl);
     return (await lock.start(sentAt)) ? lock : undefined;
+  }
+
+  /** @internal Renews and returns a lock that an attempt with an unknown outcome has acquired, unless it has ended. */
+  static async adopt(transport: Transport, key: Buffer, fence: bigint, ttl: number): Promise<Lock | undefined> {
+    const lock = new Lock(transport, key, fence, ttl);
+    return (await lock.start(-Infinity)) ? lock : undefined;
   }
 
   /** Releases the lock. Throws a LostError if the lock was not held until now. */

@@ -21,8 +21,8 @@ export interface Request {
   headers?: Record<string, string | undefined>;
   body?: Buffer;
   signal?: AbortSignal;
-  /** For a response that is a stream, the time without data after which the stream fails. */
-  silenceMs?: number;
+  /** For a response that is a stream, returns the time without data after which the stream ends. */
+  silenceMs?: (response: Response) => number;
 }
 
 export class Response {
@@ -70,8 +70,9 @@ function readBody(stream: Readable): Promise<Buffer> {
 }
 
 /** Returns a stream of the body that ends, without an error, if the connection breaks or the reader falls behind. */
-function streamBody(body: Readable, socket: net.Socket): Readable {
+function streamBody(body: Readable, socket: net.Socket, silenceMs: number): Readable {
   const disconnect = () => socket.destroy();
+  socket.setTimeout(silenceMs, disconnect);
   const stream = new Readable({ highWaterMark: BACKLOG_BYTES_MAX, read() {} });
   body.on("error", disconnect).on("close", () => stream.push(null)).on("data", (chunk) => {
     if (!stream.push(chunk)) disconnect();
@@ -172,9 +173,9 @@ export class Pool {
     const headers = this.#authorization ? { authorization: this.#authorization, ...request.headers } : request.headers;
     // undici must never pause a response, because it throws an uncaught exception if the connection ends meanwhile.
     const highWaterMark = BODY_BYTES_MAX;
-    const data = await http.request({ method, path, headers, body, highWaterMark, bodyTimeout: silenceMs });
+    const data = await http.request({ method, path, headers, body, highWaterMark });
     const response = new Response(this, data.statusCode, data.headers);
-    if (silenceMs !== undefined && response.status === 200) response.stream = streamBody(data.body, socket);
+    if (silenceMs && response.status === 200) response.stream = streamBody(data.body, socket, silenceMs(response));
     else response.body = await readBody(data.body);
     return response;
   }

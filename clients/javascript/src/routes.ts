@@ -8,11 +8,15 @@ const LEADERS_MAX = 128;
 const PAUSE_FACTOR = 100; // The pause after a failed attempt, as a multiple of the time that the attempt took.
 const PAUSE_MS_MIN = 5000;
 
-/** Returns the tablet of a key. The hasher computes XXH3-128. */
-export function tabletOf(hasher: IHasher, key: Buffer): number {
+export function tagOf(key: Buffer): Buffer | undefined {
   const open = key.indexOf("{");
   const close = open < 0 ? -1 : key.indexOf("}", open);
-  const digest = hasher.init().update(close > open + 1 ? key.subarray(open + 1, close) : key).digest("binary");
+  return close > open + 1 ? key.subarray(open + 1, close) : undefined;
+}
+
+/** Returns the tablet of a key. The hasher computes XXH3-128. */
+export function tabletOf(hasher: IHasher, key: Buffer): number {
+  const digest = hasher.init().update(tagOf(key) ?? key).digest("binary");
   return 1 + Number((Buffer.from(digest).readBigUInt64BE(8) * BigInt(TABLETS_COUNT)) >> 64n);
 }
 

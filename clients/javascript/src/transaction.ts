@@ -1,13 +1,26 @@
 // Optimistic transactions: records the reads and writes of a function, and commits if nothing that it read has changed.
+//
+// Values from different moments can make a correct function loop for ever. Without shards a run therefore reads at a
+// checkpoint. With shards a checkpoint delays all writes, so the reads of a long run are checked instead.
 
+import { setImmediate } from "node:timers/promises";
 import type { Client } from "./client.js";
 import { checkOptions, keyId, toBytes, toInteger, toKey } from "./encoding.js";
-import { ClosedError, errorOf, LostError } from "./errors.js";
+import { ClosedError, CompactedError, ConflictError, errorOf, LostError } from "./errors.js";
+import type { Transport } from "./transport.js";
 import type { Condition, Expiry, Integer, Item, Key, TransactOptions, Value, ValueOptions } from "./types.js";
+
+const CHECK_MS = 100; // The time until a run's reads are first checked, which doubles with each check.
+const YIELD_MS = 5; // The time after which a loop over cached values lets timers and I/O run.
 
 /** A write whose result depends on the key's value. */
 type Update = { key: Buffer } & Expiry & ({ op: "append"; value: Buffer } | { op: "incr"; by: bigint });
 type Write = Update | { op: "delete"; key: Buffer } | ({ op: "put"; key: Buffer; value: Buffer } & ValueOptions);
+
+/** @internal */
+export function timeoutError(): ConflictError {
+  return new ConflictError("timeout", "the transaction has not ended within the timeout");
+}
 
 function isInt64(number: bigint): boolean {
   return BigInt.asIntN(64, number) === number;
@@ -48,28 +61,39 @@ function merge(first: Write | undefined, second: Write): Write {
 /** The argument of the function of `transact`. Writes are sent when the function has returned. */
 export class Transaction {
   readonly #client: Client;
+  readonly #transport: Transport;
+  readonly #deadline: number;
   readonly #options: TransactOptions;
   readonly #reads = new Map<string, Promise<Item | undefined>>();
   readonly #writes = new Map<string, Write>();
   readonly #conditions: Condition[] = [];
   #pendingReadsCount = 0;
   #hasEnded = false;
+  #beginning?: Promise<void>;
+  /** The checkpoint of all reads so far. */
+  #position?: string;
+  #hasLostPosition = false;
+  /** The number of reads that are known to be consistent. */
+  #checkedCount = 1;
+  #checkMs = CHECK_MS;
+  #checkAt = performance.now() + CHECK_MS;
+  #yieldAt = performance.now() + YIELD_MS;
+  /** The reason why the run was aborted. */
+  #failure?: ConflictError;
 
   /** @internal */
-  constructor(client: Client, options: TransactOptions) {
+  constructor(client: Client, transport: Transport, deadline: number, options: TransactOptions) {
     this.#client = client;
+    this.#transport = transport;
+    this.#deadline = deadline;
     this.#options = options;
   }
 
   /** Returns the value of the key after the transaction's own writes, or undefined if the key does not exist. */
-  async get(key: Key): Promise<Buffer | undefined> {
-    this.#checkOpen();
-    const write = this.#writes.get(keyId(key));
-    if (write?.op === "delete") return undefined;
-    if (write?.op === "put") return Buffer.from(write.value);
-    this.#pendingReadsCount++;
-    const item = await this.#read(toKey(key)).finally(() => this.#pendingReadsCount--);
-    return write ? apply(write, item) : item && Buffer.from(item.value);
+  get(key: Key): Promise<Buffer | undefined> {
+    const value = this.#get(key);
+    value.catch(() => {}); // An aborted run rejects all its reads, but the function may await only the first.
+    return value;
   }
 
   put(key: Key, value: Value, options: ValueOptions = {}): void {
@@ -114,14 +138,84 @@ export class Transaction {
 
   async #commit(writes: Write[]): Promise<boolean> {
     this.#hasEnded = true;
-    if (writes.length === 0 && this.#conditions.length <= 1) return true; // A single read is consistent by itself.
+    if (this.#failure) return false;
+    return writes.length > 0 || this.#options.lock ? this.#writeIfCurrent(writes) : this.#isConsistent();
+  }
+
+  /** Executes the writes, or returns false if a key has changed since it was read. */
+  async #writeIfCurrent(writes: Write[]): Promise<boolean> {
     const { signal } = this.#options;
     return (await this.#client.txn({ if: this.#conditions, then: writes }, { signal })).succeeded;
   }
 
-  #read(key: Buffer): Promise<Item | undefined> {
+  /** Returns whether all values that were read have existed at the same moment. */
+  async #isConsistent(): Promise<boolean> {
+    const count = this.#conditions.length;
+    if (this.#position !== undefined || count <= this.#checkedCount) return true;
+    if (!(await this.#writeIfCurrent([]))) return false;
+    this.#checkedCount = count;
+    return true;
+  }
+
+  /** Throws a ConflictError if the timeout has passed, or if a check is due and finds a changed key. */
+  async #checkRun(): Promise<void> {
+    if (this.#hasEnded) return;
+    this.#transport.checkActive(this.#options.signal);
+    const now = performance.now();
+    if (now >= this.#deadline) this.#failure ??= timeoutError();
+    if (!this.#failure && (this.#hasLostPosition || now >= this.#checkAt)) {
+      this.#checkMs *= 2;
+      this.#checkAt = now + this.#checkMs;
+      if (!(await this.#isConsistent())) {
+        this.#failure = new ConflictError("conflict", "another client has changed a key that the transaction has read");
+      }
+    }
+    if (this.#failure) throw this.#failure;
+  }
+
+  async #get(key: Key): Promise<Buffer | undefined> {
+    this.#checkOpen();
+    const write = this.#writes.get(keyId(key));
+    const bytes = toKey(key);
+    let item;
+    this.#pendingReadsCount++;
+    try {
+      if (performance.now() >= this.#yieldAt) {
+        await setImmediate();
+        this.#yieldAt = performance.now() + YIELD_MS;
+      }
+      if (write?.op !== "delete" && write?.op !== "put") item = await this.#read(bytes);
+      await this.#checkRun();
+    } finally {
+      this.#pendingReadsCount--;
+    }
+    if (write?.op === "delete") return undefined;
+    if (write?.op === "put") return Buffer.from(write.value);
+    return write ? apply(write, item) : item && Buffer.from(item.value);
+  }
+
+  async #begin(): Promise<void> {
     const { signal } = this.#options;
-    const read = this.#reads.get(keyId(key)) ?? this.#client.getItem(key, { signal }).then((item) => {
+    if (await this.#transport.hasShards(signal)) return;
+    this.#position = await this.#client.checkpoint({ signal });
+    if (this.#position.includes(".")) this.#transport.forgetShards(); // Only a position with shards has several parts.
+  }
+
+  async #fetch(key: Buffer): Promise<Item | undefined> {
+    const { signal } = this.#options;
+    await (this.#beginning ??= this.#begin());
+    try {
+      return await this.#client.getItem(key, { at: this.#position, signal });
+    } catch (error) {
+      if (!(error instanceof CompactedError)) throw error;
+      this.#position = undefined;
+      this.#hasLostPosition = true;
+      return this.#client.getItem(key, { signal });
+    }
+  }
+
+  #read(key: Buffer): Promise<Item | undefined> {
+    const read = this.#reads.get(keyId(key)) ?? this.#fetch(key).then((item) => {
       this.#conditions.push({ key, revision: item?.revision ?? 0 });
       return item;
     });

@@ -6,6 +6,7 @@ import type { IHasher } from "hash-wasm";
 import { parseJson } from "./encoding.js";
 import { ClosedError, type Outcome, TrilithError } from "./errors.js";
 import { type Breakdown, type Check, Pool, type Request, Response } from "./pool.js";
+import { Renewals } from "./renewals.js";
 import { classify, Retries } from "./retries.js";
 import { Routes } from "./routes.js";
 import { Sessions, type WriteId } from "./sessions.js";
@@ -26,8 +27,12 @@ export interface Call extends Request {
   isSlow?: boolean;
   /** The key whose leader is tried first. */
   key?: Buffer;
-  /** The TTL of the lock or lease that depends on the call. Such a call has short attempts, and waits for no other. */
+  /** The TTL of the lock or lease that depends on the call. Such calls have short attempts and their own queue. */
   urgentTtl?: number;
+  /** The tablet of that lock or lease. */
+  tablet?: number;
+  /** For a renewal, the time at which that lock or lease would be lost. */
+  expiresAt?: number;
 }
 
 /** Waits for the time, or until the signal is aborted. */
@@ -52,11 +57,13 @@ export class Transport {
   readonly #routes?: Routes;
   readonly #sessions = new Sessions();
   readonly #waiters = new Set<() => void>();
+  readonly #renewals = new Renewals();
+  #hasShards?: boolean;
   #callsCount = 0;
   /** The endpoint at which calls begin. */
   #current: Pool;
 
-  constructor(settings: Settings, hasher: IHasher) {
+  constructor(settings: Settings, readonly hasher: IHasher) {
     setMaxListeners(0, this.closed);
     this.#timeoutMs = settings.timeoutMs;
     this.endpoints = settings.endpoints.map((address) => new Pool(address, settings, this.closed));
@@ -77,21 +84,14 @@ export class Transport {
 
   /** Executes the call with retries, and returns what `decode` makes of the successful response. */
   async call<T>(call: Call, decode: (response: Response) => T): Promise<T> {
-    const { isWrite = false, urgentTtl } = call;
+    const { isWrite = false } = call;
     // A node would close the connection during the upload, which would leave the outcome unknown.
     if (call.body && call.body.length > BODY_BYTES_MAX) {
       throw new TrilithError("body_too_large", `the request has more than ${BODY_BYTES_MAX} bytes`);
     }
     const attemptMs = this.#attemptMs(call);
     const retries = new Retries(isWrite, this.endpoints.length, this.#timeoutMs, attemptMs, performance.now());
-    if (this.#callsCount < CALLS_MAX || urgentTtl !== undefined) this.#callsCount++;
-    else await this.#waitForTurn(call.signal);
-    let response;
-    try {
-      response = await this.#run(call, retries);
-    } finally {
-      if (--this.#callsCount < CALLS_MAX) this.#waiters.values().next().value?.();
-    }
+    const response = await this.#runInTurn(call, retries);
     try {
       return decode(response);
     } catch (cause) {
@@ -107,6 +107,23 @@ export class Transport {
     return next;
   }
 
+  get timeoutMs(): number {
+    return this.#timeoutMs;
+  }
+
+  /** Returns whether the cluster has shards. The result is cached. */
+  async hasShards(signal?: AbortSignal): Promise<boolean> {
+    return (this.#hasShards ??= await this.call(
+      { method: "GET", path: "/v1/tablets", signal },
+      ({ body }) => parseJson<{ tablets: unknown[] }>(body).tablets.length > 0,
+    ));
+  }
+
+  /** Clears the cached result of `hasShards`, because the cluster may have been replaced. */
+  forgetShards(): void {
+    this.#hasShards = undefined;
+  }
+
   /** Throws if the client is closed or the signal is aborted. */
   checkActive(signal?: AbortSignal, outcome?: Outcome): void {
     if (this.closed.aborted) throw new ClosedError("closed", "the client is closed", outcome);
@@ -117,6 +134,21 @@ export class Transport {
   #attemptMs({ isSlow, urgentTtl = Infinity }: Call): number {
     if (isSlow) return Math.min(SLOW_ATTEMPT_MS, this.#timeoutMs * 0.6);
     return Math.min(ATTEMPT_MS, this.#timeoutMs / 3, Math.max((urgentTtl * 1000) / 6, LEASE_ATTEMPT_MS_MIN));
+  }
+
+  async #runInTurn(call: Call, retries: Retries): Promise<Response> {
+    const { urgentTtl, tablet = 0, expiresAt, signal } = call;
+    if (urgentTtl !== undefined) {
+      const deadline = expiresAt ?? performance.now() + Math.min(urgentTtl * 1000, this.#timeoutMs);
+      return this.#renewals.run(tablet, deadline, signal, () => this.#run(call, retries));
+    }
+    if (this.#callsCount < CALLS_MAX) this.#callsCount++;
+    else await this.#waitForTurn(signal);
+    try {
+      return await this.#run(call, retries);
+    } finally {
+      if (--this.#callsCount < CALLS_MAX) this.#waiters.values().next().value?.();
+    }
   }
 
   /** Waits until the call may begin or is aborted. No timer is needed, because earlier calls have earlier deadlines. */

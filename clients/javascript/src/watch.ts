@@ -8,6 +8,9 @@ import { pause, type Transport } from "./transport.js";
 import type { Change, WatchOptions } from "./types.js";
 
 export const SILENCE_MS = 40_000; // A node sends a line at least every 30 s.
+const PROGRESS_SILENCE_MS = 6000; // The limit for a node that has confirmed the shorter interval.
+const PROGRESS_HEADER = "trilith-progress-interval";
+const PROGRESS_INTERVAL = "2";
 const RESUME_PAUSE_MS = 100;
 const OPENINGS_MAX = 10; // The number of streams that may end before the first line of a new watch.
 const LINE_BYTES_MAX = 256 * 1024 * 1024;
@@ -113,9 +116,12 @@ export class Watch implements AsyncIterable<Change>, Disposable {
     return this.#transport.call({
       method: "GET",
       path: withQuery("/v1/watch", { key, prefix, start, end, since, previous, keys_only: keysOnly }),
-      headers: { "trilith-tie-positions": "true" },
+      headers: { "trilith-tie-positions": "true", [PROGRESS_HEADER]: PROGRESS_INTERVAL },
       signal: this.#closing.signal,
-      silenceMs: this.#silenceMs,
+      silenceMs: (response) => {
+        const isConfirmed = response.header(PROGRESS_HEADER) === PROGRESS_INTERVAL;
+        return Math.min(this.#silenceMs, isConfirmed ? PROGRESS_SILENCE_MS : Infinity);
+      },
     }, (response) => {
       addAbortSignal(this.#closing.signal, response.stream!);
       return response;

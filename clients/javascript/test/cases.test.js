@@ -7,11 +7,25 @@ import { connect } from "trilith";
 import { cases, internal, open, serve, writeIds } from "./helpers.js";
 
 const { decodeBytes, encodeTxn, parseEtag } = await internal("encoding");
+const { hasReached } = await internal("mirror");
+const { queuePrefix } = await internal("queue");
 const { tabletOf } = await internal("routes");
 
 test("tablets", async () => {
   const hasher = await createXXHash128();
   for (const { key, tablet } of cases.tablets) assert.equal(tabletOf(hasher, Buffer.from(key)), tablet);
+});
+
+test("queues", async () => {
+  const hasher = await createXXHash128();
+  for (const { key, padding, shards, suffix } of cases.queues) {
+    const bytes = Buffer.concat([Buffer.from(key), Buffer.alloc(padding, "x")]);
+    assert.deepEqual(queuePrefix(hasher, bytes, shards) ?? null, suffix && Buffer.concat([bytes, Buffer.from(suffix)]));
+  }
+});
+
+test("positions", () => {
+  for (const { position, goal, reached } of cases.positions) assert.equal(hasReached(position, goal), reached);
 });
 
 test("escapes", async (t) => {

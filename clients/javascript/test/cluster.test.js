@@ -93,8 +93,9 @@ describe("a cluster", { concurrency: true }, () => {
     }
   });
 
-  test("a function that has read inconsistently runs again, whether it writes, only reads or throws", async (t) => {
+  test("the result of a function is from one moment, whether the function writes, only reads or throws", async (t) => {
     const db = await open(t);
+    const hasShards = (await db.checkpoint()).includes(".");
     for (const kind of ["writes", "reads", "throws"]) {
       let runs = 0;
       const result = await db.transact(async (txn) => {
@@ -105,7 +106,7 @@ describe("a cluster", { concurrency: true }, () => {
         if (kind === "throws") assert.deepEqual(a, b);
         return `${a} ${b}`;
       });
-      assert.deepEqual([result, runs], ["1 1", 2]);
+      assert.deepEqual([result, runs], hasShards || kind === "writes" ? ["1 1", 2] : ["undefined undefined", 1]);
     }
     await assert.rejects(db.transact((txn) => {
       txn.incr("commits");

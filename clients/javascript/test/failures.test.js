@@ -3,10 +3,12 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { inspect } from "node:util";
 import { AccessError, CompactedError, connect, LostError, UnavailableError } from "trilith";
 import { cases, collect, internal, open, serve, writeIds } from "./helpers.js";
 
+const { Renewals, RENEWALS_MAX } = await internal("renewals");
 const { Retries } = await internal("retries");
 const { loadSettings } = await internal("settings");
 const { Transport } = await internal("transport");
@@ -14,6 +16,9 @@ const { SILENCE_MS, Watch } = await internal("watch");
 
 const TOKEN = `trl_${"5a".repeat(32)}`;
 const CLOSED_PORT = "127.0.0.1:1";
+const SHARDS = { body: { tablets: [{ tablet: 1 }] } };
+const NO_SHARDS = { body: { tablets: [] } };
+const EMPTY_PAGE = { body: { items: [], next: null } };
 
 // ---- calls ----
 
@@ -102,7 +107,7 @@ test("the JSON of another server does not confirm a deletion", async (t) => {
 });
 
 test("a transaction whose function does not await a read commits nothing", async (t) => {
-  const { address, requests } = await serve(t, () => "ok");
+  const { address, requests } = await serve(t, [SHARDS, "ok"]);
   const db = await open(t, address);
   let forgotten;
   await assert.rejects(db.transact((txn) => {
@@ -120,6 +125,15 @@ test("a transaction succeeds without its results, and gives up after 100 conflic
   await db.transact((txn) => txn.incr("k"));
   await assert.rejects(db.transact((txn) => txn.incr("k")), { name: "ConflictError" });
   assert.equal(requests.length, 101);
+});
+
+test("each read of a transaction is checked after the loss of its checkpoint", async (t) => {
+  const run = (succeeded) =>
+    [{ body: { position: "7" } }, "ok", COMPACTED, "ok", { body: { succeeded, revision: 9, results: [] } }];
+  const { address, requests } = await serve(t, [NO_SHARDS, ...run(false), ...run(true)]);
+  const seen = [];
+  await (await open(t, address)).transact(async (txn) => seen.push([await txn.get("a"), await txn.get("b")]));
+  assert.deepEqual([seen.length, requests.length], [1, 11]);
 });
 
 // ---- routing ----
@@ -219,6 +233,35 @@ test("a mirror reloads after compacted, and reports a permanent error", async (t
 
 // ---- locks ----
 
+test("the renewal with the earliest deadline is next, and other tablets do not wait", async () => {
+  const [renewals, admitted, server] = [new Renewals(), [], new EventTarget()];
+  const response = once(server, "response");
+  const renew = (tablet, deadline) => renewals.run(tablet, deadline, undefined, () => admitted.push(deadline) && response);
+  const first = Array(RENEWALS_MAX).fill(0);
+  const calls = [...[...first, 3, 1, 2].map((deadline) => renew(1, deadline)), renew(2, 9)];
+  await setImmediate();
+  assert.deepEqual(admitted, [...first, 9]);
+  server.dispatchEvent(new Event("response"));
+  await Promise.all(calls);
+  assert.deepEqual(admitted, [...first, 9, 1, 2, 3]);
+});
+
+test("a lock whose response was lost is recognized and renewed", async (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  const stored = { ...cases.responses.ok };
+  const replies = [NO_SHARDS, EMPTY_PAGE, "lost", "condition_failed", stored, "ok"];
+  const { address, requests } = await serve(t, async (request) => {
+    if (replies[0] === "lost") {
+      stored.body = (await collect(request)).join("");
+      now += 60_000;
+    }
+    return replies.shift();
+  });
+  const lock = await (await open(t, address)).lock("k", { ttl: 1000 });
+  assert.deepEqual([lock.fence, requests.at(-1).headers["if-match"]], [7n, '"7"']);
+});
+
 test("the age of a lock counts from the request, and a late grant is confirmed first", async (t) => {
   let now = 0;
   t.mock.method(performance, "now", () => now);
@@ -238,16 +281,18 @@ test("the age of a lock counts from the request, and a late grant is confirmed f
 
 test("a waiter leaves a silent node after the TTL, which is sooner than other watches", async (t) => {
   const { address } = await serve(t, ({ method, url }) => {
+    if (url === "/v1/tablets") return SHARDS;
     if (url.includes("since=")) return "forbidden";
     if (url.startsWith("/v1/watch")) return { body: line(1), stays: true };
     return method === "PUT" ? "condition_failed" : "ok";
   });
   const db = await open(t, address);
-  await assert.rejects(db.lock("k", { ttl: 1, signal: AbortSignal.timeout(SILENCE_MS - 1000) }), AccessError);
+  await assert.rejects(db.lock("{}without a queue", { ttl: 1, signal: AbortSignal.timeout(SILENCE_MS - 1000) }), AccessError);
 });
 
 test("a lock reports its loss while a renewal hangs", async (t) => {
-  const { address } = await serve(t, ({ method }) => (method === "POST" ? undefined : "ok"));
+  const replies = [NO_SHARDS, EMPTY_PAGE];
+  const { address } = await serve(t, ({ method }) => (method === "POST" ? undefined : replies.shift() ?? "ok"));
   t.mock.method(performance, "now", () => 0);
   const db = await open(t, address);
   await assert.rejects(db.withLock("k", ({ signal }) => once(signal, "abort"), { ttl: 1 }), LostError);

@@ -140,6 +140,7 @@ class Transactions(Base):
             self.assertEqual(outcome(lambda: self.db.transact(lambda t: (t.put("k", text), t.incr("k")))),
                              outcome(lambda: (self.db.put("k", text), self.db.incr("k"))), text)
 
+    @mock.patch("trilith._transact.CHECK_SECONDS", 3600)
     def test_an_inconsistent_run_is_repeated(self):
         def function(t):
             a = t.get("a")
@@ -176,8 +177,13 @@ class Transactions(Base):
         self.assertEqual(self.stored(), {})
 
     def test_conflicts_end_at_the_timeout(self):
-        with mock.patch("trilith._transact.now", side_effect=[0, 30, 60]), self.assertRaises(trilith.Conflict):
-            self.db.transact(lambda t: (t.get("a"), self.db.incr("a"), t.put("b", 1)))
+        def function(t):
+            t.get("a")
+            clock.return_value = 30 * self.db.incr("a")
+            t.put("b", 1)
+
+        with mock.patch("trilith._transact.now", return_value=0) as clock, self.assertRaises(trilith.Conflict):
+            self.db.transact(function)
         self.assertEqual(self.stored(), {b"a": b"2"})
 
     def test_concurrent_tasks(self):

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 import trilith
-from trilith import _data, _http, _leases, _routes, _runtime, _transport, _watches, aio, txn
+from trilith import _data, _http, _leases, _queue, _renewals, _routes, _runtime, _transport, _watches, aio, txn
 
 CASES = json.loads((pathlib.Path(__file__).parents[2] / "cases.json").read_bytes())
 OK = CASES["responses"]["ok"]
@@ -107,6 +107,15 @@ class SharedCases(Base):
     def test_tablets(self):
         for case in CASES["tablets"]:
             self.assertEqual(_routes.tablet_of(bytes_of(case["key"])), case["tablet"], case)
+
+    def test_queues(self):
+        for case in CASES["queues"]:
+            key = bytes_of(case["key"]) + b"x" * case["padding"]
+            self.assertEqual(_queue.queue_prefix(key, case["shards"]), case["suffix"] and key + case["suffix"].encode())
+
+    def test_positions(self):
+        for case in CASES["positions"]:
+            self.assertEqual(_watches.has_reached(case["position"], case["goal"]), case["reached"], case)
 
     async def test_escapes(self):
         for case in CASES["escapes"]:
@@ -306,21 +315,68 @@ class Watches(Base):
         await asyncio.wait_for(server.has_disconnected.wait(), 60)
 
     async def test_a_mirror_reloads_after_compacted_and_fails_without_access(self):
-        def load(position, key):
-            return stream(line(position)), success(items=[{"key": key, "revision": 1}], count=1, next=None)
+        def page(key):
+            return success(items=[{"key": key, "revision": 1}], count=1, next=None)
 
-        server = await self.server(*load(1, "old"), stream(line(1), self.COMPACTED), *load(9, "new"), "forbidden")
+        server = await self.server(stream(line(1), self.COMPACTED), page("old"),
+                                   stream(line(9), closes=True), page("new"), "forbidden")
         mirror, seen = await self.client(server).mirror(), []
         with self.assertRaises(trilith.AccessDenied):
             async for snapshot in mirror.snapshots():
-                seen.append((*snapshot, mirror.is_stale))
-        self.assertEqual(seen, [(b"old", False), (b"new", True)])
+                seen.extend(snapshot)
+        self.assertEqual((seen, mirror.is_stale), ([b"old", b"new"], True))
         self.assertRegex(" ".join(server.targets()[-2:]), "at=9.*since=9")
 
 
+class Transactions(Base):
+    async def test_each_read_is_checked_after_the_loss_of_the_checkpoint(self):
+        async def function(t):
+            seen.append([await t.get("a"), await t.get("b")])
+
+        def run(succeeded):
+            return (success(position="7"), "ok", {"status": 410, "body": Watches.COMPACTED}, "ok",
+                    success(succeeded=succeeded, revision=9, results=[]))
+
+        seen, server = [], await self.server(success(tablets=[]), *run(False), *run(True))
+        await self.client(server).transact(function)
+        self.assertEqual((len(seen), server.responses), (1, []))
+
+
+class Renewals(Base):
+    async def test_the_earliest_deadline_is_next_and_other_tablets_do_not_wait(self):
+        async def renew(tablet, deadline):
+            async with renewals.turn(tablet, deadline):
+                admitted.append(deadline)
+                await response.wait()
+
+        renewals, response, admitted = _renewals.Renewals(), asyncio.Event(), []
+        first = [0] * _renewals.RENEWALS_MAX
+        tasks = [asyncio.create_task(renew(1, deadline)) for deadline in (*first, 4, 1, 3, 2)]
+        other = asyncio.create_task(renew(2, 9))
+        await asyncio.sleep(0)
+        self.assertEqual(admitted, [*first, 9])
+        tasks.pop().cancel()
+        response.set()
+        await asyncio.gather(*tasks, other)
+        self.assertEqual(admitted, [*first, 9, 1, 3, 4])
+
+
 class Locks(Base):
+    EMPTY_QUEUE = success(tablets=[]), success(items=[], count=0, next=None)
+
+    async def test_a_lock_whose_response_was_lost_is_recognized_and_renewed(self):
+        server = await self.server(*self.EMPTY_QUEUE, lambda: self.skip_time(_transport, 300) or "lost",
+                                   "condition_failed", lambda: {**OK, "body": lock._value.decode()}, "ok")
+        lock = self.client(server).lock("k", ttl=1000)
+        self.assertEqual(((await lock).fence, server.header("If-Match")[-1]), (7, '"7"'))
+
+    async def test_an_outage_ends_a_limited_wait(self):
+        with self.assertRaises(trilith.Unavailable):
+            await self.client(SimpleNamespace(address="127.0.0.1:1"), timeout=0.1).lock("k", wait=0.3)
+
     async def test_the_ttl_counts_from_the_request(self):
-        lock = await self.client(await self.server(lambda: self.skip_time(_leases, 300) or "ok")).lock("k", ttl=1000)
+        server = await self.server(*self.EMPTY_QUEUE, lambda: self.skip_time(_leases, 300) or "ok")
+        lock = await self.client(server).lock("k", ttl=1000)
         self.assertFalse(lock.is_lost)
         self.skip_time(_leases, 1000)
         self.assertTrue(lock.is_lost)
@@ -329,11 +385,11 @@ class Locks(Base):
     async def test_a_lock_that_has_expired_before_its_response_is_acquired_again(self):
         server = await self.server(lambda: self.skip_time(_leases, 1000) or "ok", "condition_failed",
                                    success(revision=9))
-        self.assertEqual((await self.client(server).lock("k", ttl=1000)).fence, 9)
+        self.assertEqual((await self.client(server).lock("k", ttl=1000, wait=0)).fence, 9)
         self.assertEqual((server.header("If-Match")[1], server.header("Idempotency-Key")[1]), ('"7"', ""))
 
     async def test_silence_loses_a_lock(self):
         server = await self.server(*["ok"] * 20)
-        lock = await self.client(server).lock("k", ttl=1)
+        lock = await self.client(server).lock("k", ttl=1, wait=0)
         server.responses = [SILENT] * 20
         self.assertTrue(await lock.wait_lost())

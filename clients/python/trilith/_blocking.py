@@ -210,7 +210,7 @@ class Client:
     def transact(self, function: Callable[[Transaction], T]) -> T:
         """Runs the function as a serializable transaction, again after each conflict, and returns its result."""
         thread = self._thread
-        runs = Runs(thread.client, self._settings.timeout)
+        runs = Runs(thread.client._transport)
         while True:
             try:
                 result = function(Transaction(runs.draft, thread))

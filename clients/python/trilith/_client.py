@@ -23,7 +23,7 @@ class Client(Store):
 
     async def transact(self, function: Callable[[Transaction], Awaitable[T]]) -> T:
         """Runs the function as a serializable transaction, again after each conflict, and returns its result."""
-        runs = Runs(self, self.settings.timeout)
+        runs = Runs(self._transport)
         while True:
             try:
                 result = await function(Transaction(runs.draft))

@@ -6,25 +6,28 @@ import contextlib
 import math
 import os
 import socket
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
 
 from . import txn
-from ._data import Key, key_bytes, target
-from ._errors import Compacted, ConditionFailed, Conflict, Lost, NotFound, OutcomeUnknown, TrilithError, Unavailable
+from ._data import Key, key_bytes, target, value_bytes
+from ._errors import ConditionFailed, Conflict, Lost, NotFound, OutcomeUnknown, TrilithError, Unavailable
+from ._queue import PAUSE_SECONDS, Waiter
+from ._routes import tablet_of
 from ._runtime import Resource, now, pauses
-from ._store import Store
-from ._transport import ATTEMPT_SECONDS, Request, Transport, member
-from ._watches import Watch
+from ._store import Store, lease_grant, lease_renewal, lease_revocation
+from ._transport import Request, Transport, member
 
-_RENEWAL_SECONDS_MIN = 0.5              # the least time for one attempt to renew
+T = TypeVar("T")
 
 
 class Renewed(Resource):
     """Something that the cluster keeps for `ttl` seconds after the last successful request for it was first sent."""
 
-    def __init__(self, transport: Transport, ttl: int) -> None:
+    def __init__(self, transport: Transport, ttl: int, tablet: int) -> None:
         if type(ttl) is not int or ttl < 1:
             raise ValueError("the ttl must be a whole number of seconds, at least 1")
-        self._transport, self._ttl = transport, ttl
+        self._transport, self._ttl, self._tablet = transport, ttl, tablet
         self._renewed_at = -math.inf
         self._renewer: asyncio.Task[None] | None = None
         self._was_lost = False
@@ -87,19 +90,17 @@ class Renewed(Resource):
         self._renewed_at = sent_at
         self._renewer = self._transport.tasks.start(self._renew_until_lost())
 
-    async def _renew(self) -> None:
-        request = self._renewal()
-        request.attempt_seconds = min(max(self._ttl / 6, _RENEWAL_SECONDS_MIN), ATTEMPT_SECONDS)
-        await self._transport.call(request)
+    async def _renew(self) -> float:
+        """Renews once, and returns the time from which the new TTL counts."""
+        return await self._transport.renew(self._renewal(), self._ttl, self._tablet, self._renewed_at + self._ttl)
 
     async def _renew_until_lost(self) -> None:
         backoff = pauses()
         while not self.is_lost:
             await asyncio.sleep(max(self._renewed_at + self._ttl / 3 - now(), next(backoff)))
-            sent_at = now()
             try:
-                async with asyncio.timeout(self._renewed_at + self._ttl - sent_at):
-                    await self._renew()
+                async with asyncio.timeout(self._renewed_at + self._ttl - now()):
+                    sent_at = await self._renew()
             except (NotFound, ConditionFailed, TimeoutError):
                 return
             except TrilithError:
@@ -114,22 +115,20 @@ class Lease(Renewed):
     id: str
 
     def __init__(self, transport: Transport, ttl: int, tag: Key | None) -> None:
-        super().__init__(transport, ttl)
+        super().__init__(transport, ttl, tablet_of(value_bytes(tag)) if tag else 0)
         self._tag = tag
 
     async def _open(self) -> None:
         await self._acquire()
 
     async def _grant(self) -> None:
-        url = target("/v1/leases", ttl=self._ttl, tag=self._tag)
-        self.id = await self._transport.call(Request("write", "POST", url, member("lease", str)))
+        self.id = await self._transport.call(lease_grant(self._ttl, self._tag))
 
     def _renewal(self) -> Request[int]:
-        return Request("renewal", "POST", target("/v1/leases/", self.id.encode()), member("ttl", int))
+        return lease_renewal(self.id)
 
     async def _release(self) -> None:
-        url = target("/v1/leases/", self.id.encode())
-        await self._transport.call(Request("write", "DELETE", url, member("deleted", int)))
+        await self._transport.call(lease_revocation(self.id))
 
 
 class Lock(Renewed):
@@ -139,38 +138,68 @@ class Lock(Renewed):
     held: txn.Condition                 # the condition that this holder still has the lock
 
     def __init__(self, transport: Transport, key: Key, ttl: int, wait: float | None) -> None:
-        super().__init__(transport, ttl)
         self._store, self._key, self._wait = Store(transport), key_bytes(key), wait
+        super().__init__(transport, ttl, tablet_of(self._key))
+        # The value is unique, so that the lock can recognize its key after a lost response.
+        self._value = f"{socket.gethostname()} {os.getpid()} {os.urandom(16).hex()}".encode()
+        self._may_exist = False         # true if a failed attempt may have created the key
+        self._waiter = Waiter(transport, self._key, ttl, self._value)
+
+    async def close(self) -> None:
+        """Releases the lock. If the cluster is unavailable, the lock is left to expire."""
+        await super().close()
+        await self._waiter.leave()
 
     async def _open(self) -> None:
-        deadline = None if self._wait is None else now() + self._wait
-        while not await self._try_to_acquire():
+        deadline = math.inf if self._wait is None else now() + self._wait
+        try:
+            if self._wait != 0 and not await self._outlast_outages(self._waiter.arrive, deadline):
+                await self._wait_for_turn(deadline)
+            while not await self._outlast_outages(self._try_to_acquire, deadline):
+                await self._wait_for_turn(deadline)
+            await self._waiter.leave()
+        except (Exception, asyncio.CancelledError):
+            await self.close()
+            raise
+
+    @staticmethod
+    async def _outlast_outages(step: Callable[[], Awaitable[T]], deadline: float) -> T:
+        """Repeats the step while the cluster is unavailable, until the deadline."""
+        while True:
             try:
-                async with asyncio.timeout(None if deadline is None else deadline - now()):
-                    await self._wait_until_free()
-            except TimeoutError:
-                raise Conflict("lock_held", f"the lock {self._key!r} has another holder") from None
+                return await step()
+            except (Unavailable, OutcomeUnknown) as error:
+                if error.code in ("tls_failed", "not_enabled", "closed") or now() >= deadline:
+                    raise
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    async def _wait_for_turn(self, deadline: float) -> None:
+        if now() < deadline:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(None if deadline == math.inf else deadline - now()):
+                    return await self._outlast_outages(self._waiter.wait_for_turn, deadline)
+        raise Conflict("lock_held", f"the lock {self._key!r} has another holder")
 
     async def _try_to_acquire(self) -> bool:
         try:
             await self._acquire()
-        except ConditionFailed:
+        except (ConditionFailed, NotFound):
             return False
+        except TrilithError:
+            self._may_exist = True
+            raise
         return True
 
     async def _grant(self) -> None:
-        holder = f"{socket.gethostname()} {os.getpid()}"
-        self.fence = await self._store.put(self._key, holder, ttl=self._ttl, if_exists=False)
+        try:
+            self.fence = await self._store.put(self._key, self._value, ttl=self._ttl, if_exists=False)
+        except ConditionFailed:
+            item = await self._store.get_item(self._key) if self._may_exist else None
+            if item is None or item.value != self._value:
+                raise
+            self.fence = item.revision
+            await self._renew()
         self.held = txn.has_revision(self._key, self.fence)
-
-    async def _wait_until_free(self) -> None:
-        with contextlib.suppress(Compacted):
-            async with Watch(self._transport, None, self._ttl, key=self._key, keys_only=True) as watch:
-                if await self._store.get(self._key) is None:    # The release may have preceded the watch.
-                    return
-                async for change in watch:
-                    if change.op == "delete":
-                        return
 
     def _renewal(self) -> Request[int]:
         return Request("renewal", "POST", target("/v1/kv/", self._key, op="touch", ttl=self._ttl),

@@ -9,9 +9,13 @@ _TABLETS_COUNT = 24
 HOPS_MIN = 8                            # the number of forwarded requests that justify further connections
 
 
-def tablet_of(key: bytes) -> int:
+def tag_of(key: bytes) -> bytes | None:
     tag, brace, _ = key.partition(b"{")[2].partition(b"}")
-    low_bits = xxhash.xxh3_128_intdigest(tag if tag and brace else key) % 2**64
+    return tag if tag and brace else None
+
+
+def tablet_of(key: bytes) -> int:
+    low_bits = xxhash.xxh3_128_intdigest(tag_of(key) or key) % 2**64
     return 1 + low_bits * _TABLETS_COUNT // 2**64
 
 

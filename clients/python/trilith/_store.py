@@ -23,6 +23,18 @@ def _decode_page(response: Response) -> tuple[list[Item], int, bytes | None]:
     return items, int(page["count"]), None if page["next"] is None else decode("next", page)
 
 
+def lease_grant(ttl: int, tag: Key | None) -> Request[str]:
+    return Request("write", "POST", target("/v1/leases", ttl=ttl, tag=tag), member("lease", str))
+
+
+def lease_renewal(lease: str) -> Request[int]:
+    return Request("renewal", "POST", target("/v1/leases/", lease.encode()), member("ttl", int))
+
+
+def lease_revocation(lease: str) -> Request[int]:
+    return Request("write", "DELETE", target("/v1/leases/", lease.encode()), member("deleted", int))
+
+
 class Scan(AsyncIterator[Item]):
     """The items of a range, which are fetched one page at a time."""
 

@@ -8,9 +8,12 @@ from typing import Self
 
 from . import txn
 from ._data import Item, Key, Value, decode, key_bytes
-from ._errors import Closed, ConditionFailed, Conflict, TrilithError
+from ._errors import Closed, Compacted, ConditionFailed, Conflict, TrilithError
 from ._runtime import now, pauses
 from ._store import Store
+from ._transport import Transport
+
+CHECK_SECONDS = 0.1                     # the time until a run's reads are first checked, which doubles with each check
 
 
 def _add(value: bytes | None, by: int) -> bytes:
@@ -33,10 +36,23 @@ def check_finished(result: object) -> None:
 
 
 class Draft:
-    """What one run of a transaction's function has read, written and required."""
+    """What one run of a transaction's function has read, written and required.
 
-    def __init__(self, store: Store) -> None:
-        self.store = store
+    Values from different moments can make a correct function loop for ever. Without shards a run therefore reads at a
+    checkpoint. With shards a checkpoint delays all writes, so the reads of a long run are checked instead.
+    """
+
+    def __init__(self, transport: Transport, deadline: float) -> None:
+        self.store = Store(transport)
+        self._transport, self._deadline = transport, deadline
+        self._beginning = asyncio.Lock()
+        self._has_begun = False
+        self._position: str | None = None       # the checkpoint of all reads so far
+        self._has_lost_position = False
+        self._checked_count = 1                 # the number of reads that are known to be consistent
+        self._check_seconds = CHECK_SECONDS
+        self._check_at = now() + CHECK_SECONDS
+        self.failure: Conflict | None = None    # the reason why the run was aborted
         self.reads: dict[bytes, Item | None] = {}
         self.writes: dict[bytes, txn.Operation] = {}
         self.required: list[txn.Condition] = []
@@ -54,20 +70,58 @@ class Draft:
         self.check_open()
         name = key_bytes(key)
         write = self.writes.get(name)
+        if name in self.reads or (write and write.json["op"] != "incr") or self.failure:
+            await asyncio.sleep(0)      # A loop over cached values must not block other tasks.
+        else:
+            self.reads.setdefault(name, await self._read(name))     # A concurrent read may finish first.
+        await self._check_run()
         if write and write.json["op"] != "incr":
             return decode("value", write.json) if write.json["op"] == "put" else None
-        if name not in self.reads:
-            self.reads.setdefault(name, await self.store.get_item(name))    # A concurrent read may finish first.
         item = self.reads[name]
         value = item.value if item else None
         return _add(value, write.json["by"]) if write else value
+
+    async def _read(self, key: bytes) -> Item | None:
+        async with self._beginning:
+            if not self._has_begun and not await self._transport.has_shards():
+                self._position = await self.store.checkpoint()
+                if "." in self._position:       # Only a position with shards has several parts.
+                    self._transport.forget_shards()
+            self._has_begun = True
+        try:
+            return await self.store.get_item(key, at=self._position)
+        except Compacted:
+            self._position, self._has_lost_position = None, True
+            return await self.store.get_item(key)
+
+    async def _check_run(self) -> None:
+        """Raises Conflict if the timeout has passed, or if a check is due and finds a changed key."""
+        self._transport.tasks.check_usable()
+        if now() >= self._deadline:
+            self.failure = Conflict("timeout", "the transaction has not ended within the timeout")
+        if not self.failure and (self._has_lost_position or now() >= self._check_at):
+            self._check_seconds *= 2
+            self._check_at = now() + self._check_seconds
+            if not await self.is_consistent():
+                self.failure = Conflict("conflict", "another client has changed a key that the transaction has read")
+        if self.failure:
+            raise self.failure.with_traceback(None)
 
     def read_conditions(self) -> list[txn.Condition]:
         return [txn.has_revision(key, item.revision if item else 0) for key, item in self.reads.items()]
 
     async def is_consistent(self) -> bool:
         """Returns whether all values that were read have existed at the same moment."""
-        return len(self.reads) <= 1 or bool(await self.store.txn(when=self.read_conditions()))
+        count = len(self.reads)
+        if self._position or count <= self._checked_count:
+            return True
+        if not await self._is_current():
+            return False
+        self._checked_count = count
+        return True
+
+    async def _is_current(self) -> bool:
+        return bool(await self.store.txn(when=self.read_conditions()))
 
     async def commit(self) -> bool:
         """Executes the writes, or returns False if a key has changed since it was read."""
@@ -75,7 +129,8 @@ class Draft:
             return await self.is_consistent()
         if await self.store.txn(when=self.read_conditions() + self.required, then=self.writes.values()):
             return True
-        if self.required and not await self.store.txn(when=self.required) and await self.is_consistent():
+        if (self.required and not await self.store.txn(when=self.required)
+                and (len(self.reads) <= 1 or await self._is_current())):
             raise ConditionFailed("condition_failed", "a required condition of the transaction does not hold")
         return False
 
@@ -83,19 +138,21 @@ class Draft:
 class Runs:
     """Decides how often a transaction's function runs. The caller runs the function, in its own thread or task."""
 
-    def __init__(self, store: Store, timeout: float) -> None:
-        self.draft = Draft(store)
-        self._deadline, self._pauses = now() + timeout, pauses()
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._deadline, self._pauses = now() + transport.settings.timeout, pauses()
+        self.draft = Draft(transport, self._deadline)
 
     async def finish(self, has_raised: bool) -> bool:
         """Returns whether the function's result or exception stands. Otherwise it prepares the next run."""
         self.draft.has_ended = True
-        if await (self.draft.is_consistent() if has_raised else self.draft.commit()):
+        if not self.draft.failure and await (self.draft.is_consistent() if has_raised else self.draft.commit()):
             return True
         if now() >= self._deadline:
-            raise Conflict("conflict", "other clients have kept changing the keys that the transaction reads")
+            raise self.draft.failure or Conflict(
+                "conflict", "other clients have kept changing the keys that the transaction reads")
         await asyncio.sleep(next(self._pauses))
-        self.draft = Draft(self.draft.store)
+        self.draft = Draft(self._transport, self._deadline)
         return False
 
 

@@ -8,6 +8,7 @@ from typing import Generic, Literal, TypeVar
 
 from ._errors import MALFORMED, AccessDenied, OutcomeUnknown, TrilithError, Unavailable, error_of
 from ._http import Connection, Pool, Response
+from ._renewals import Renewals
 from ._routes import Routes
 from ._runtime import Tasks, now, pauses
 from ._sessions import Sessions, WriteId
@@ -21,6 +22,7 @@ RECORD_SECONDS = 30.0                   # the least real time for which a cluste
 ATTEMPT_SECONDS = 3.0                   # the time for a first attempt, which doubles whenever a node is silent
 _REQUEST_BYTES_MAX = 2 << 20            # the largest --max-value-size
 _LEADER_SECONDS = 2.0                   # the time for an attempt at a leader
+_RENEWAL_SECONDS_MIN = 0.5              # the least time for one attempt to renew
 _RETRY_SECONDS_MIN = 0.5                # the time that must be left for a retry
 # Another node may not have these errors, but waiting does not help.
 _ONCE_PER_ENDPOINT = ("tls_failed", "not_enabled", "compacted")
@@ -65,6 +67,26 @@ class Transport:
         self.preferred = 0              # the index of the endpoint that requests try first
         self._cluster_id: str | None = None
         self._slots = asyncio.Semaphore(CONCURRENCY_MAX)
+        self._renewals = Renewals()
+        self._has_shards: bool | None = None
+
+    async def has_shards(self) -> bool:
+        """Returns whether the cluster has shards. The result is cached."""
+        if self._has_shards is None:
+            self._has_shards = await self.call(Request("read", "GET", "/v1/tablets", member("tablets", bool)))
+        return self._has_shards
+
+    def forget_shards(self) -> None:
+        """Clears the cached result of has_shards(), because the cluster may have been replaced."""
+        self._has_shards = None
+
+    async def renew(self, request: Request[int], ttl: int, tablet: int, deadline: float) -> float:
+        """Renews something that expires at the deadline, and returns the time at which the request was first sent."""
+        request.attempt_seconds = min(max(ttl / 6, _RENEWAL_SECONDS_MIN), ATTEMPT_SECONDS)
+        async with self._renewals.turn(tablet, deadline):
+            sent_at = now()
+            await self.call(request)
+        return sent_at
 
     async def call(self, request: Request[T]) -> T:
         """Returns the decoded response, after as many attempts as are needed and fit into the timeout."""

@@ -4,9 +4,10 @@ import asyncio
 import collections
 import contextlib
 import json
+import re
 import threading
 import weakref
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TypeAlias
 
 from ._data import Change, Key, Value, change_of_json, key_bytes, target
@@ -17,6 +18,8 @@ from ._store import Scan
 from ._transport import Request, Transport
 
 SILENCE_SECONDS = 40.0                  # more than the longest interval between two lines from a healthy node
+PROGRESS_SILENCE_SECONDS = 6.0          # the same limit for a node that has confirmed the shorter interval
+_PROGRESS_HEADER, _PROGRESS_INTERVAL = "Trilith-Progress-Interval", "2"
 _RELOAD_PAUSE_SECONDS = 0.5
 
 _Line: TypeAlias = tuple[str, list[Change]]
@@ -25,6 +28,26 @@ _Line: TypeAlias = tuple[str, list[Change]]
 def _decode_line(line: bytes) -> _Line:
     members = json.loads(line)
     return str(members["position"]), [change_of_json(event) for event in members["events"]]
+
+
+def has_reached(position: str, goal: str) -> bool:
+    """Returns whether the position is in the cluster of the goal, and at or after the goal in every tablet."""
+    def parse(text: str) -> tuple[list[int], str]:
+        revisions, _, cluster = text.partition("@")
+        if not re.fullmatch(r"\d{1,20}(\.\d{1,20})*", revisions):
+            raise TrilithError("bad_response", "the position of a watch has an unknown form")
+        return [int(revision) for revision in revisions.split(".")], cluster
+
+    (own, own_cluster), (other, other_cluster) = parse(position), parse(goal)
+    return own_cluster == other_cluster and len(own) == len(other) and all(a >= b for a, b in zip(own, other))
+
+
+def _apply(values: dict[bytes, bytes], changes: Iterable[Change]) -> None:
+    for change in changes:
+        if change.op == "put":
+            values[change.key] = change.value
+        else:
+            values.pop(change.key, None)
 
 
 def _discard_soon(loop: asyncio.AbstractEventLoop, pool: Pool, connection: Connection) -> None:
@@ -39,7 +62,7 @@ class Watch(Resource, AsyncIterator[Change]):
     def __init__(self, transport: Transport, since: str | None, silence: float | None = None, /,
                  **parameters: Value | None) -> None:
         self._transport, self._parameters = transport, parameters
-        self._silence = min(silence or SILENCE_SECONDS, SILENCE_SECONDS)
+        self._silence = self._silence_max = min(silence or SILENCE_SECONDS, SILENCE_SECONDS)
         self._before_line = self._after_line = since
         self._unread: collections.deque[Change] = collections.deque()   # the remainder of the latest line
         self._connection: Connection | None = None
@@ -59,7 +82,11 @@ class Watch(Resource, AsyncIterator[Change]):
 
     async def next_revision(self) -> list[Change]:
         """Waits for the next revision, and returns its changes together. The list is empty if the watch is closed."""
-        return [self._unread.popleft() for _ in range(len(self._unread))] if await self._fill() else []
+        return await self._next_revision_before(None)
+
+    async def _next_revision_before(self, goal: str | None) -> list[Change]:
+        """Returns the changes of the next revision, or an empty list once the watch has reached the goal."""
+        return [self._unread.popleft() for _ in range(len(self._unread))] if await self._fill(goal) else []
 
     async def close(self) -> None:
         """Ends the watch, and any iteration over it."""
@@ -68,9 +95,12 @@ class Watch(Resource, AsyncIterator[Change]):
 
     async def _open(self) -> None:
         url = target("/v1/watch", since=self._after_line, **self._parameters)
-        line, connection = await self._transport.call(
-            Request("stream", "GET", url, lambda response: (_decode_line(response.body), response.connection)))
-        self._connection = connection
+        line, response = await self._transport.call(
+            Request("stream", "GET", url, lambda response: (_decode_line(response.body), response),
+                    headers={_PROGRESS_HEADER: _PROGRESS_INTERVAL}))
+        self._connection = connection = response.connection
+        is_confirmed = response.headers.get(_PROGRESS_HEADER) == _PROGRESS_INTERVAL
+        self._silence = min(self._silence_max, PROGRESS_SILENCE_SECONDS if is_confirmed else SILENCE_SECONDS)
         # A loop over the watch may end with `break`, after which nobody can call close().
         self._discard_connection = weakref.finalize(self, _discard_soon, asyncio.get_running_loop(),
                                                     self._transport.pool, connection)
@@ -87,11 +117,13 @@ class Watch(Resource, AsyncIterator[Change]):
         self._after_line, changes = line
         self._unread.extend(changes)
 
-    async def _fill(self) -> bool:
-        """Waits until there is an unread change, and returns False if the watch is closed first."""
+    async def _fill(self, goal: str | None = None) -> bool:
+        """Waits until there is an unread change or the goal is reached. Returns False if the watch is closed first."""
         backoff, compacted_count = pauses(), 0
         async with self._reading:
             while not self._unread and not self._is_closed:
+                if goal and self._after_line and has_reached(self._after_line, goal):
+                    break
                 if (connection := self._connection) is None:
                     await self._open()
                     continue
@@ -100,6 +132,8 @@ class Watch(Resource, AsyncIterator[Change]):
                     self._accept(_decode_line(line))
                     compacted_count = 0
                     continue
+                if self._is_closed:
+                    break
                 self._disconnect()
                 self._transport.avoid(connection.origin)
                 # Other lasting errors recur as the response to the next request, but this one may follow a first line.
@@ -117,11 +151,17 @@ class Mirror(Resource):
     def __init__(self, transport: Transport, **bounds: Key | None) -> None:
         self._transport, self._bounds = transport, bounds
         self._values: dict[bytes, bytes] = {}
-        self.is_stale = False                   # true while the copy is known not to follow the cluster
+        self._watch: Watch | None = None        # the source of the changes after the copy; None during a load
         self._mutex = threading.Lock()
         self._changed = asyncio.Event()         # replaced after each change
         self._follower: asyncio.Task[None] | None = None
         self._failure: TrilithError | None = Closed("closed", "the mirror is not open; use `async with` or `await`")
+
+    @property
+    def is_stale(self) -> bool:
+        """True while the copy is known not to follow the cluster."""
+        watch = self._watch
+        return watch is None or watch._connection is None
 
     def get(self, key: Key) -> bytes | None:
         """Returns the value in the copy, or None if the key is absent."""
@@ -154,49 +194,75 @@ class Mirror(Resource):
         return self._values
 
     async def _open(self) -> None:
-        position = await self._load()
+        await self._load()
         self._failure = None
-        self._follower = self._transport.tasks.start(self._follow(position))
+        self._follower = self._transport.tasks.start(self._follow())
         self._follower.add_done_callback(self._end)
 
-    async def _load(self) -> str | None:
-        """Replaces the copy, and returns its position. Unlike a checkpoint, a watch's position delays no writes."""
-        async with Watch(self._transport, None, **self._bounds) as watch:
-            position = watch.position
-        self._values = {item.key: item.value async for item in Scan(self._transport, None, at=position, **self._bounds)}
+    async def _load(self) -> Watch:
+        """Replaces the copy, and returns its watch. Unlike a checkpoint, a watch's position delays no writes."""
+        watch = await Watch(self._transport, None, **self._bounds)
+        try:
+            try:
+                self._values = await self._scan(watch.position)
+            except Compacted:
+                await watch.close()
+                watch = await Watch(self._transport, None, **self._bounds)
+                self._values = await self._scan_present(watch)
+        except BaseException:
+            await watch.close()
+            raise
+        self._watch = watch
         self._notify()
-        return position
+        return watch
 
-    async def _follow(self, position: str | None) -> None:
+    async def _scan(self, position: str | None) -> dict[bytes, bytes]:
+        return {item.key: item.value async for item in Scan(self._transport, None, at=position, **self._bounds)}
+
+    async def _scan_present(self, watch: Watch) -> dict[bytes, bytes]:
+        """Advances the watch, and returns the range at its new position, without depending on the history.
+
+        The pages come from different moments. The watch's changes make them consistent once it has passed them all.
+        """
+        latest: dict[bytes, Change] = {}
+
+        async def buffer(goal: str | None) -> None:
+            while changes := await watch._next_revision_before(goal):
+                latest.update((change.key, change) for change in changes)
+
+        reader = self._transport.tasks.start(buffer(None))
+        try:
+            values = await self._scan(None)
+            # With shards a page does not name its revisions, but a new watch begins at or after them.
+            async with Watch(self._transport, None, **self._bounds) as later:
+                goal = later.position
+        finally:
+            reader.cancel()
+            await asyncio.gather(reader, return_exceptions=True)    # A lasting error recurs below.
+        await buffer(goal)
+        _apply(values, latest.values())
+        return values
+
+    async def _follow(self) -> None:
         while not self._failure:
             try:
-                position = position or await self._load()
-                async with Watch(self._transport, position, **self._bounds) as watch:
-                    self.is_stale = False
-                    while changes := await watch.next_revision():
-                        self._apply(changes)
-                        position = watch.position
+                changes = await (self._watch or await self._load()).next_revision()
+                with self._mutex:
+                    _apply(self._values, changes)
+                self._notify()
             except (Compacted, Unavailable) as error:
-                self.is_stale = True
                 if isinstance(error, Compacted):
-                    position = None
+                    self._watch = None
                 await asyncio.sleep(_RELOAD_PAUSE_SECONDS)
             except TrilithError as error:
                 self._failure = error
-
-    def _apply(self, changes: list[Change]) -> None:
-        with self._mutex:
-            for change in changes:
-                if change.op == "put":
-                    self._values[change.key] = change.value
-                else:
-                    self._values.pop(change.key, None)
-        self._notify()
 
     def _notify(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 
     def _end(self, _: object) -> None:
+        if self._watch:
+            self._watch._disconnect()
         self._failure = self._failure or Closed("closed", "the mirror is closed")
         self._notify()

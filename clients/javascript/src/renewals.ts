@@ -1,0 +1,56 @@
+// Bounds the number of calls for locks and leases that are in progress, each of which needs a socket.
+
+export const RENEWALS_MAX = 64;
+/** The calls that each tablet may always have, so that a tablet without a quorum cannot block the others. */
+const RESERVED_PER_TABLET = 2;
+
+interface Tablet {
+  runningCount: number;
+  /** The waiting calls in the order of their deadlines. */
+  waiting: { deadline: number; admit: () => void }[];
+}
+
+/** Admits waiting calls in the order of their deadlines. */
+export class Renewals {
+  readonly #tablets = new Map<number, Tablet>();
+  #runningCount = 0;
+
+  /** Runs the function in its turn, or as soon as the signal is aborted. The function has to check the signal. */
+  async run<T>(number: number, deadline: number, signal: AbortSignal | undefined, body: () => Promise<T>): Promise<T> {
+    if (signal?.aborted) return body();
+    const tablet = this.#tablets.get(number) ?? { runningCount: 0, waiting: [] };
+    this.#tablets.set(number, tablet);
+    await new Promise<void>((resolve) => {
+      const { waiting } = tablet;
+      const admit = () => {
+        waiting.splice(waiting.findIndex((call) => call.admit === admit), 1);
+        signal?.removeEventListener("abort", admit);
+        tablet.runningCount++;
+        this.#runningCount++;
+        resolve();
+      };
+      waiting.splice(waiting.findLastIndex((call) => call.deadline <= deadline) + 1, 0, { deadline, admit });
+      signal?.addEventListener("abort", admit);
+      this.#admit();
+    });
+    try {
+      return await body();
+    } finally {
+      tablet.runningCount--;
+      this.#runningCount--;
+      this.#admit();
+    }
+  }
+
+  #admit(): void {
+    for (;;) {
+      let next;
+      for (const { runningCount, waiting: [first] } of this.#tablets.values()) {
+        const hasCapacity = runningCount < RESERVED_PER_TABLET || this.#runningCount < RENEWALS_MAX;
+        if (first && hasCapacity && (!next || first.deadline < next.deadline)) next = first;
+      }
+      if (!next) return;
+      next.admit();
+    }
+  }
+}

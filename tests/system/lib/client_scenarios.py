@@ -1,0 +1,163 @@
+"""Puts a client library, in any language, into situations that long-running programs meet.
+
+The caller passes `command`, as in client_programs.py. The program `scenarios` has these modes:
+
+walk          Walks the linked list a, b in a transaction, reverses the list before its last read, and prints the path. It then
+              loops over a cached read, and prints `timer` from a timer, and the code of the error that ends the loop.
+wait KEY TTL  Takes the lock twice, with a timeout of one second for requests, and prints each fencing token.
+mirror        Prints the number and the sum of the values in its first copy of the prefix {m}. It then prints `stale` and
+              `current` when the mirror reports these states, and exits when the copy is empty.
+leases COUNT  Prints `granted` when it has the leases. At the end of its input it prints how many are lost.
+"""
+
+import contextlib
+import json
+import os
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from lib import limits
+from lib.balancer import Balancer
+from lib.client_programs import Program, client_environment
+from lib.cluster import Cluster, program, wait_for
+from lib.watches import write
+
+SHARDS = ["--shards", "1"]
+
+
+class Scene(contextlib.ExitStack):
+    """A context manager for a cluster and the programs that use it."""
+
+    def __init__(self, command, options, count=1):
+        super().__init__()
+        self.command, self.programs = command("scenarios"), []
+        self.cluster = self.enter_context(Cluster(count, options))
+        self.node = self.cluster.nodes[0]
+
+    def start(self, *words, command=None, endpoints=None):
+        self.programs.append(Program([*(command or self.command), *words], client_environment(self.cluster, endpoints)))
+        self.callback(self.programs[-1].kill)
+        return self.programs[-1]
+
+    def wait_for(self, condition, what, timeout=20):
+        def holds():
+            assert not any(each.process.poll() for each in self.programs), f"a program has failed before {what}"
+            return condition()
+
+        wait_for(holds, timeout, what)
+
+    def txn(self, operations):
+        write(self.cluster, "POST", "/v1/txn", json.dumps({"then": operations}))
+
+
+def check_walk(command, options):
+    """Checks that a run sees one moment without shards, is repeated with shards, and ends at the timeout."""
+    with Scene(command, options) as scene:
+        walker = scene.start("walk")
+        scene.wait_for(lambda: len(walker.lines) == 3, "the end of the transactions")
+        assert walker.lines == ["ba" if options else "ab", "timer", "timeout"], walker.lines
+
+
+def check_queue(command, options, outage_s=2):
+    """Checks that waiters share the queue of `trilith lock`, keep their places in an outage, and do not overtake."""
+    with Scene(command, options) as scene:
+        def entries():
+            return sorted(scene.node.rows("leader~waiter~"), key=lambda row: row["revision"])
+
+        def wait_for_order(*waiters):
+            pids = [waiter.process.pid for waiter in waiters]
+            scene.wait_for(lambda: [int(row["value"].split()[1]) for row in entries()] == pids, "the entries of the queue")
+
+        scene.txn([{"op": "put", "key": "leader", "value": "a holder without a queue"}])
+        wait_for_order(last := scene.start("wait", "leader", "15"))
+        wait_for_order(last, first := scene.start("wait", "leader", "15"))
+        wait_for_order(last, first, second := scene.start("lock", "leader", "--ttl", "15", "--", "printenv", "TRILITH_FENCE",
+                                                          command=[program("trilith")]))
+        write(scene.cluster, "DELETE", f"/v1/leases/{entries()[0]['lease']}")
+        wait_for_order(first, second, last)
+        scene.node.kill()
+        time.sleep(outage_s)            # The outage has to outlast the timeout of the requests.
+        scene.node.start()
+        scene.cluster.wait_ready()
+        write(scene.cluster, "DELETE", "/v1/kv/leader")
+        for waiter in scene.programs:
+            waiter.finish()
+        fences = [int(line) for line in (first.lines[0], second.lines[0], last.lines[0], first.lines[1])]
+        assert fences == sorted(fences), fences
+        scene.wait_for(lambda: not entries(), "an empty queue")
+
+
+class Meddler(Balancer):
+    """A proxy that overflows the history before a scan at a position. Before each other page, it changes keys of the first and
+    the last page, and keeps the number and the sum of the values."""
+
+    def __init__(self, scene):
+        super().__init__([scene.node], per_request=True)
+        self.scene, self.pages_count, self.positions = scene, 0, set()
+
+    def _begin_request(self, connection, head):
+        target = head.split()[1]
+        if b"&at=" in target:
+            if target not in self.positions:
+                self.positions.add(target)
+                for _ in range(20):
+                    write(self.scene.cluster, "PUT", "/v1/kv/filler{m}", bytes(1000000))
+        elif target.startswith(b"/v1/kv?"):
+            self.pages_count += 1
+            self.scene.txn([{"op": "incr", "key": "{m}0000", "by": -1}, {"op": "delete", "key": f"{{m}}{self.pages_count:04}"},
+                            {"op": "put", "key": f"{{m}}new{self.pages_count}", "value": "2"}])
+        return super()._begin_request(connection, head)
+
+
+def check_mirror(command, options, is_compacted=True):
+    """Checks that a mirror loads a consistent copy although the history loses its position, and notices a silent node."""
+    with Scene(command, [*options, "--history", "32MiB"]) as scene, Meddler(scene) as proxy:
+        for first in range(0, 1100, 100):
+            scene.txn([{"op": "put", "key": f"{{m}}{i:04}", "value": "1"} for i in range(first, first + 100)])
+        mirror = scene.start("mirror", endpoints=is_compacted and proxy.address)
+        scene.wait_for(lambda: mirror.lines, "the first copy")
+        assert mirror.lines[0] == "1100 1100" and (proxy.pages_count > 1) == is_compacted, (mirror.lines, proxy.pages_count)
+        scene.node.pause()
+        began = time.monotonic()
+        scene.wait_for(lambda: "stale" in mirror.lines, "the mirror to notice the silence", 8)
+        seconds = time.monotonic() - began
+        print(f"mirror: a silent node was noticed after {seconds:.1f} s", flush=True)
+        limits.at_most("time until a mirror notices a silent node", seconds, 10, " s")
+        scene.node.resume()
+        write(scene.cluster, "DELETE", "/v1/kv?prefix={m}")
+        mirror.finish()
+
+
+def check_leases(command, options, count=1200):
+    """Checks that many leases outlast a paused leader, and need few sockets."""
+    with Scene(command, options, 3) as scene:
+        victim = scene.node if options else scene.cluster.leader()
+        nodes = sorted(scene.cluster.nodes, key=lambda node: node is not victim)
+        holder = scene.start("leases", str(count), endpoints=",".join(node.address for node in nodes))
+        scene.wait_for(lambda: holder.lines, "the leases")
+        time.sleep(2)                   # The election then coincides with the first renewals.
+        victim.pause()
+        most, end = 0, time.monotonic() + 15        # longer than the TTL
+        while time.monotonic() < end:
+            most = max(most, len(os.listdir(f"/proc/{holder.process.pid}/fd")))
+            time.sleep(0.1)
+        holder.finish()
+        victim.resume()
+        print(f"leases: {holder.lines[1]} of {count} lost, at most {most} file descriptors", flush=True)
+        assert holder.lines[1] == "0" and most < 400
+
+
+def run(command):
+    """Runs the short scenarios with and without shards. They mostly wait, so they run concurrently."""
+    with ThreadPoolExecutor(4) as pool:
+        runs = [pool.submit(check, command, options) for check in (check_mirror, check_queue, check_walk) for options in ([], SHARDS)]
+    for each in runs:
+        each.result()
+
+
+def run_long(command):
+    """Runs the scenarios that take minutes or need a quiet machine."""
+    for options in ([], SHARDS):
+        check_leases(command, options)
+        check_queue(command, options, outage_s=30)
+        check_mirror(command, options, is_compacted=False)
