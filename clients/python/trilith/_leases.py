@@ -143,6 +143,7 @@ class Lock(Renewed):
         # The value is unique, so that the lock can recognize its key after a lost response.
         self._value = f"{socket.gethostname()} {os.getpid()} {os.urandom(16).hex()}".encode()
         self._may_exist = False         # true if a failed attempt may have created the key
+        self._has_reached_cluster = False
         self._waiter = Waiter(transport, self._key, ttl, self._value)
 
     async def close(self) -> None:
@@ -162,14 +163,17 @@ class Lock(Renewed):
             await self.close()
             raise
 
-    @staticmethod
-    async def _outlast_outages(step: Callable[[], Awaitable[T]], deadline: float) -> T:
+    async def _outlast_outages(self, step: Callable[[], Awaitable[T]], deadline: float) -> T:
         """Repeats the step while the cluster is unavailable, until the deadline."""
         while True:
             try:
-                return await step()
+                result = await step()
+                self._has_reached_cluster = True
+                return result
             except (Unavailable, OutcomeUnknown) as error:
-                if error.code in ("tls_failed", "not_enabled", "closed") or now() >= deadline:
+                # Later TLS failures may come from a single node, while the others are down.
+                is_misconfigured = error.code == "tls_failed" and not self._has_reached_cluster
+                if is_misconfigured or error.code in ("not_enabled", "closed") or now() >= deadline:
                     raise
             await asyncio.sleep(PAUSE_SECONDS)
 

@@ -111,7 +111,7 @@ class Meddler(Balancer):
 
 def check_mirror(command, options, is_compacted=True):
     """Checks that a mirror loads a consistent copy although the history loses its position, and notices a silent node."""
-    with Scene(command, [*options, "--history", "32MiB"]) as scene, Meddler(scene) as proxy:
+    with Scene(command, [*options, "--history", "16MiB"]) as scene, Meddler(scene) as proxy:
         for first in range(0, 1100, 100):
             scene.txn([{"op": "put", "key": f"{{m}}{i:04}", "value": "1"} for i in range(first, first + 100)])
         mirror = scene.start("mirror", endpoints=is_compacted and proxy.address)
