@@ -11,7 +11,7 @@ import signal
 import time
 
 from lib.cluster import Cluster, run_trilith, wait_for
-from lib.etcd_api import NOT_EXECUTED, UNAVAILABLE, Gateway, Grpc, message_of, prefix
+from lib.etcd_api import NOT_EXECUTED, STREAMS, UNAVAILABLE, Gateway, Grpc, error_of, message_of, prefix
 from lib.etcd_server import running_etcd
 from lib.needs import has
 from lib.secured import run
@@ -179,6 +179,37 @@ def silent_outage():
     outage(is_silent=True)
 
 
+def lost_leader():
+    """Checks that renewals and streams with `hasleader` end when the leader is lost, although the timeout of requests
+    is longer than the client waits."""
+    with Cluster(3, ["--request-timeout", "300s"]) as cluster:
+        node = cluster.followers()[0]
+        others = [other for other in cluster.nodes if other is not node]
+        with Grpc(node) as client, Grpc(node) as demanding, Gateway(node) as gateway:
+            lease = {"ID": client.must("grant", TTL=600)["ID"]}
+            demanding.metadata.append(("hasleader", "true"))
+            patient, idle = client.open("keepalive"), [demanding.open(name) for name in STREAMS]
+            for other in others:
+                other.pause()
+            # The node still forwards these two renewals to the silent leader.
+            for stream in (client.open("keepalive", lease), gateway.open("keepalive", lease)):
+                assert stream.read()["error"] in NOT_EXECUTED
+            idle += [demanding.open(name) for name in STREAMS]
+            times = []
+            for _ in range(5):
+                began = time.monotonic()
+                assert client.call_once("keepalive", lease)["error"] in NOT_EXECUTED
+                times.append(time.monotonic() - began)
+            assert min(times) < 0.7, f"each renewal has waited for an election: {times}"
+            for stream in idle:
+                assert stream.read() == error_of(UNAVAILABLE, "etcdserver: no leader")
+            client.sync()
+            assert not patient.response.has_ended
+            for other in others:
+                other.resume()
+            assert client.must("keepalive", **lease)["TTL"] == 600
+
+
 def full_disks():
     """Checks that a lease does not expire while its renewals are refused because the disks are full."""
     with Cluster(3, FAULTS) as cluster, Gateway(cluster.leader()) as client:
@@ -235,4 +266,4 @@ def many_renewals():
 
 
 if __name__ == "__main__":
-    run("etcd_recovery", __doc__, (emptied, full_disks, lagging, survivor, outage, silent_outage, many_renewals))
+    run("etcd_recovery", __doc__, (emptied, full_disks, lagging, survivor, outage, silent_outage, lost_leader, many_renewals))

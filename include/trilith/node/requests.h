@@ -45,6 +45,9 @@ struct node_write {
     uint64_t causal_token_us; /* the command's causal token */
     bool may_resend;          /* true if the write may be sent again after a lost connection */
     bool awaits_leader;       /* true to wait for a leader until the deadline */
+    /* True if the write ends with TL_ERR_UNKNOWN, even if it has been sent, as soon as the local
+     * replica has been without a leader for NODE_LEADER_WAIT_NS. */
+    bool needs_leader;
     /* True for a put or delete of /key-value-store or /kvs that has no condition and no
      * Idempotency-Key. Without a quorum this node may store such a write and send it later, if the
      * client has seen nothing newer than this node has (docs/older-apis.md). */

@@ -111,6 +111,10 @@ struct etcd_error etcd_error_of_failure(const struct exchange *exchange,
                                         const struct failure *failure);
 /* Returns whether the client has asked for an error if the cluster has no leader. */
 bool etcd_requires_leader(const struct exchange *exchange);
+/* Returns whether this node is running and hears no leader. A Go client that requires a leader
+ * cancels its watches and leases on the error "no leader", so a node that is only starting,
+ * stopping or lagging must not send that error. */
+bool etcd_lacks_leader(const struct http_server *server);
 int grpc_http_status(enum grpc_code code); /* returns the JSON gateway's status for the code */
 
 /* ---- call.c ---- */
@@ -161,6 +165,10 @@ const struct http_field *call_conclude(struct exchange *exchange, struct etcd_er
 
 /* ---- stream.c: calls with streams of requests and responses ---- */
 
+/* The time for which a stream waits for a leader. A Go client cancels all watches of a stream that
+ * ends for lack of a leader, so an election must not end it. */
+#define STREAM_LEADER_WAIT_NS 3000000000ull
+
 struct call_stream {
     /* The handler sets these functions. None of them is called after on_stop. */
     void (*proceed)(struct etcd_call *call); /* called after a request, a sent piece or a tick */
@@ -171,6 +179,7 @@ struct call_stream {
     /* These fields are private. */
     struct stream base;
     struct etcd_error end;
+    uint64_t leaderless_ns; /* the time since which the node has had no leader, or 0 */
 };
 
 /* Begins a streamed response. `stream` must be in the pool. */

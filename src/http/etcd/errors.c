@@ -13,10 +13,7 @@ bool etcd_requires_leader(const struct exchange *exchange)
     return false;
 }
 
-/* Returns whether this node is running and hears no leader. A Go client that requires a leader
- * cancels its watches and leases on the error "no leader", so a node that is only starting,
- * stopping or lagging must not send that error. */
-static bool lacks_leader(const struct http_server *server)
+bool etcd_lacks_leader(const struct http_server *server)
 {
     if (server->state != SERVER_OPEN || server->tokens.state == TOKENS_WAITING) return false;
     if (node_applied_state(server->node, NODE_DATA_GROUP) == NULL) return false;
@@ -45,7 +42,7 @@ struct etcd_error etcd_error_of(const struct exchange *exchange, enum etcd_statu
     if (has_written && status == ETCD_RESPONSE_LARGE) status = ETCD_EXECUTED_LARGE;
     struct etcd_error error = errors[status];
     if (status == ETCD_NOT_EXECUTED && etcd_is_grpc(exchange) &&
-        !(etcd_requires_leader(exchange) && lacks_leader(exchange->server))) {
+        !(etcd_requires_leader(exchange) && etcd_lacks_leader(exchange->server))) {
         error.text = RETRY_TEXT;
     }
     return error;

@@ -248,6 +248,7 @@ static void start_batch(struct etcd_call *call, struct batch *batch)
         .entry = command_encode(&command),
         .deadline_ns = http_now_ns() + server->options.request_timeout_ns,
         .may_resend = true,
+        .needs_leader = true,
         .on_done = on_renewed,
         .context = call,
     };

@@ -143,6 +143,25 @@ static void proceed(struct exchange *exchange)
     if (!call->stream->is_stopped) call->stream->proceed(call);
 }
 
+/* Ends a stream with the metadata `hasleader` if the node has had no leader for too long. */
+static void check_leader(struct etcd_call *call)
+{
+    struct call_stream *stream = call->stream;
+    if (!etcd_requires_leader(call->exchange) || !etcd_lacks_leader(call->exchange->server)) {
+        stream->leaderless_ns = 0;
+    } else if (stream->leaderless_ns == 0) {
+        stream->leaderless_ns = http_now_ns();
+    } else if (http_now_ns() >= stream->leaderless_ns + STREAM_LEADER_WAIT_NS) {
+        call_stream_end(call, ETCD_NOT_EXECUTED);
+    }
+}
+
+static void on_tick(struct exchange *exchange)
+{
+    check_leader(exchange->etcd_call);
+    proceed(exchange);
+}
+
 static void *refuse_input(struct etcd_call *call, enum etcd_status status)
 {
     call_stream_end(call, status);
@@ -207,9 +226,10 @@ void call_stream_begin(struct etcd_call *call, struct call_stream *stream)
 {
     call->stream = stream;
     stream->base = (struct stream){
-        .on_sent = proceed, .on_tick = proceed, .on_stop = stop, .on_input = proceed};
+        .on_sent = proceed, .on_tick = on_tick, .on_stop = stop, .on_input = proceed};
     stream_begin(call->exchange, &stream->base,
                  call->encoding == ENCODING_JSON ? "application/json" : "application/grpc");
     stream_send(call->exchange, bytes_make(NULL, 0), false);
+    check_leader(call);
     stream->proceed(call);
 }

@@ -13,9 +13,6 @@
 
 #define NO_WATCH (-1)        /* the id in a response that concerns no single watch */
 #define NOTIFY_NS 900000000u /* a little less than the time between two ticks of a stream */
-/* A create request waits this long for a leader, as an open watch does. A Go client cancels all
- * watches of a stream that ends for lack of a leader, so an election must not end it. */
-#define LEADER_WAIT_NS 3000000000ull
 /* The events of a fragment have at most this size, unless it has only one event. gRPC's clients
  * refuse messages above 4 MiB by default. */
 #define FRAGMENT_BYTES (1024u * 1024u)
@@ -380,7 +377,7 @@ static bool begin_read(struct watches *watches, enum node_consistency consistenc
         .group = NODE_DATA_GROUP,
         .consistency = consistency,
         .causal_token_us = causal_token_us,
-        .deadline_ns = http_now_ns() + LEADER_WAIT_NS,
+        .deadline_ns = http_now_ns() + STREAM_LEADER_WAIT_NS,
         .awaits_leader = true,
         .on_ready = on_read_ready,
     };

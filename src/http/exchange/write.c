@@ -44,6 +44,7 @@ static void start_write(struct exchange *exchange, const struct command *command
         .causal_token_us = command->causal_token_us,
         .may_resend = may_be_repeated,
         .awaits_leader = exchange->awaits_leader,
+        .needs_leader = command->type == COMMAND_RENEW && exchange->etcd_call != NULL,
         .may_be_tentative = may_be_tentative(exchange),
         .seen_us = exchange->seen_time_us,
         .on_done = on_write_done,

@@ -342,9 +342,7 @@ static bool may_serve_alone(const struct node_group *group, const struct node_re
     return false;
 }
 
-/* Returns whether the replica has no leader. A replica that cannot campaign does not forget a
- * leader that has become silent. */
-static bool lacks_leader(const struct node_group *group)
+bool node_group_lacks_leader(const struct node_group *group)
 {
     return group->leader.id == RAFT_ID_NONE ||
            (!raft_can_campaign(group->raft) && !raft_hears_quorum(group->raft));
@@ -365,7 +363,7 @@ static void expire_list(struct node_group *group, struct read_list *list, uint64
             read->is_tentative = true;
             bind_to_replica(read, group);
             finish_later(node, read, TL_OK);
-        } else if (node->now_ns >= abort_ns && lacks_leader(group)) {
+        } else if (node->now_ns >= abort_ns && node_group_lacks_leader(group)) {
             bool has_quorum = node_reaches_quorum(node);
             finish_later(node, read, has_quorum ? TL_ERR_NO_LEADER : TL_ERR_NO_QUORUM);
         } else {

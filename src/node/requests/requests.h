@@ -71,6 +71,9 @@ TL_MUST_CHECK bool node_group_absorb_log_damage(struct node_group *group,
 void node_group_drop_log_damage(struct node_group *group);
 
 /* ---- read.c ---- */
+/* Returns whether the replica has no leader. A replica that cannot campaign does not forget a
+ * leader that has become silent. */
+bool node_group_lacks_leader(const struct node_group *group);
 void node_group_begin_reads(struct node_group *group);
 void node_group_ready_reads(struct node_group *group);
 void node_group_expire_reads(struct node_group *group, uint64_t *check_ns);

@@ -290,6 +290,15 @@ static bool take_place(struct node *node, struct node_write *write)
     return true;
 }
 
+/* Returns when the writes with needs_leader end, or NODE_NEVER. The delay hides an ordinary
+ * election. A replica that has just started has not lost a leader. */
+static uint64_t leaderless_abort_ns(const struct node_group *group)
+{
+    if (group->raft == NULL || group->leader.caught_up_ns == 0 || !node_group_lacks_leader(group))
+        return NODE_NEVER;
+    return group->leader.since_ns + NODE_LEADER_WAIT_NS;
+}
+
 enum tl_err node_write_submit(struct node *node, struct node_write *write)
 {
     enum tl_err err = node_admit_request(node);
@@ -321,6 +330,9 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     uint64_t check_ns = TL_MIN(write->deadline_ns, node->now_ns + NODE_LEADER_WAIT_NS);
     if (write->may_be_tentative) {
         check_ns = TL_MIN(check_ns, node_group_alone_ns(node_find_route(node, write->group)));
+    }
+    if (write->needs_leader) {
+        check_ns = TL_MIN(check_ns, leaderless_abort_ns(node_find_route(node, write->group)));
     }
     node->requests.check_ns = TL_MIN(node->requests.check_ns, check_ns);
     enter_state(node, write, WRITE_QUEUED);
@@ -939,9 +951,28 @@ static void expire_locked(struct node_group *group, uint64_t *check_ns)
     }
 }
 
+/* Ends the writes with needs_leader whose time is over. */
+static void expire_leaderless(struct node_group *group, struct write_list *list, uint64_t *check_ns)
+{
+    uint64_t abort_ns = leaderless_abort_ns(group);
+    if (abort_ns == NODE_NEVER) return;
+    for (struct node_write *write = list->first, *next; write != NULL; write = next) {
+        next = write->next;
+        if (!write->needs_leader) continue;
+        if (group->node->now_ns >= abort_ns) {
+            node_write_finish_later(group->node, write, TL_ERR_UNKNOWN);
+        } else {
+            *check_ns = TL_MIN(*check_ns, abort_ns);
+        }
+    }
+}
+
 void node_group_expire_writes(struct node_group *group, uint64_t *check_ns)
 {
     if (group->id == 0) expire_sent(group->node, &group->node->checkpoints.requests, check_ns);
+    expire_leaderless(group, &group->writes.queued, check_ns);
+    expire_leaderless(group, &group->writes.proposed, check_ns);
+    expire_leaderless(group, &group->writes.forwarded, check_ns);
     expire_locked(group, check_ns);
     expire_queued(group, check_ns);
     expire_sent(group->node, &group->writes.proposed, check_ns);
