@@ -75,6 +75,7 @@ const struct argp_option command_options[] = {
     {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
     {"salvage", OPTION_SALVAGE, NULL, 0, "with --dir, save what is intact in a damaged directory",
      0},
+    {"etcd", OPTION_ETCD, "URL", 0, "read the keys and leases of a running etcd", 0},
     {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
      "continue although some groups or ranges of keys are unavailable", 0},
     {"interval", OPTION_INTERVAL, "TIME", 0, "the time between two backups (for record: 1d)", 0},
@@ -114,6 +115,7 @@ void command_init(struct command *command, struct cli *cli)
     *command = (struct command){.cli = cli, .load = LOAD_SETTINGS_DEFAULT};
     command->load.keys_count = BENCH_KEYS_DEFAULT;
     cli->load = &command->load;
+    cli->given_credentials = &command->credentials;
     cli->by = 1;
     cli->group = -1;
     cli->overlap_s = -1;
@@ -462,6 +464,9 @@ static void set_own_option(struct command *command, int key, const struct value 
     case OPTION_LIMIT:
         cli->limit = (uint64_t)parse_number(value, 1, INT64_MAX);
         break;
+    case OPTION_ETCD:
+        cli->etcd_url = value->text;
+        break;
     case OPTION_DIR:
         cli->dir = parse_path(value);
         break;
@@ -560,6 +565,8 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     if (cli->is_salvaging && cli->dir == NULL) return "--salvage needs --dir";
     if (cli->allows_missing && cli->dir != NULL)
         return "--allow-missing and --dir exclude each other";
+    if (cli->etcd_url != NULL && (cli->dir != NULL || cli->allows_missing))
+        return "--etcd excludes --dir and --allow-missing";
     if (verb->run == cli_touch && !has_expiry) return "--ttl or --lease is missing";
     if (verb == verb_find("lease", "grant") && !has_expiry) return "--ttl is missing";
     if (verb == verb_find("token", "rotate") && cli->overlap_s < 0) return "--overlap is missing";
@@ -588,5 +595,6 @@ bool command_has_arguments(const struct command *command)
 bool command_is_offline(const struct command *command)
 {
     return command->verb->is_offline || command->cli->dir != NULL ||
+           command->cli->etcd_url != NULL ||
            (command->verb->run == cli_export && command->cli->has_backup);
 }

@@ -34,7 +34,9 @@ trilith_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h \
     src/trilith/backup/verify.c src/trilith/backup/backup_merge.c \
     src/trilith/backup/backup_merge.h src/trilith/backup/backup_report.c \
     src/trilith/backup/replay_taint.c src/trilith/backup/replay_taint.h \
-    src/trilith/backup/restore_intents.c src/trilith/backup/restore_intents.h
+    src/trilith/backup/restore_intents.c src/trilith/backup/restore_intents.h \
+    src/trilith/backup/backup_etcd.c src/trilith/backup/backup_spool.c \
+    src/trilith/backup/etcd_client.c src/trilith/backup/etcd_client.h
 trilith_SOURCES += src/trilith/export/export.c src/trilith/export/import.c \
     src/trilith/export/export_backup.c src/trilith/export/export_backup.h \
     src/trilith/export/export_file.c src/trilith/export/export_file.h src/trilith/export/history.c \
@@ -46,11 +48,15 @@ trilith_SOURCES += src/trilith/shell/demo.c src/trilith/shell/local_cluster.c \
     src/trilith/shell/shell_child.c src/trilith/shell/shell_complete.c \
     src/trilith/shell/shell_editor.c src/trilith/shell/shell_line.c \
     src/trilith/shell/shell_verbs.c
+# Only the command line uses gRPC, so this file is not in libtrilith.
+trilith_SOURCES += src/client/client_grpc.c include/trilith/client/client_grpc.h
+nodist_trilith_SOURCES = src/http/etcd/etcd.pb-c.c
+$(trilith_OBJECTS): | src/http/etcd/etcd.pb-c.c
 trilith_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS) $(EDIT_CFLAGS) \
-    $(INIH_CFLAGS) $(OPENSSL_CFLAGS)
+    $(INIH_CFLAGS) $(OPENSSL_CFLAGS) $(CURL_CFLAGS) $(PROTOBUF_C_CFLAGS)
 trilith_LDADD = libtrilith.a libkv.a libstore.a libwire.a libsecurity.a libbase.a $(CURL_LIBS) \
     $(JANSSON_LIBS) $(LMDB_LIBS) $(XXHASH_LIBS) $(EDIT_LIBS) $(UNISTRING_LIBS) $(INIH_LIBS) \
-    $(OPENSSL_LIBS) -lm
+    $(OPENSSL_LIBS) $(PROTOBUF_C_LIBS) -lm
 dist_bin_SCRIPTS = scripts/trilith-backup
 dist_man_MANS += docs/trilith.1 docs/trilith-backup.1
 dist_bashcompletion_DATA += scripts/completions/trilith

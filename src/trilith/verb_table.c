@@ -78,8 +78,10 @@ const struct verb verbs[] = {
      "wait for a lock, run a command while holding it, and exit with its code", cli_lock, 1, 1,
      .options = BIT(OPTION_TTL)},
 
-    {"backup", NULL, "FILE|-", "save all keys of the cluster, or of a stopped node", cli_backup, 1,
-     1, .options = BIT(OPTION_DIR) | BIT(OPTION_SALVAGE) | BIT(OPTION_ALLOW_MISSING),
+    {"backup", NULL, "FILE|-", "save all keys of the cluster, a stopped node or etcd", cli_backup,
+     1, 1,
+     .options =
+         BIT(OPTION_DIR) | BIT(OPTION_SALVAGE) | BIT(OPTION_ETCD) | BIT(OPTION_ALLOW_MISSING),
      .timeout_ms = LONG_TIMEOUT_MS, .heading = "Backup and export"},
     {"schedule", "claim", "HOLDER",
      "take or renew the turn to make a backup, and print a name for the backup", cli_schedule, 2, 2,

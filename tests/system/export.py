@@ -429,7 +429,8 @@ def other_stores(cluster):
     else:
         kvs = [{"key": encode(key), **({"value": encode(value)} if value else {})} for key, value in rows.items()]
         text = json.dumps({"header": {"cluster_id": 2**64 - 1}, "kvs": kvs, "count": len(kvs)}).encode()
-    assert b"3 created" in trilith(cluster.nodes, "import", "-", text=text).stdout
+    done = trilith(cluster.nodes, "import", "-", text=text)
+    assert b"3 created" in done.stdout and b"backup --etcd" in done.stderr, done
     keys_only = json.dumps({"header": {}, "kvs": [{"key": encode(key)} for key in rows], "count": 3}).encode()
     assert trilith(cluster.nodes, "import", "-", text=keys_only, code=1).stderr.count(b"--keys-only") == 2
     consul = {b"consul/": b"", b"k" * 481: b"v", "consul/é".encode(): bytes(range(256))}

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Runs the control plane of Kubernetes on three nodes: API server, controller manager and scheduler.
 
-kubernetes.py [--bin DIRECTORY] [plain] [tls]
+kubernetes.py [--bin DIRECTORY] [plain] [tls] [move]
 kubernetes.py [--bin DIRECTORY] --compare
 
 With `tls` the cluster is secured, and the API server has a client certificate. No kubelet is needed, because the pods are only
-assigned to a node. --compare tests nothing, and prints figures of an API server on Trilith and on etcd.
+assigned to a node. With `move` the control plane begins on etcd.
+--compare tests nothing, and prints figures of an API server on Trilith and on etcd.
 """
 
 import argparse
@@ -22,6 +23,7 @@ import time
 from urllib.parse import quote
 
 from lib.cluster import ROOT, Cluster, cpu_us, run_trilith, wait_for
+from lib.etcd_server import running_etcd
 from lib.kubernetes import CONTROLLERS, CORE, TOKEN, ControlPlane, paced
 from lib.programs import restart_in_turn
 from lib.secured import TIMEOUT, Certificate, add_token, bearer, expect, wait_live
@@ -259,6 +261,47 @@ def test(name):
             print(f"passed in {time.monotonic() - began:.0f} s: {name}, {check.__name__}{f': {remark}' if remark else ''}", flush=True)
 
 
+def test_move():
+    """Moves a running control plane from etcd by the steps of docs/etcd.md, and restarts only the API server."""
+    def objects():
+        return {kind: versions(plane.get(f"{CORE}/{kind}")["items"]) for kind in KINDS}
+
+    # Without compaction by the API server, only the restore can end an old watch.
+    options = ("--watch-cache-sizes=secrets#0", "--etcd-compaction-interval=0", f"--event-ttl={3 * EVENT_TTL_S}s")
+    with Cluster(3, ["--await-restore"], start=False) as cluster, running_etcd(cluster) as etcd, ControlPlane(cluster.dir) as plane:
+        for node in cluster.nodes:
+            wait_live(node.start())
+        plane.start_api_server([f"http://{etcd.address}"], *options)
+        # Without leader election the controllers outlast the pause with their caches, as kubelets do.
+        plane.start_controllers("--leader-elect=false")
+        check_deployment(plane, cluster)
+        for kind in KINDS:
+            plane.create(f"{CORE}/{kind}", "before")
+        plane.wait_status(f"{CORE}/configmaps/kube-root-ca.crt", 200)
+        wanted, began = objects(), time.monotonic()
+        revision = plane.create(f"{CORE}/events", "moved", involvedObject={"namespace": "default"})["metadata"]["resourceVersion"]
+
+        plane.kill("kube-apiserver")
+        path = os.path.join(cluster.dir, "etcd.backup")
+        for words in (["backup", "--etcd", f"http://{etcd.address}", path], ["restore", path]):
+            done = run_trilith(cluster.nodes, *words)
+            assert done.returncode == 0, done
+        etcd.kill()
+        expect(cluster.leader().get(quote("/registry/events/default/moved", safe="")), 200)
+        plane.start_api_server([f"http://{node.address}" for node in cluster.nodes], *options)
+
+        assert objects() == wanted
+        for kind in KINDS:
+            event = plane.get(f"{CORE}/{kind}?watch=1&resourceVersion={revision}&timeoutSeconds={TIMEOUT}")
+            assert (event["type"], event["object"]["code"]) == ("ERROR", 410), event
+        plane.wait_status(f"{CORE}/events/moved", 404)
+        assert time.monotonic() - began >= 3 * EVENT_TTL_S, "the event expired early"
+        later = plane.create("/api/v1/namespaces", "later")["metadata"]["resourceVersion"]
+        plane.wait_status("/api/v1/namespaces/later/serviceaccounts/default", 200)
+        scale(plane, 30)
+        print(f"passed: move, in which the revision rose from {revision} to {later}", flush=True)
+
+
 # ---- comparing the performance of Trilith and etcd ----
 
 class Trilith(compare.Trilith):
@@ -339,7 +382,7 @@ def print_comparison(objects, kills):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("cases", nargs="*", choices=[[], "plain", "tls"])
+    parser.add_argument("cases", nargs="*", choices=[[], "plain", "tls", "move"])
     parser.add_argument("--bin", help="the directory of Kubernetes' programs, if they are not in the PATH")
     parser.add_argument("--compare", action="store_true")
     parser.add_argument("--objects", type=int, default=10000, help="how many config maps of 1 KiB --compare creates, on 32 connections")
@@ -350,8 +393,11 @@ def main():
     if args.compare:
         print_comparison(args.objects, args.kills)
         return
-    for name in args.cases or ("plain", "tls"):
-        test(name)
+    for name in args.cases or ("plain", "tls", "move"):
+        if name == "move":
+            test_move()
+        else:
+            test(name)
     print("kubernetes: ok")
 
 

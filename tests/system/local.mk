@@ -102,8 +102,8 @@ kubernetes/bin/kube-apiserver:
 	    { echo "Install micromamba, or set KUBERNETES_BIN to a directory with the programs of Kubernetes." >&2; exit 1; }
 	micromamba create -q -y -p '$(abs_builddir)/kubernetes' --override-channels -c conda-forge kubernetes-server=1.34 kubernetes-client=1.34
 check-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
-	$(install_packages)
-	$(run_system) kubernetes --bin '$(KUBERNETES_BIN)'
+	$(install_packages) etcd-server
+	$(run_system) kubernetes --bin '$(KUBERNETES_BIN)' $(OPTIONS)
 compare-kubernetes: trilithd trilith $(KUBERNETES_BIN)/kube-apiserver
 	$(srcdir)/scripts/install-packages --all
 	$(run_system) --measure kubernetes-compare --bin '$(KUBERNETES_BIN)'

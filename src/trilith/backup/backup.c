@@ -62,6 +62,11 @@ uint64_t backup_clock_ms(void)
     return clock_us(CLOCK_MONOTONIC) / 1000u;
 }
 
+uint64_t backup_time_us(void)
+{
+    return clock_us(CLOCK_REALTIME);
+}
+
 void backup_pause(void)
 {
     const struct timespec time = {.tv_nsec = PAUSE_NS};
@@ -111,7 +116,7 @@ bool backup_output_check_new(const struct backup_output *output)
 void backup_output_begin(struct backup_output *output, struct backup_head head)
 {
     TL_ASSERT(output->writer == NULL);
-    head.time_us = clock_us(CLOCK_REALTIME);
+    head.time_us = backup_time_us();
     output->writer = backup_writer_create(output->file.out, &head);
     output->progress = progress_begin(0, "backup");
 }
@@ -172,6 +177,13 @@ static bool is_inside(const char *path, const char *directory)
     return strncmp(parent, base, count) == 0 && (parent[count] == '/' || parent[count] == '\0');
 }
 
+static int read_source(struct cli *cli, struct backup_output *output, bool *out_is_partial)
+{
+    if (cli->etcd_url != NULL) return backup_from_etcd(cli, output);
+    return cli->dir != NULL ? backup_from_dir(cli, output, out_is_partial)
+                            : backup_from_cluster(cli, output, out_is_partial);
+}
+
 int cli_backup(struct cli *cli)
 {
     const char *path = cli->args[0];
@@ -193,8 +205,7 @@ int cli_backup(struct cli *cli)
     if (!output_file_open(&output.file, "backup", path)) return TRILITH_ERROR;
     catch_signals();
     bool is_partial = false;
-    int code = cli->dir != NULL ? backup_from_dir(cli, &output, &is_partial)
-                                : backup_from_cluster(cli, &output, &is_partial);
+    int code = read_source(cli, &output, &is_partial);
     if (code == TRILITH_OK && (backup_is_interrupted() || !commit(&output))) code = TRILITH_ERROR;
     if (code == TRILITH_OK) print_summary(cli, &output);
     output_file_discard(&output.file);

@@ -32,7 +32,8 @@ TL_MUST_CHECK enum tl_err backup_output_add(struct backup_output *output, struct
 bool backup_is_interrupted(void);
 
 uint64_t backup_clock_ms(void);
-void backup_pause(void); /* Sleeps briefly between two attempts of a request. */
+uint64_t backup_time_us(void); /* Returns the Unix time. */
+void backup_pause(void);       /* Sleeps briefly between two attempts of a request. */
 
 #define BACKUP_GROUPS_TEXT_BYTES 96u
 /* Formats a non-empty set of groups as "group 3" or "groups 1, 13-24". */
@@ -50,6 +51,24 @@ int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *o
 /* Runs a function in a child process, which leaves no core dump. Returns the child's wait status,
  * or -1 with errno set. */
 int backup_run_child(void (*run)(void *context), void *context);
+
+/* ---- backup_etcd.c ---- */
+
+/* Adds the keys and leases of a running etcd to the open output, and returns an exit code. */
+int backup_from_etcd(struct cli *cli, struct backup_output *output);
+
+/* ---- backup_spool.c ---- */
+
+struct backup_spool *backup_spool_create(raft_group group);
+void backup_spool_destroy(struct backup_spool *spool);
+/* Adds a valid row, deadline or item of a lease, whose key must be above all earlier keys. */
+bool backup_spool_add(struct backup_spool *spool, struct bytes env_key, struct bytes value);
+/* Completes the temporary file. It must be called after the last item, if there is any. */
+bool backup_spool_end(struct backup_spool *spool);
+/* Adds the group's snapshot to the output, with the counts and digests of the items in place of
+ * those of `state`. */
+bool backup_spool_write(struct backup_spool *spool, const struct group_state *state,
+                        struct backup_output *output);
 
 /* ---- verify.c ---- */
 

@@ -54,6 +54,7 @@ struct cli_identity {
 struct cli {
     const char *endpoints; /* the user's endpoints, or NULL until main() has chosen the default */
     struct trilith_credentials *credentials; /* NULL if there are none; destroyed by main() */
+    const struct trilith_credentials_options *given_credentials; /* --ca and similar options */
     enum cli_format format;
     uint32_t timeout_ms;
     struct trilith_write_options write;
@@ -75,6 +76,7 @@ struct cli {
     size_t tag_bytes;
     char *const *command; /* the command that `lock` runs; NULL-terminated */
     const char *dir;      /* --dir; NULL if a backup reads from the cluster */
+    const char *etcd_url; /* --etcd; NULL if not given */
     bool allows_missing;
     bool is_salvaging;
     bool has_backup;  /* true if --backup was given */

@@ -229,3 +229,16 @@ void output_file_discard(struct output_file *file)
     file->out = NULL;
     if (!file->is_stream) remove_temporary(file);
 }
+
+FILE *output_file_create_unnamed(void)
+{
+    const char *directory = getenv("TMPDIR");
+    if (directory == NULL || directory[0] == '\0') directory = "/tmp";
+    char *path;
+    if (asprintf(&path, "%s/trilith-XXXXXX", directory) < 0) return NULL;
+    int fd = mkstemp(path);
+    FILE *file = fd >= 0 && unlink(path) == 0 ? fdopen(fd, "w+") : NULL;
+    if (file == NULL && fd >= 0) (void)close(fd);
+    free(path);
+    return file;
+}

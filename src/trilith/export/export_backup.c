@@ -10,7 +10,6 @@
 #include <errno.h>
 #include <jansson.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 #include "../backup/backup.h"
 #include "../backup/restore_intents.h"
@@ -41,20 +40,6 @@ struct extraction {
 
 /* ---- keys with a lease ---- */
 
-/* Creates a private file without a name in TMPDIR. Returns NULL with errno set. */
-static FILE *create_temporary(void)
-{
-    const char *directory = getenv("TMPDIR");
-    if (directory == NULL || directory[0] == '\0') directory = "/tmp";
-    char *path;
-    if (asprintf(&path, "%s/trilith-export-XXXXXX", directory) < 0) return NULL;
-    int fd = mkstemp(path);
-    FILE *file = fd >= 0 && unlink(path) == 0 ? fdopen(fd, "w+") : NULL;
-    if (file == NULL && fd >= 0) (void)close(fd);
-    free(path);
-    return file;
-}
-
 static bool fail_temporary(void)
 {
     (void)fprintf(stderr,
@@ -66,7 +51,7 @@ static bool fail_temporary(void)
 
 static bool defer_item(struct extraction *extraction, const json_t *item)
 {
-    if (extraction->deferred == NULL) extraction->deferred = create_temporary();
+    if (extraction->deferred == NULL) extraction->deferred = output_file_create_unnamed();
     if (extraction->deferred == NULL || json_dumpf(item, extraction->deferred, JSON_COMPACT) != 0) {
         return fail_temporary();
     }

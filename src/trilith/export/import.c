@@ -371,6 +371,10 @@ static void print_summary(const struct import *import)
 {
     const struct import_input *input = &import->input;
     warn_of("tablets that are missing from the export", input->missing_count);
+    if (input->format == IMPORT_ETCD) {
+        (void)fprintf(stderr, "trilith: import: warning: revisions start over, so running clients "
+                              "of etcd can miss changes; backup --etcd and restore avoid that\n");
+    }
     warn_of("keys that had a lease in etcd and will not expire here", input->leases_count);
     warn_of("keys whose Consul flags are not imported", input->flags_count);
     uint64_t count = done_count(import);

@@ -39,7 +39,8 @@ class ControlPlane(Programs):
 
     def start_api_server(self, urls, *options):
         serving = Certificate(self.dir, "serving", self.ca)
-        openssl("genrsa", "-out", os.path.join(self.dir, "accounts.key"), "2048")
+        if not os.path.exists(os.path.join(self.dir, "accounts.key")):
+            openssl("genrsa", "-out", os.path.join(self.dir, "accounts.key"), "2048")
         replace(os.path.join(self.dir, "tokens.csv"), f"{TOKEN},admin,1,system:masters")
         # kube-apiserver refuses to advertise a loopback address. Nothing connects to the address that it advertises
         # instead.
@@ -52,7 +53,7 @@ class ControlPlane(Programs):
         self.wait_status("/readyz", 200)
         self.wait_status(CORE, 200)
 
-    def start_controllers(self):
+    def start_controllers(self, *common_options):
         server = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": self.ca.file}
         replace(os.path.join(self.dir, "config"), json.dumps({
             "apiVersion": "v1", "kind": "Config", "current-context": "test", "clusters": [{"name": "test", "cluster": server}],
@@ -60,7 +61,7 @@ class ControlPlane(Programs):
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}))
         options = {"kube-controller-manager": [f"--flex-volume-plugin-dir={self.dir}/plugins"], "kube-scheduler": []}
         for name in CONTROLLERS:
-            self.start(name, [name, "--kubeconfig=config", "--secure-port=0", *options[name]])
+            self.start(name, [name, "--kubeconfig=config", "--secure-port=0", *options[name], *common_options])
 
     def connect(self):
         return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=2 * TIMEOUT, context=self.tls)
