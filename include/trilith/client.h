@@ -6,6 +6,7 @@
  *             takes effect once.
  * Sessions:   all writes of a client share one idempotency record in the cluster, so keep a client
  *             for many writes. The child of a fork() gets a session and connections of its own.
+ *             A lost connection also ends the session, because the process may have been copied.
  * Routing:    in a cluster with shards, a client that makes more than a few requests sends each key
  *             to the leader of its tablet: see trilith_client_set_routing().
  * Security:   trilith_client_set_credentials() gives a client TLS and a token. A client uses no
@@ -79,6 +80,7 @@ struct trilith_response {
 
 /* Creates a client. `endpoints` is "HOST:PORT,HOST:PORT". An endpoint that begins with https://
  * gets TLS, one with http:// does not, and any other gets TLS if the client has credentials.
+ * A URL may omit the port of its scheme. Each address of a host name counts as an endpoint.
  * Returns NULL if an endpoint is malformed or memory is exhausted. */
 struct trilith_client *trilith_client_create(const char *endpoints, uint32_t timeout_ms);
 void trilith_client_destroy(struct trilith_client *client); /* accepts NULL */
@@ -103,7 +105,7 @@ struct trilith_credentials_options {
  * variables of the certificate are ignored, and vice versa. Empty variables are ignored. Returns
  * whether any field is set afterwards. No other function reads these variables. */
 bool trilith_credentials_complete(struct trilith_credentials_options *options);
-/* Creates credentials by reading the files once. Without a ca_file and a secret_file, the CAs of
+/* Creates credentials by reading the files. Without a ca_file and a secret_file, the CAs of
  * the system are trusted. Returns NULL after an error; the message never quotes a token or a
  * secret. */
 struct trilith_credentials *trilith_credentials_create(
@@ -112,11 +114,14 @@ void trilith_credentials_destroy(struct trilith_credentials *credentials); /* ac
 
 /* Makes the client send the token, present the client certificate, and use TLS for all endpoints
  * that do not begin with http://. The node's certificate must be for the host in the endpoint. A
- * request that a node refuses with 401 or 403 is not retried, and ends with TRILITH_ERROR, or with
+ * request that a node refuses with 401 or 403 ends with TRILITH_ERROR, or with
  * TRILITH_UNKNOWN if an earlier attempt may have been executed.
  *
- * The client keeps a copy of the credentials. Call the function again after the files have changed,
- * or with NULL to use none. Returns false, and changes nothing, if memory is exhausted. */
+ * The client keeps a copy of the credentials, and reads their files again before a request, once a
+ * second. It ignores changes while a file is missing or invalid. If credentials from files are new
+ * or have worked, it retries 401 responses and TLS failures for three seconds.
+ *
+ * `credentials` may be NULL. Returns false, and changes nothing, if memory is exhausted. */
 bool trilith_client_set_credentials(struct trilith_client *client,
                                     const struct trilith_credentials *credentials);
 

@@ -8,6 +8,8 @@
  * connections. After trying all endpoints, the client pauses for 20 to 200 ms and starts over,
  * until the timeout.
  *
+ * If the name of an endpoint has several addresses, each failure also selects its next address.
+ *
  * A single endpoint may be a load balancer. The timeout is then divided into two attempts, and the
  * client reconnects after a silent or unavailable node, so that the retry can reach another node.
  *
@@ -24,6 +26,7 @@
 #include <curl/curl.h>
 #include <fcntl.h>
 #include <jansson.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -31,7 +34,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "client_internal.h"
+#include "client_state.h"
 #include "client_tls.h"
 #include "trilith/client/client_credentials.h"
 
@@ -39,8 +42,6 @@
  * SAME_MISSES_MAX in a row from the same wrong node (no load balancer is varying the node). */
 #define MISSES_MAX 512u
 #define SAME_MISSES_MAX 32u
-#define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
-#define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX
 /* The time for a new connection, with its TLS handshake. It is short, so that another endpoint is
  * tried soon. connect_timeout_ms() extends it for slow handshakes. */
 #define CONNECT_TIMEOUT_MS 500L
@@ -57,44 +58,14 @@
 #define CHECK_MS_MAX 1000u /* timeout for resolving a leader's name and reading its cluster id */
 /* Timeout of an attempt sent directly to a leader instead of to a configured endpoint. */
 #define ROUTED_MS_MAX 2000u
-#define CLUSTER_ID_BYTES 40u
+#define NAME_SHARES_MAX 3u /* the number of a name's addresses among which a timeout is divided */
+#define KEPT_MS_MAX 60000u /* less than the time after which libcurl replaces an idle connection */
 
-struct trilith_client {
-    CURL *curl;
-    pid_t pid; /* the process that opened the connections; used to detect a fork() */
-    struct client_session session;
-    uint32_t timeout_ms;
-    uint32_t idle_s; /* how long a node may send nothing; 0 to derive it from the timeout */
-    uint32_t endpoints_count;
-    uint32_t endpoint; /* index of the current endpoint, normally the last that responded */
-    char endpoints[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX];
-    char addresses[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX]; /* the endpoints without their schemes */
-    struct client_names *names;                        /* owned; the DNS cache for `addresses` */
-    struct trilith_credentials *credentials;           /* owned; may be NULL */
-    bool is_single_attempt;
-    bool is_single_round;
-    uint32_t lookup_s;   /* time for the first DNS lookup, in addition to the request's timeout */
-    uint64_t attempt_ms; /* the timeout of one attempt; 0 if none */
-    struct client_stop stop;
-    struct client_queue queue;
-    bool checks_cluster;
-    char cluster_id[CLUSTER_ID_BYTES]; /* the expected cluster id; "" if not known yet */
-    uint32_t trusted; /* index of the endpoint known to be in the cluster; ENDPOINTS_MAX if none */
-    bool is_silent[ENDPOINTS_MAX];  /* true if the endpoint's last request got no response */
-    uint32_t slow_handshakes_count; /* number of TLS handshakes that timed out in sequence */
-    bool tls_failed[ENDPOINTS_MAX]; /* true if TLS setup failed in the last attempt there */
-    char node[ENDPOINT_BYTES_MAX];  /* the only node whose responses are accepted; "" for any */
-    bool is_routing;
-    struct client_routes routes;
-    /* The remaining fields describe the HTTP transfer in progress. */
-    bool is_routed;
-    uint32_t sends_count; /* number of connections on which libcurl may have sent the request */
-    char error[CURL_ERROR_SIZE];
-    struct client_stream *stream; /* NULL if the whole body is collected in the response */
-    struct trilith_response *response;
-    uint64_t idle_ms;          /* the idle timeout of a request that is not a stream; 0 if none */
-    uint64_t idle_deadline_ms; /* the time at which the transfer is aborted as idle; 0 if none */
-    curl_off_t moved_bytes;    /* number of body bytes sent and received so far */
+/* An endpoint or a leader, with the cache of its addresses. */
+struct target {
+    const char *endpoint;
+    struct client_names *names;
+    uint32_t index; /* the index in `names` */
 };
 
 /* The arguments and the deadline of one request. */
@@ -129,124 +100,6 @@ static void pause_ms(uint32_t ms)
     (void)nanosleep(&time, NULL); /* waking early is harmless */
 }
 
-static bool add_endpoint(struct trilith_client *client, const char *text, size_t count)
-{
-    if (count == 0 || count >= ENDPOINT_BYTES_MAX || client->endpoints_count == ENDPOINTS_MAX) {
-        return false;
-    }
-    char *endpoint = client->endpoints[client->endpoints_count];
-    char *address = client->addresses[client->endpoints_count++];
-    memcpy(endpoint, text, count);
-    endpoint[count] = '\0';
-    size_t scheme_bytes = strlen(client_scheme_of(endpoint));
-    memcpy(address, endpoint + scheme_bytes, count - scheme_bytes + 1);
-    /* Reject characters that would change the host or the path of the request's URL. */
-    return strchr(address, ':') != NULL && strpbrk(address, "/@?#") == NULL;
-}
-
-static bool parse_endpoints(struct trilith_client *client, const char *endpoints)
-{
-    while (*endpoints != '\0') {
-        size_t count = strcspn(endpoints, ",");
-        if (!add_endpoint(client, endpoints, count)) {
-            return false;
-        }
-        endpoints += count;
-        endpoints += *endpoints == ',';
-    }
-    return client->endpoints_count > 0;
-}
-
-struct trilith_client *trilith_client_create(const char *endpoints, uint32_t timeout_ms)
-{
-    struct trilith_client *client = calloc(1, sizeof *client);
-    if (client == NULL) {
-        return NULL;
-    }
-    client->timeout_ms = timeout_ms;
-    client->is_routing = true;
-    client->pid = getpid();
-    client->curl = curl_easy_init();
-    if (client->curl == NULL || !parse_endpoints(client, endpoints)) {
-        trilith_client_destroy(client);
-        return NULL;
-    }
-    client->names = client_names_create(client->addresses, client->endpoints_count);
-    if (client->names == NULL) {
-        trilith_client_destroy(client);
-        return NULL;
-    }
-    return client;
-}
-
-void trilith_client_destroy(struct trilith_client *client)
-{
-    if (client == NULL) {
-        return;
-    }
-    curl_easy_cleanup(client->curl);
-    client_names_destroy(client->names);
-    client_routes_clear(&client->routes);
-    trilith_credentials_destroy(client->credentials);
-    free(client);
-}
-
-bool trilith_client_set_credentials(struct trilith_client *client,
-                                    const struct trilith_credentials *credentials)
-{
-    struct trilith_credentials *copy = NULL;
-    if (credentials != NULL && (copy = client_credentials_copy(credentials)) == NULL) return false;
-    trilith_credentials_destroy(client->credentials);
-    client->credentials = copy;
-    /* Forget the cached leader addresses, which may have been received without TLS. */
-    client_routes_clear(&client->routes);
-    memset(client->tls_failed, 0, sizeof client->tls_failed);
-    return true;
-}
-
-const char *trilith_client_endpoint(const struct trilith_client *client)
-{
-    return client->endpoints[client->endpoint];
-}
-
-void trilith_client_set_idle_timeout(struct trilith_client *client, uint32_t seconds)
-{
-    client->idle_s = seconds;
-}
-
-void trilith_client_set_resolve_timeout(struct trilith_client *client, uint32_t seconds)
-{
-    client->lookup_s = seconds;
-}
-
-void trilith_client_set_routing(struct trilith_client *client, bool is_on)
-{
-    client->is_routing = is_on;
-}
-
-void trilith_client_set_single_attempt(struct trilith_client *client)
-{
-    client->is_single_attempt = true;
-}
-
-void trilith_client_set_single_round(struct trilith_client *client)
-{
-    client->is_single_round = true;
-}
-
-void trilith_client_set_cluster(struct trilith_client *client, const char *cluster_id)
-{
-    client->checks_cluster = client->endpoints_count > 1;
-    (void)snprintf(client->cluster_id, sizeof client->cluster_id, "%s", cluster_id);
-}
-
-void trilith_client_set_node(struct trilith_client *client, const char *address)
-{
-    /* Cut the address at a line break, because it is sent in an HTTP header. */
-    (void)snprintf(client->node, sizeof client->node, "%.*s", (int)strcspn(address, "\r\n"),
-                   address);
-}
-
 /* Returns true if client->node names the only node that may respond, and another has responded. An
  * error without a node name (from authentication or a proxy) does not count as another node. */
 static bool is_from_other_node(const struct trilith_client *client,
@@ -257,33 +110,40 @@ static bool is_from_other_node(const struct trilith_client *client,
                                      : http_status < 400;
 }
 
-void trilith_client_set_stop(struct trilith_client *client, bool (*is_stopped)(void *context),
-                             void *context)
+/* Returns the number of attempts in a round, which reaches every address of every endpoint. */
+static uint32_t round_count(const struct trilith_client *client)
 {
-    client->stop = (struct client_stop){is_stopped, context};
+    uint32_t most = 1;
+    for (uint32_t i = 0; i < client->endpoints_count && !client->is_single_attempt; i++) {
+        uint32_t count = client_names_count(client->names, i);
+        if (count > most) most = count;
+    }
+    return most * client->endpoints_count;
 }
 
-struct client_stop client_swap_stop(struct trilith_client *client, struct client_stop stop)
+/* Returns whether each endpoint has had at least as many failures as it has addresses to try. */
+static bool have_all_failed(const struct trilith_client *client, const uint32_t *failures)
 {
-    struct client_stop previous = client->stop;
-    client->stop = stop;
-    return previous;
+    for (uint32_t i = 0; i < client->endpoints_count; i++) {
+        uint32_t count = client->is_single_attempt ? 1 : client_names_count(client->names, i);
+        if (failures[i] < count) return false;
+    }
+    return true;
 }
 
-bool client_is_stopped(const struct trilith_client *client)
+static void fail_over(struct trilith_client *client)
 {
-    return client->stop.is_stopped != NULL && client->stop.is_stopped(client->stop.context);
-}
-
-struct client_queue *client_queue_of(struct trilith_client *client)
-{
-    return &client->queue;
+    client_names_advance(client->names, client->endpoint);
+    client->endpoint = (client->endpoint + 1) % client->endpoints_count;
 }
 
 /* Returns the number of attempts among which the time of a request is divided. */
 static uint32_t shares_count(const struct trilith_client *client)
 {
-    return client->endpoints_count == 1 && !client->is_single_attempt ? 2 : client->endpoints_count;
+    if (client->is_single_attempt || client->endpoints_count >= NAME_SHARES_MAX) {
+        return client->endpoints_count;
+    }
+    return round_count(client) >= NAME_SHARES_MAX ? NAME_SHARES_MAX : 2;
 }
 
 /* Limits each attempt to a sixth of the TTL of a lease or lock. A renewal should finish within a
@@ -291,7 +151,7 @@ static uint32_t shares_count(const struct trilith_client *client)
 void client_limit_attempts(struct trilith_client *client, uint32_t ttl_s)
 {
     uint64_t attempt_ms = (uint64_t)ttl_s * 1000u / 6;
-    uint64_t min_ms = client->endpoints_count > 1 ? RENEWAL_MS_MIN : RENEWAL_SINGLE_MS_MIN;
+    uint64_t min_ms = round_count(client) > 1 ? RENEWAL_MS_MIN : RENEWAL_SINGLE_MS_MIN;
     if (attempt_ms < min_ms) attempt_ms = min_ms;
     client->attempt_ms = ttl_s != 0 && shares_count(client) > 1 ? attempt_ms : 0;
 }
@@ -370,25 +230,6 @@ static enum client_verdict classify_transport_error(const struct trilith_client 
 static bool has_token(const struct trilith_client *client)
 {
     return client->credentials != NULL && client->credentials->token[0] != '\0';
-}
-
-/* Adds advice on this client's TLS and token settings to an error message, because the node's own
- * message is written for users of curl. */
-static void advise(const struct trilith_client *client, const char *endpoint,
-                   struct trilith_response *response)
-{
-    if (strcmp(response->code, "tls_required") == 0) {
-        (void)snprintf(response->message, sizeof response->message,
-                       "%s accepts requests only over TLS; " CLIENT_ADVICE_TLS, endpoint);
-    } else if (strcmp(response->code, "unauthenticated") == 0 && !has_token(client)) {
-        bool has_certificate =
-            client->credentials != NULL && client->credentials->certificate != NULL;
-        /* A node that has seen the certificate explains the refusal itself. */
-        if (has_certificate && strstr(response->message, "certificate") != NULL) return;
-        size_t at = strlen(response->message);
-        (void)snprintf(response->message + at, sizeof response->message - at, "; %s",
-                       has_certificate ? CLIENT_ADVICE_CERTIFICATE : CLIENT_ADVICE_TOKEN);
-    }
 }
 
 static void response_begin(struct trilith_response *response)
@@ -492,21 +333,30 @@ static void set_request(struct trilith_client *client, const struct request *req
     if (request->stream != NULL) set_stream(client, request, response, left_ms);
 }
 
-/* Returns the time limit for a new connection. A handshake with the only endpoint gets the longest
- * limit at once, and with several endpoints the limit doubles after each round. */
+/* Returns the time limit for a new connection. A handshake with the only address gets the longest
+ * limit at once, and with several addresses the limit doubles after each round. */
 static long connect_timeout_ms(const struct trilith_client *client, bool may_be_slow)
 {
     if (!may_be_slow) return CONNECT_TIMEOUT_MS;
-    uint32_t rounds_count = client->slow_handshakes_count / client->endpoints_count;
-    bool is_longest = client->endpoints_count == 1 || rounds_count > CONNECT_SHIFT_MAX;
+    uint32_t rounds_count = client->slow_handshakes_count / round_count(client);
+    bool is_longest = round_count(client) == 1 || rounds_count > CONNECT_SHIFT_MAX;
     return CONNECT_TIMEOUT_MS << (is_longest ? CONNECT_SHIFT_MAX : rounds_count);
 }
 
-/* Sends the request once. `hint` holds the endpoint's addresses in CURLOPT_RESOLVE format. */
-static enum client_verdict transfer(struct trilith_client *client, const char *endpoint,
-                                    const char *hint, const struct request *request,
-                                    struct trilith_response *response)
+/* Returns the socket of the last transfer, or CURL_SOCKET_BAD if libcurl has closed the socket. */
+static curl_socket_t last_socket(const struct trilith_client *client)
 {
+    curl_socket_t fd = CURL_SOCKET_BAD;
+    (void)curl_easy_getinfo(client->curl, CURLINFO_ACTIVESOCKET, &fd);
+    return fd;
+}
+
+/* Sends the request once, to the target's current address. */
+static enum client_verdict transfer_once(struct trilith_client *client, struct target target,
+                                         const struct request *request,
+                                         struct trilith_response *response)
+{
+    const char *endpoint = target.endpoint;
     size_t url_bytes = strlen(request->path) + ENDPOINT_BYTES_MAX + sizeof CLIENT_SCHEME_TLS;
     char *url = malloc(url_bytes);
     if (url == NULL) {
@@ -517,15 +367,21 @@ static enum client_verdict transfer(struct trilith_client *client, const char *e
     (void)snprintf(url, url_bytes, "%s%s%s", uses_tls ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN,
                    endpoint + strlen(client_scheme_of(endpoint)), request->path);
     set_request(client, request, response, url);
-    struct curl_slist *hints = hint[0] != '\0' ? curl_slist_append(NULL, hint) : NULL;
-    (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, hints);
+    char hint[CLIENT_HINT_BYTES];
+    client_names_get_hint(target.names, target.index, hint);
+    struct curl_slist hints = {.data = hint};
+    if (hint[0] != '\0') (void)curl_easy_setopt(client->curl, CURLOPT_CONNECT_TO, &hints);
     (void)curl_easy_setopt(client->curl, CURLOPT_CONNECTTIMEOUT_MS,
                            connect_timeout_ms(client, uses_tls && !request->is_routed));
     CURLcode code = uses_tls ? client_tls_set(client->curl, client->credentials) : CURLE_OK;
     if (code == CURLE_OK) code = curl_easy_perform(client->curl);
-    (void)curl_easy_setopt(client->curl, CURLOPT_RESOLVE, NULL);
-    curl_slist_free_all(hints);
+    (void)curl_easy_setopt(client->curl, CURLOPT_CONNECT_TO, NULL);
     free(url);
+    /* A lost connection ends the session; see detect_copy(). The client itself aborts streams. */
+    bool is_aborted = code == CURLE_WRITE_ERROR || code == CURLE_ABORTED_BY_CALLBACK;
+    bool is_lost = code != CURLE_OK && !(request->stream != NULL && is_aborted);
+    if (is_lost || client->sends_count > 1) client->session.sequence = 0;
+    client->kept_ms = last_socket(client) != CURL_SOCKET_BAD ? clock_ms() : 0;
     if (client->sends_count > 0) {
         client->slow_handshakes_count = 0;
     } else if (uses_tls && code == CURLE_OPERATION_TIMEDOUT) {
@@ -535,26 +391,63 @@ static enum client_verdict transfer(struct trilith_client *client, const char *e
     long status = 0;
     (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
     enum client_verdict verdict = client_response_end(response, (int)status);
-    advise(client, endpoint, response);
+    client_tls_advise(client->credentials, endpoint, response);
     /* If libcurl resent the request by itself, an earlier copy may have been executed. */
     bool was_repeated = client->sends_count > 1;
     return verdict == CLIENT_NOT_EXECUTED && was_repeated ? CLIENT_MAYBE_EXECUTED : verdict;
+}
+
+/* Sends the request once, to the first address of the target that accepts a connection. */
+static enum client_verdict transfer(struct trilith_client *client, struct target target,
+                                    const struct request *request,
+                                    struct trilith_response *response)
+{
+    /* A single attempt cannot be repeated with new credentials, so it always reads the files. */
+    if (client->credentials != NULL &&
+        (client->is_single_attempt || clock_ms() >= client->credentials->check_ms)) {
+        client_credentials_reload(client->credentials, clock_ms());
+    }
+    for (uint32_t left = client_names_count(target.names, target.index);; left--) {
+        response->message[0] = '\0';
+        enum client_verdict verdict = transfer_once(client, target, request, response);
+        if (verdict != CLIENT_NOT_EXECUTED || client->sends_count > 0 || left == 1 ||
+            clock_ms() + PAUSE_MS_MIN >= request->deadline_ms || client_is_stopped(client)) {
+            return verdict;
+        }
+        client_names_advance(target.names, target.index);
+    }
 }
 
 /* Keeps libcurl from using the connection of the last transfer again. libcurl has no function for
  * that, but it discards a connection on which it reads the end of the input. */
 static void drop_connection(const struct trilith_client *client)
 {
-    curl_socket_t fd = CURL_SOCKET_BAD;
-    (void)curl_easy_getinfo(client->curl, CURLINFO_ACTIVESOCKET, &fd);
+    curl_socket_t fd = last_socket(client);
     if (fd != CURL_SOCKET_BAD) (void)shutdown(fd, SHUT_RD); /* fails if it is closed already */
 }
 
-static enum client_verdict send_to(struct trilith_client *client, uint32_t index, const char *hint,
+/* Returns the verdict of the last transfer, changed so that the request is retried if the
+ * credentials were refused but may be in the middle of a replacement. */
+static enum client_verdict check_credentials(struct trilith_client *client,
+                                             enum client_verdict verdict)
+{
+    if (client->credentials == NULL || client->is_single_attempt) return verdict;
+    long status = 0;
+    (void)curl_easy_getinfo(client->curl, CURLINFO_RESPONSE_CODE, &status);
+    if (status != 401 && verdict != CLIENT_TLS_FAILED) {
+        if (status != 0 && status < 500) client_credentials_record_success(client->credentials);
+    } else if (client_credentials_may_retry(client->credentials, status != 401, clock_ms())) {
+        return client->sends_count > 1 ? CLIENT_MAYBE_EXECUTED : CLIENT_NOT_EXECUTED;
+    }
+    return verdict;
+}
+
+static enum client_verdict send_to(struct trilith_client *client, uint32_t index,
                                    const struct request *request, struct trilith_response *response)
 {
+    const struct target target = {client->endpoints[index], client->names, index};
     enum client_verdict verdict =
-        transfer(client, client->endpoints[index], hint, request, response);
+        check_credentials(client, transfer(client, target, request, response));
     client->is_silent[index] = response->http_status == 0;
     bool is_unavailable = verdict != CLIENT_FINAL && response->http_status >= 500;
     if (is_unavailable && shares_count(client) > client->endpoints_count) drop_connection(client);
@@ -576,8 +469,7 @@ static void take_cluster_id(struct trilith_response *response, char out_id[CLUST
 /* Reads the id of the endpoint's cluster, which is "" if the node has no cluster yet. Unless the
  * verdict is CLIENT_FINAL, the request has failed, and response->message contains the reason. */
 static enum client_verdict read_cluster_id(struct trilith_client *client, uint32_t index,
-                                           const char *hint, uint64_t deadline_ms,
-                                           char out_id[CLUSTER_ID_BYTES],
+                                           uint64_t deadline_ms, char out_id[CLUSTER_ID_BYTES],
                                            struct trilith_response *response)
 {
     const struct request request = {.method = "GET",
@@ -585,7 +477,7 @@ static enum client_verdict read_cluster_id(struct trilith_client *client, uint32
                                     .idle_s_min = CLIENT_IDLE_S_MIN,
                                     .deadline_ms = deadline_ms};
     struct trilith_response status = {.attempts_count = 0};
-    enum client_verdict verdict = send_to(client, index, hint, &request, &status);
+    enum client_verdict verdict = send_to(client, index, &request, &status);
     if (verdict != CLIENT_FINAL)
         memcpy(response->message, status.message, sizeof response->message);
     take_cluster_id(&status, out_id);
@@ -605,12 +497,10 @@ static bool are_others_in(struct trilith_client *client, const char *id, uint64_
         if (i == client->endpoint || client->is_silent[i]) continue;
         uint64_t until_ms = clock_ms() + share_ms;
         uint32_t resolved = i;
-        char hint[CLIENT_HINT_BYTES];
-        if (!client_names_await(client->names, &resolved, until_ms, hint) || resolved != i)
-            continue;
+        if (!client_names_await(client->names, &resolved, until_ms) || resolved != i) continue;
         char other[CLUSTER_ID_BYTES];
         struct trilith_response ignored;
-        (void)read_cluster_id(client, i, hint, until_ms, other, &ignored);
+        (void)read_cluster_id(client, i, until_ms, other, &ignored);
         if (other[0] == '\0' || strcmp(other, id) == 0) continue;
         (void)snprintf(response->message, sizeof response->message,
                        "the nodes are in different clusters: %.150s is in %s, %.150s is in %s",
@@ -622,12 +512,12 @@ static bool are_others_in(struct trilith_client *client, const char *id, uint64_
 
 /* Checks the cluster id of the current endpoint. Returns CLIENT_FINAL if the request may be
  * sent. */
-static enum client_verdict check_cluster(struct trilith_client *client, const char *hint,
-                                         uint64_t deadline_ms, struct trilith_response *response)
+static enum client_verdict check_cluster(struct trilith_client *client, uint64_t deadline_ms,
+                                         struct trilith_response *response)
 {
     char id[CLUSTER_ID_BYTES];
     enum client_verdict verdict =
-        read_cluster_id(client, client->endpoint, hint, deadline_ms, id, response);
+        read_cluster_id(client, client->endpoint, deadline_ms, id, response);
     if (verdict != CLIENT_FINAL) {
         return verdict == CLIENT_TLS_FAILED ? verdict : CLIENT_NOT_EXECUTED;
     }
@@ -649,8 +539,8 @@ static enum client_verdict check_cluster(struct trilith_client *client, const ch
 
 /* Repeats the request until the node named in client->node responds. Reconnects only when the same
  * wrong node responds twice, because a load balancer may pick a new node on the same connection. */
-static enum client_verdict send_to_node(struct trilith_client *client, const char *hint,
-                                        struct request request, struct trilith_response *response)
+static enum client_verdict send_to_node(struct trilith_client *client, struct request request,
+                                        struct trilith_response *response)
 {
     char line[ENDPOINT_BYTES_MAX + 32];
     (void)snprintf(line, sizeof line, "Trilith-Intended-Node: %s", client->node);
@@ -659,13 +549,14 @@ static enum client_verdict send_to_node(struct trilith_client *client, const cha
     char other[sizeof response->node] = "";
     bool may_be_executed = false;
     for (uint32_t misses = 0, same = 0; misses < MISSES_MAX && same < SAME_MISSES_MAX; misses++) {
-        enum client_verdict verdict = send_to(client, client->endpoint, hint, &request, response);
+        enum client_verdict verdict = send_to(client, client->endpoint, &request, response);
         if (!is_from_other_node(client, response, response->http_status)) return verdict;
         /* If a proxy drops Trilith-Intended-Node, the other node may have executed the request. */
         may_be_executed = strcmp(request.method, "GET") != 0 && verdict != CLIENT_NOT_EXECUTED &&
                           strcmp(response->code, "wrong_node") != 0;
         same = strcmp(other, response->node) == 0 ? same + 1 : 0;
         if (same % 2 == 1) drop_connection(client);
+        client_names_advance(client->names, client->endpoint);
         memcpy(other, response->node, sizeof other);
         response_begin(response);
         if (may_be_executed || clock_ms() >= request.deadline_ms || client_is_stopped(client))
@@ -689,19 +580,18 @@ static enum client_verdict attempt(struct trilith_client *client, const struct r
     uint64_t limit_ms = clock_ms() + client->attempt_ms;
     if (client->attempt_ms != 0 && limit_ms < limited.deadline_ms) limited.deadline_ms = limit_ms;
     response_begin(response);
-    char hint[CLIENT_HINT_BYTES];
-    if (!client_names_await(client->names, &client->endpoint, request->deadline_ms, hint)) {
+    if (!client_names_await(client->names, &client->endpoint, request->deadline_ms)) {
         (void)snprintf(response->message, sizeof response->message, "%s: cannot resolve the name",
                        client->endpoints[client->endpoint]);
         return CLIENT_NOT_EXECUTED;
     }
     if (client->checks_cluster && client->endpoint != client->trusted) {
-        enum client_verdict verdict = check_cluster(client, hint, request->deadline_ms, response);
+        enum client_verdict verdict = check_cluster(client, request->deadline_ms, response);
         if (verdict != CLIENT_FINAL) return verdict;
     }
     enum client_verdict verdict = client->node[0] != '\0'
-                                      ? send_to_node(client, hint, limited, response)
-                                      : send_to(client, client->endpoint, hint, request, response);
+                                      ? send_to_node(client, limited, response)
+                                      : send_to(client, client->endpoint, request, response);
     /* Check the cluster id again after a lost connection: another process may have the address. */
     if (response->http_status == 0) client->trusted = ENDPOINTS_MAX;
     return verdict;
@@ -732,8 +622,8 @@ static void learn_leader(struct trilith_client *client, const struct request *re
     client_routes_learn(&client->routes, request->tablet, response->leader);
 }
 
-/* Reads the cluster id of the node at `endpoint`. The id is "" after any failure. */
-static void ask_cluster_id(struct trilith_client *client, const char *endpoint, const char *hint,
+/* Reads the cluster id of the node at `target`. The id is "" after any failure. */
+static void ask_cluster_id(struct trilith_client *client, struct target target,
                            uint64_t deadline_ms, char out_id[CLUSTER_ID_BYTES])
 {
     const struct request request = {.method = "GET",
@@ -741,24 +631,23 @@ static void ask_cluster_id(struct trilith_client *client, const char *endpoint, 
                                     .idle_s_min = CLIENT_IDLE_S_MIN,
                                     .deadline_ms = deadline_ms};
     struct trilith_response response = {.attempts_count = 0};
-    (void)transfer(client, endpoint, hint, &request, &response);
+    (void)transfer(client, target, &request, &response);
     take_cluster_id(&response, out_id);
 }
 
-/* Returns whether the node at `endpoint` is in the same cluster as the current endpoint. An address
+/* Returns whether the node at `target` is in the same cluster as the current endpoint. An address
  * that is internal to the cluster may lead to an unrelated node in the client's network. */
-static bool is_in_cluster(struct trilith_client *client, const char *endpoint, const char *hint,
-                          uint64_t deadline_ms)
+static bool is_in_cluster(struct trilith_client *client, struct target target, uint64_t deadline_ms)
 {
     char id[CLUSTER_ID_BYTES];
-    ask_cluster_id(client, endpoint, hint, deadline_ms, id);
+    ask_cluster_id(client, target, deadline_ms, id);
     if (id[0] == '\0') return false;
     uint32_t own = client->endpoint;
-    char own_hint[CLIENT_HINT_BYTES];
     char own_id[CLUSTER_ID_BYTES];
-    if (!client_names_await(client->names, &own, deadline_ms, own_hint)) return false;
+    if (!client_names_await(client->names, &own, deadline_ms)) return false;
     if (own != client->endpoint) return false;
-    ask_cluster_id(client, client->endpoints[own], own_hint, deadline_ms, own_id);
+    ask_cluster_id(client, (struct target){client->endpoints[own], client->names, own}, deadline_ms,
+                   own_id);
     return strcmp(id, own_id) == 0;
 }
 
@@ -772,13 +661,12 @@ static enum client_verdict send_to_leader(struct trilith_client *client,
                    uses_tls_now(client) ? CLIENT_SCHEME_TLS : CLIENT_SCHEME_PLAIN, leader->address);
     uint64_t check_ms = clock_ms() + CHECK_MS_MAX;
     if (check_ms > request->deadline_ms) check_ms = request->deadline_ms;
-    uint32_t place = 0;
-    char hint[CLIENT_HINT_BYTES];
-    if (!client_names_await(leader->names, &place, check_ms, hint)) return CLIENT_NOT_EXECUTED;
-    if (!leader->is_checked) leader->is_checked = is_in_cluster(client, endpoint, hint, check_ms);
+    struct target target = {endpoint, leader->names, 0};
+    if (!client_names_await(leader->names, &target.index, check_ms)) return CLIENT_NOT_EXECUTED;
+    if (!leader->is_checked) leader->is_checked = is_in_cluster(client, target, check_ms);
     if (!leader->is_checked) return CLIENT_NOT_EXECUTED;
     response_begin(response);
-    return transfer(client, endpoint, hint, request, response);
+    return transfer(client, target, request, response);
 }
 
 /* Sends the request directly to the cached Raft leader of its key, if any, for at most half of the
@@ -799,6 +687,7 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
     int status = response->http_status;
     if (status == 0) {
         uint64_t now_ms = clock_ms();
+        client_names_advance(leader->names, 0);
         client_routes_record_failure(&client->routes, leader, now_ms - begin_ms, now_ms);
         return verdict == CLIENT_MAYBE_EXECUTED ? verdict : CLIENT_NOT_EXECUTED;
     }
@@ -814,21 +703,6 @@ static enum client_verdict attempt_routed(struct trilith_client *client,
 }
 
 /* ---- retries ---- */
-
-static enum trilith_status status_of_response(const struct trilith_response *response)
-{
-    if (response->http_status >= 200 && response->http_status < 300) {
-        return TRILITH_OK;
-    }
-    switch (response->http_status) {
-    case 404:
-        return TRILITH_NOT_FOUND;
-    case 412:
-        return TRILITH_CONDITION_FAILED;
-    default:
-        return TRILITH_ERROR;
-    }
-}
 
 /* The last 503 from a node that had already waited for a leader or a quorum. */
 struct refusal {
@@ -862,9 +736,10 @@ static bool is_refusal_final(const struct trilith_client *client, const struct r
 /* Records whether TLS failed at the current endpoint. Returns true if it has failed everywhere. */
 static bool record_tls(struct trilith_client *client, enum client_verdict verdict)
 {
-    client->tls_failed[client->endpoint] = verdict == CLIENT_TLS_FAILED;
-    if (memchr(client->tls_failed, false, client->endpoints_count) != NULL) return false;
-    memset(client->tls_failed, 0, sizeof client->tls_failed);
+    uint32_t *count = &client->tls_failures[client->endpoint];
+    *count = verdict == CLIENT_TLS_FAILED ? *count + 1 : 0;
+    if (!have_all_failed(client, client->tls_failures)) return false;
+    memset(client->tls_failures, 0, sizeof client->tls_failures);
     return true;
 }
 
@@ -873,7 +748,7 @@ static bool record_tls(struct trilith_client *client, enum client_verdict verdic
 static bool is_not_enabled(const struct trilith_client *client,
                            const struct trilith_response *response, uint32_t tried)
 {
-    return tried >= client->endpoints_count && strcmp(response->code, "not_enabled") == 0;
+    return tried >= round_count(client) && strcmp(response->code, "not_enabled") == 0;
 }
 
 /* Returns whether no retry of the refused request can succeed. */
@@ -888,12 +763,12 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
                                struct trilith_response *response)
 {
     enum client_verdict routed = attempt_routed(client, request, response);
-    if (routed == CLIENT_FINAL) return status_of_response(response);
+    if (routed == CLIENT_FINAL) return client_response_status(response);
     struct refusal refusal = {.waited_ms = 0};
     bool is_unknown = request->is_write && routed == CLIENT_MAYBE_EXECUTED;
     uint32_t pause = PAUSE_MS_MIN;
     char tls_failure[TRILITH_MESSAGE_BYTES] = "";
-    if (!client->is_single_attempt) memset(client->tls_failed, 0, sizeof client->tls_failed);
+    if (!client->is_single_attempt) memset(client->tls_failures, 0, sizeof client->tls_failures);
     for (uint32_t tried = 1;; tried++) {
         uint64_t asked_ms = clock_ms();
         enum client_verdict verdict = attempt(client, request, response);
@@ -906,11 +781,11 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
         if (verdict == CLIENT_FINAL) {
             learn_leader(client, request, response);
             return is_unknown && !client_is_result(response) ? TRILITH_UNKNOWN
-                                                             : status_of_response(response);
+                                                             : client_response_status(response);
         }
         if (verdict == CLIENT_OTHER_CLUSTER) {
             /* The next request of a long-lived client starts at the next endpoint. */
-            client->endpoint = (client->endpoint + 1) % client->endpoints_count;
+            fail_over(client);
             return is_unknown ? TRILITH_UNKNOWN : TRILITH_ERROR;
         }
         is_unknown |= request->is_write && verdict == CLIENT_MAYBE_EXECUTED;
@@ -919,8 +794,8 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
         }
         if (verdict == CLIENT_NOT_EXECUTED)
             record_refusal(&refusal, response, clock_ms() - asked_ms);
-        client->endpoint = (client->endpoint + 1) % client->endpoints_count;
-        bool is_round_over = tried % client->endpoints_count == 0;
+        fail_over(client);
+        bool is_round_over = tried % round_count(client) == 0;
         if (!is_unknown && is_refusal_final(client, request, &refusal, is_round_over)) {
             refusal.response.attempts_count = response->attempts_count;
             free(response->body);
@@ -947,17 +822,27 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
     }
 }
 
-/* After a fork(), gives the child its own connections and idempotency session. The inherited
- * libcurl handle is not destroyed, because that would end the parent's TLS connections. Returns
- * false if memory is exhausted. */
-static bool leave_parent(struct trilith_client *client)
+/* Keeps copies of a process from sharing a session, in which their equal writes would count as
+ * retries. A copy from a snapshot has the same pid, but loses its connections. The child of a fork()
+ * also gets its own connections; the inherited libcurl handle is not destroyed, because that would
+ * end the parent's TLS connections. Returns false if memory is exhausted. */
+static bool detect_copy(struct trilith_client *client)
 {
+    if (client->kept_ms != 0) {
+        struct pollfd idle = {.fd = last_socket(client), .events = POLLIN};
+        bool is_old = clock_ms() - client->kept_ms >= KEPT_MS_MAX;
+        if (is_old || idle.fd < 0 || poll(&idle, 1, 0) != 0) client->session.sequence = 0;
+    }
     if (client->pid == getpid()) return true;
     CURL *curl = curl_easy_init();
     if (curl == NULL) return false;
     client->curl = curl;
     client->pid = getpid();
     client->session.sequence = 0;
+    client_names_leave_parent(client->names);
+    for (uint32_t i = 0; i < CLIENT_LEADERS_MAX; i++) {
+        client_names_leave_parent(client->routes.leaders[i].names);
+    }
     client_routes_clear(&client->routes);
     return true;
 }
@@ -968,8 +853,9 @@ struct following {
     struct client_stream *stream;
     uint64_t deadline_ms; /* some endpoint has to serve the stream before this time */
     uint32_t tried;       /* number of attempts since the stream's resume position last advanced */
-    /* True if the endpoint no longer has the changes from which the watch must resume. */
-    bool compacted[ENDPOINTS_MAX];
+    /* The number of times that each endpoint has lacked the changes after that position. */
+    uint32_t compacted[ENDPOINTS_MAX];
+    bool has_compacted; /* true if any of these numbers is not 0 */
 };
 
 /* Opens and reads the stream once. If no retry should follow, returns true and sets *out_status. */
@@ -1011,9 +897,10 @@ static bool follow_once(struct trilith_client *client, struct following *followi
                        "the node has ended the stream");
     }
     bool is_compacted = strcmp(response->code, "compacted") == 0;
-    if (stream->has_moved) following->tried = 0;
-    if (stream->has_moved) memset(following->compacted, 0, sizeof following->compacted);
-    bool was_compacted = following->compacted[client->endpoint];
+    if (stream->has_moved) {
+        *following = (struct following){.stream = stream, .deadline_ms = following->deadline_ms};
+    }
+    bool was_compacted = following->compacted[client->endpoint] > 0;
     if (stream->has_served && !(is_compacted && was_compacted)) {
         following->deadline_ms = clock_ms() + client->timeout_ms;
     }
@@ -1025,8 +912,9 @@ static bool follow_once(struct trilith_client *client, struct following *followi
     }
     *out_status = TRILITH_ERROR;
     if (is_compacted) {
-        following->compacted[client->endpoint] = true;
-        return memchr(following->compacted, false, client->endpoints_count) == NULL;
+        following->compacted[client->endpoint]++;
+        following->has_compacted = true;
+        return have_all_failed(client, following->compacted);
     }
     /* Retry a stream that reported an error in its body after it had begun with status 200. */
     return stream->is_broken || verdict == CLIENT_OTHER_CLUSTER ||
@@ -1038,15 +926,15 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
                                   struct trilith_response *out_response)
 {
     struct following following = {.stream = stream, .deadline_ms = clock_ms() + client->timeout_ms};
-    if (!leave_parent(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
+    if (!detect_copy(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
     *out_response = (struct trilith_response){.attempts_count = 0};
-    memset(client->tls_failed, 0, sizeof client->tls_failed);
+    memset(client->tls_failures, 0, sizeof client->tls_failures);
     enum trilith_status status;
     while (!follow_once(client, &following, out_response, &status)) {
-        client->endpoint = (client->endpoint + 1) % client->endpoints_count;
-        if (following.tried % client->endpoints_count == 0) pause_ms(PAUSE_MS_MAX);
+        fail_over(client);
+        if (following.tried % round_count(client) == 0) pause_ms(PAUSE_MS_MAX);
         if (clock_ms() < following.deadline_ms) continue;
-        if (memchr(following.compacted, true, ENDPOINTS_MAX) == NULL) return TRILITH_UNAVAILABLE;
+        if (!following.has_compacted) return TRILITH_UNAVAILABLE;
         trilith_response_clear(out_response);
         status = client_fail(out_response, TRILITH_UNAVAILABLE,
                              "some endpoints no longer have the changes after the position, and "
@@ -1080,11 +968,10 @@ static enum trilith_status submit(struct trilith_client *client, struct request 
                        "the path must begin with /");
         return TRILITH_USAGE;
     }
-    if (!leave_parent(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
+    if (!detect_copy(client)) return client_fail(out_response, TRILITH_ERROR, "out of memory");
     if (client->lookup_s > 0) {
-        char hint[CLIENT_HINT_BYTES];
         uint64_t until_ms = clock_ms() + (uint64_t)client->lookup_s * 1000u;
-        (void)client_names_await(client->names, &client->endpoint, until_ms, hint);
+        (void)client_names_await(client->names, &client->endpoint, until_ms);
     }
     request->begin_ms = clock_ms();
     request->deadline_ms = request->begin_ms + client->timeout_ms;

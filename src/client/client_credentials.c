@@ -2,12 +2,19 @@
 
 #include "trilith/client/client_credentials.h"
 
+#include <limits.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+#define CHECK_MS 1000u /* the time after which the files are read again */
+#define GRACE_MS 3000u /* the time for which refusals are retried */
 #define TOKEN_FILE_BYTES_MAX 4096u
 #define CA_FILE_BYTES_MAX (1024u * 1024u) /* a system's CA bundle has about 200 KiB */
 #define CHAIN_FILE_BYTES_MAX (128u * 1024u)
@@ -150,8 +157,6 @@ static void free_pem(char *pem)
     secret_text_free(pem, pem != NULL ? strlen(pem) : 0);
 }
 
-/* ---- creation and destruction ---- */
-
 /* The parts of the credentials, while they are being read from their files. */
 struct parts {
     char token[TOKEN_TEXT_BYTES];
@@ -235,56 +240,207 @@ static bool read_parts(const struct trilith_credentials_options *options, struct
     return false;
 }
 
-static struct trilith_credentials *allocate(const char token[TOKEN_TEXT_BYTES],
-                                            const char *authorities, const char *certificate,
-                                            const char *key)
+static bool refuse_memory(char out_message[TRILITH_MESSAGE_BYTES])
 {
-    size_t bytes = strlen(authorities) + 1;
-    struct trilith_credentials *credentials = malloc(sizeof *credentials + bytes);
-    if (credentials == NULL) return NULL;
-    memcpy(credentials->token, token, TOKEN_TEXT_BYTES);
-    memcpy(credentials->authorities, authorities, bytes);
-    credentials->certificate = certificate != NULL ? strdup(certificate) : NULL;
-    credentials->key = key != NULL ? strdup(key) : NULL;
-    if (key == NULL || (credentials->certificate != NULL && credentials->key != NULL)) {
+    (void)snprintf(out_message, TRILITH_MESSAGE_BYTES, "out of memory");
+    return false;
+}
+
+/* Returns the malloced concatenation of three texts, or NULL if memory is exhausted. */
+static char *join(const char *first, const char *separator, const char *last)
+{
+    char *text;
+    return asprintf(&text, "%s%s%s", first, separator, last) >= 0 ? text : NULL;
+}
+
+/* Appends the certificates in the file to the trusted CAs. */
+static bool read_chain(const char *path, char **authorities,
+                       char out_message[TRILITH_MESSAGE_BYTES])
+{
+    struct parts chain = {.authorities = NULL};
+    if (!read_authorities(path, &chain, out_message)) return false;
+    char *both = join(*authorities != NULL ? *authorities : "", "", chain.authorities);
+    free(chain.authorities);
+    if (both == NULL) return refuse_memory(out_message);
+    free(*authorities);
+    *authorities = both;
+    return true;
+}
+
+/* Returns a hash of the contents of all files, in which an unreadable file counts as empty. */
+static uint64_t hash_files(const struct trilith_credentials *credentials)
+{
+    uint64_t hash = 0;
+    for (size_t i = 0; i < CLIENT_FILES_COUNT; i++) {
+        if (credentials->paths[i] == NULL) continue;
+        char reason[SECRET_MESSAGE_BYTES];
+        size_t bytes;
+        char *text =
+            secret_text_read(credentials->paths[i], CA_FILE_BYTES_MAX, &bytes, NULL, reason);
+        if (text != NULL) hash = XXH64(text, bytes, hash);
+        secret_text_free(text, bytes);
+    }
+    return hash;
+}
+
+static void swap_texts(char **a, char **b)
+{
+    char *previous = *a;
+    *a = *b;
+    *b = previous;
+}
+
+/* Parses the files into the credentials. Returns false, and changes nothing, after an error. */
+static bool load(struct trilith_credentials *credentials,
+                 const struct trilith_credentials_options *options,
+                 char out_message[TRILITH_MESSAGE_BYTES])
+{
+    /* The hash is taken first, so that a concurrent change causes another reload. */
+    uint64_t hash = hash_files(credentials);
+    const char *chain_path = credentials->paths[CLIENT_FILE_CHAIN];
+    struct parts parts = {.authorities = NULL};
+    bool is_read = read_parts(options, &parts, out_message) &&
+                   (chain_path == NULL || read_chain(chain_path, &parts.authorities, out_message));
+    if (is_read) {
+        memcpy(credentials->token, parts.token, sizeof parts.token);
+        swap_texts(&credentials->authorities, &parts.authorities);
+        swap_texts(&credentials->certificate, &parts.certificate);
+        swap_texts(&credentials->key, &parts.key);
+        credentials->files_hash = hash;
+    }
+    free_pem(parts.authorities);
+    free_pem(parts.certificate);
+    free_pem(parts.key);
+    OPENSSL_cleanse(parts.token, sizeof parts.token);
+    return is_read;
+}
+
+/* ---- creation and destruction ---- */
+
+/* Copies a text, which may be NULL. Returns false if memory is exhausted. */
+static bool copy_text(const char *text, char **out_copy)
+{
+    *out_copy = text != NULL ? strdup(text) : NULL;
+    return text == NULL || *out_copy != NULL;
+}
+
+/* Copies a path, which may be NULL, so that it stays valid if the program changes its directory.
+ * Symbolic links are kept, because replacing a link is a common way to replace a file. Returns false if
+ * memory is exhausted. */
+static bool copy_path(const char *path, char **out_copy)
+{
+    char directory[PATH_MAX];
+    if (path == NULL || path[0] == '/' || getcwd(directory, sizeof directory) == NULL) {
+        return copy_text(path, out_copy);
+    }
+    *out_copy = join(directory, "/", path);
+    return *out_copy != NULL;
+}
+
+struct trilith_credentials *trilith_credentials_create(
+    const struct trilith_credentials_options *options, char out_message[TRILITH_MESSAGE_BYTES])
+{
+    const char *const paths[CLIENT_FILES_COUNT] = {
+        [CLIENT_FILE_TOKEN] = options->token == NULL ? options->token_file : NULL,
+        [CLIENT_FILE_CA] = options->ca_file,
+        [CLIENT_FILE_SECRET] = options->secret_file,
+        [CLIENT_FILE_CERTIFICATE] = options->certificate_file,
+        [CLIENT_FILE_KEY] = options->key_file,
+    };
+    struct trilith_credentials *credentials = calloc(1, sizeof *credentials);
+    bool is_allocated = credentials != NULL;
+    for (size_t i = 0; is_allocated && i < CLIENT_FILES_COUNT; i++) {
+        is_allocated = copy_path(paths[i], &credentials->paths[i]);
+    }
+    if (!is_allocated) {
+        (void)refuse_memory(out_message);
+    } else if (load(credentials, options, out_message)) {
+        credentials->is_token_fixed = options->token != NULL;
         return credentials;
     }
     trilith_credentials_destroy(credentials);
     return NULL;
 }
 
-struct trilith_credentials *trilith_credentials_create(
-    const struct trilith_credentials_options *options, char out_message[TRILITH_MESSAGE_BYTES])
+bool client_credentials_trust_chain(struct trilith_credentials *credentials, const char *path,
+                                    char out_message[TRILITH_MESSAGE_BYTES])
 {
-    struct parts parts = {.authorities = NULL};
-    struct trilith_credentials *credentials = NULL;
-    if (read_parts(options, &parts, out_message)) {
-        credentials = allocate(parts.token, parts.authorities != NULL ? parts.authorities : "",
-                               parts.certificate, parts.key);
-        if (credentials == NULL)
-            (void)snprintf(out_message, TRILITH_MESSAGE_BYTES, "out of memory");
+    char *copy;
+    if (!copy_path(path, &copy)) return refuse_memory(out_message);
+    bool is_read = read_chain(path, &credentials->authorities, out_message);
+    if (is_read) {
+        swap_texts(&credentials->paths[CLIENT_FILE_CHAIN], &copy);
+        credentials->files_hash = hash_files(credentials);
     }
-    free(parts.authorities);
-    free_pem(parts.certificate);
-    free_pem(parts.key);
-    OPENSSL_cleanse(parts.token, sizeof parts.token);
-    return credentials;
+    free(copy);
+    return is_read;
 }
 
 struct trilith_credentials *client_credentials_copy(const struct trilith_credentials *credentials)
 {
-    return allocate(credentials->token, credentials->authorities, credentials->certificate,
-                    credentials->key);
+    struct trilith_credentials *copy = calloc(1, sizeof *copy);
+    if (copy == NULL) return NULL;
+    memcpy(copy->token, credentials->token, sizeof copy->token);
+    copy->is_token_fixed = credentials->is_token_fixed;
+    copy->files_hash = credentials->files_hash;
+    bool is_copied = copy_text(credentials->authorities, &copy->authorities) &&
+                     copy_text(credentials->certificate, &copy->certificate) &&
+                     copy_text(credentials->key, &copy->key);
+    for (size_t i = 0; is_copied && i < CLIENT_FILES_COUNT; i++) {
+        is_copied = copy_text(credentials->paths[i], &copy->paths[i]);
+    }
+    if (is_copied) return copy;
+    trilith_credentials_destroy(copy);
+    return NULL;
 }
 
 void trilith_credentials_destroy(struct trilith_credentials *credentials)
 {
     if (credentials == NULL) return;
     OPENSSL_cleanse(credentials->token, sizeof credentials->token);
+    free_pem(credentials->authorities);
     free_pem(credentials->certificate);
     free_pem(credentials->key);
+    for (size_t i = 0; i < CLIENT_FILES_COUNT; i++) free(credentials->paths[i]);
     free(credentials);
 }
+
+/* ---- changes of the files ---- */
+
+void client_credentials_reload(struct trilith_credentials *credentials, uint64_t now_ms)
+{
+    credentials->check_ms = now_ms + CHECK_MS;
+    if (hash_files(credentials) == credentials->files_hash) return;
+    const struct trilith_credentials_options options = {
+        .token = credentials->is_token_fixed ? credentials->token : NULL,
+        .token_file = credentials->paths[CLIENT_FILE_TOKEN],
+        .ca_file = credentials->paths[CLIENT_FILE_CA],
+        .secret_file = credentials->paths[CLIENT_FILE_SECRET],
+        .certificate_file = credentials->paths[CLIENT_FILE_CERTIFICATE],
+        .key_file = credentials->paths[CLIENT_FILE_KEY]};
+    char ignored[TRILITH_MESSAGE_BYTES];
+    if (load(credentials, &options, ignored)) credentials->grace_end_ms = UINT64_MAX;
+}
+
+void client_credentials_record_success(struct trilith_credentials *credentials)
+{
+    credentials->grace_end_ms = UINT64_MAX;
+}
+
+bool client_credentials_may_retry(struct trilith_credentials *credentials, bool is_tls_failure,
+                                  uint64_t now_ms)
+{
+    char *const *paths = credentials->paths;
+    if (paths[is_tls_failure ? CLIENT_FILE_CA : CLIENT_FILE_TOKEN] == NULL &&
+        paths[CLIENT_FILE_SECRET] == NULL && paths[CLIENT_FILE_CERTIFICATE] == NULL) {
+        return false;
+    }
+    client_credentials_reload(credentials, now_ms);
+    if (credentials->grace_end_ms == UINT64_MAX) credentials->grace_end_ms = now_ms + GRACE_MS;
+    return now_ms < credentials->grace_end_ms;
+}
+
+/* ---- advice ---- */
 
 const char *client_certificate_advice(const char *reason)
 {

@@ -4,6 +4,7 @@
 #define TRILITH_CLIENT_INTERNAL_H
 
 #include "trilith/client.h"
+#include "trilith/client/client_endpoint.h"
 
 /* Returns "/v1/kv/", the percent-encoded key and `suffix` as a malloced string, or NULL if memory
  * is exhausted. */
@@ -160,8 +161,7 @@ struct client_session {
 /* ---- client_names.c ---- */
 
 #define CLIENT_ENDPOINTS_MAX 128u /* the maximum number of members of a cluster */
-#define CLIENT_ENDPOINT_BYTES_MAX 280u
-#define CLIENT_HINT_BYTES 1024u
+#define CLIENT_HINT_BYTES 72u
 struct client_names;
 /* Creates a DNS cache for the endpoints, each of which is HOST:PORT without a scheme. Returns NULL
  * if memory is exhausted. */
@@ -173,11 +173,19 @@ void client_names_destroy(struct client_names *names); /* accepts NULL */
  * addresses stay in use when a later DNS lookup fails.
  *
  * deadline_ms  on CLOCK_MONOTONIC
- * out_hint     the addresses in CURLOPT_RESOLVE format; "" if the host is an IP address
  *
  * Returns false if the lookup fails, or no name is resolved before the deadline. */
-bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t deadline_ms,
-                        char out_hint[CLIENT_HINT_BYTES]);
+bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t deadline_ms);
+/* Returns the number of the endpoint's addresses, or 1 if they are not known yet. */
+uint32_t client_names_count(struct client_names *names, uint32_t endpoint);
+/* Writes the endpoint's current address in CURLOPT_CONNECT_TO format, or "" if the host is an IP
+ * address or is not resolved. */
+void client_names_get_hint(struct client_names *names, uint32_t endpoint,
+                           char out_hint[CLIENT_HINT_BYTES]);
+/* Makes the endpoint's next address current after a failure, and resolves the name again. */
+void client_names_advance(struct client_names *names, uint32_t endpoint);
+/* Forgets the parent's running lookups in the child of a fork(). Accepts NULL. */
+void client_names_leave_parent(struct client_names *names);
 
 /* ---- client_routes.c ---- */
 
@@ -243,6 +251,8 @@ size_t client_on_header(char *data, size_t size, size_t count, void *context);
 size_t client_on_body(char *data, size_t size, size_t count, void *context);
 /* Sets the status and the error of a complete response, and classifies the response. */
 enum client_verdict client_response_end(struct trilith_response *response, int http_status);
+/* Returns the status with which a final response ends its request. */
+enum trilith_status client_response_status(const struct trilith_response *response);
 
 /* Returns whether a final response is the result of a write, and so covers its earlier attempts.
  * Other refusals, such as those of a proxy or for a removed token, concern only one attempt. */

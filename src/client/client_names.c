@@ -3,7 +3,8 @@
  * DNS lookups are not left to libcurl, which counts them toward our connect timeout of half a
  * second. If the first name server is down, a lookup takes five seconds (the default of
  * resolv.conf(5)), so every connection would time out. This file instead resolves each name in its
- * own thread, and passes the addresses to libcurl, which tries them in turn.
+ * own thread, and passes one address at a time to libcurl. The addresses of a name may belong to
+ * different nodes, and libcurl would stay at a node that accepts connections but does not serve.
  *
  * A lookup cannot be cancelled, so its thread may outlive the client. The two share only struct
  * client_names, which is reference-counted.
@@ -21,19 +22,25 @@
 
 #include "client_internal.h"
 
-#define ADDRESSES_MAX 8u
+#define ADDRESSES_MAX CLIENT_ENDPOINTS_MAX
 #define FRESH_MS 60000u /* age at which addresses are resolved again; they stay in use meanwhile */
+#define LOOKUP_PAUSE_MS 1000u /* the same age after a failure */
 #define HEAD_START_MS 100u
+
+struct addresses {
+    uint32_t count;
+    char hints[ADDRESSES_MAX][CLIENT_HINT_BYTES]; /* each address as "::ADDRESS:" */
+};
 
 struct name {
     bool is_needed; /* true if the host is a name and not an IP address */
     bool is_looking_up;
-    bool has_failed; /* true if the last lookup failed */
-    uint64_t known_ms;
+    bool has_failed;       /* true if the last lookup failed */
+    uint64_t looked_up_ms; /* the end of the last lookup */
     char host[256];
     char port[8];
-    /* The resolved addresses as "HOST:PORT:ADDRESS,..."; "" if unknown. */
-    char hint[CLIENT_HINT_BYTES];
+    struct addresses addresses;
+    uint32_t current; /* the index of the address in use */
 };
 
 struct client_names {
@@ -79,6 +86,17 @@ static void name_init(struct name *name, const char *endpoint)
     name->is_needed = !is_literal(name->host);
 }
 
+static void names_init_lock(struct client_names *names)
+{
+    pthread_condattr_t monotonic;
+    /* These pthread initializers cannot fail on Linux. */
+    (void)pthread_mutex_init(&names->lock, NULL);
+    (void)pthread_condattr_init(&monotonic);
+    (void)pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
+    (void)pthread_cond_init(&names->changed, &monotonic);
+    (void)pthread_condattr_destroy(&monotonic);
+}
+
 struct client_names *client_names_create(char endpoints[][CLIENT_ENDPOINT_BYTES_MAX],
                                          uint32_t count)
 {
@@ -87,13 +105,7 @@ struct client_names *client_names_create(char endpoints[][CLIENT_ENDPOINT_BYTES_
     names->users_count = 1;
     names->count = count;
     for (uint32_t i = 0; i < count; i++) name_init(&names->names[i], endpoints[i]);
-    pthread_condattr_t monotonic;
-    /* These pthread initializers cannot fail on Linux. */
-    (void)pthread_mutex_init(&names->lock, NULL);
-    (void)pthread_condattr_init(&monotonic);
-    (void)pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    (void)pthread_cond_init(&names->changed, &monotonic);
-    (void)pthread_condattr_destroy(&monotonic);
+    names_init_lock(names);
     return names;
 }
 
@@ -104,36 +116,60 @@ void client_names_destroy(struct client_names *names)
     names_release(names);
 }
 
-static void hint_append(char hint[CLIENT_HINT_BYTES], const char *prefix, const char *text,
-                        const char *suffix)
+void client_names_leave_parent(struct client_names *names)
 {
-    size_t at = strlen(hint);
-    (void)snprintf(hint + at, CLIENT_HINT_BYTES - at, "%s%s%s", prefix, text, suffix);
+    if (names == NULL) return;
+    names_init_lock(names); /* A thread of the parent may have held the lock. */
+    names->users_count = 1;
+    for (uint32_t i = 0; i < names->count; i++) names->names[i].is_looking_up = false;
 }
 
-/* Resolves the host, and writes its addresses to `out_hint` in CURLOPT_RESOLVE format, or "" if the
- * lookup fails. */
-static void look_up(const char *host, const char *port, char out_hint[CLIENT_HINT_BYTES])
+static bool addresses_contain(const struct addresses *addresses, const char *hint)
+{
+    for (uint32_t i = 0; i < addresses->count; i++) {
+        if (strcmp(addresses->hints[i], hint) == 0) return true;
+    }
+    return false;
+}
+
+/* Appends an address, unless the list has that address or is full. */
+static void addresses_add(struct addresses *addresses, const char hint[CLIENT_HINT_BYTES])
+{
+    if (addresses->count == ADDRESSES_MAX || addresses_contain(addresses, hint)) return;
+    memcpy(addresses->hints[addresses->count++], hint, CLIENT_HINT_BYTES);
+}
+
+/* Resolves the host. The list is empty if the lookup fails. */
+static void look_up(const char *host, const char *port, struct addresses *out_addresses)
 {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
     struct addrinfo *infos = NULL;
-    out_hint[0] = '\0';
+    out_addresses->count = 0;
     if (getaddrinfo(host, port, &hints, &infos) != 0) return;
-    uint32_t count = 0;
-    for (const struct addrinfo *at = infos; at != NULL && count < ADDRESSES_MAX; at = at->ai_next) {
+    for (const struct addrinfo *at = infos; at != NULL; at = at->ai_next) {
         char text[64];
-        bool is_v6 = at->ai_family == AF_INET6;
         if (getnameinfo(at->ai_addr, at->ai_addrlen, text, sizeof text, NULL, 0, NI_NUMERICHOST)) {
             continue;
         }
-        if (count++ == 0) {
-            (void)snprintf(out_hint, CLIENT_HINT_BYTES, "%s:%s:", host, port);
-        } else {
-            hint_append(out_hint, ",", "", "");
-        }
-        hint_append(out_hint, is_v6 ? "[" : "", text, is_v6 ? "]" : "");
+        char hint[CLIENT_HINT_BYTES] = "";
+        (void)snprintf(hint, sizeof hint, at->ai_family == AF_INET6 ? "::[%s]:" : "::%s:", text);
+        addresses_add(out_addresses, hint);
     }
     freeaddrinfo(infos);
+}
+
+/* Replaces the addresses of the name. Name servers shuffle them, but a round of attempts needs a
+ * stable order, so the known addresses come first, beginning with the current address. */
+static void name_update(struct name *name, const struct addresses *found)
+{
+    struct addresses merged = {.count = 0};
+    for (uint32_t i = 0; i < name->addresses.count; i++) {
+        const char *hint = name->addresses.hints[(name->current + i) % name->addresses.count];
+        if (addresses_contain(found, hint)) addresses_add(&merged, hint);
+    }
+    for (uint32_t i = 0; i < found->count; i++) addresses_add(&merged, found->hints[i]);
+    name->current = 0;
+    name->addresses = merged;
 }
 
 static uint64_t clock_ms(void)
@@ -150,15 +186,13 @@ static void *lookup_main(void *context)
     /* Host and port are constant: no lock needed. */
     struct name *name = &names->names[lookup->place];
     free(lookup);
-    char hint[CLIENT_HINT_BYTES];
-    look_up(name->host, name->port, hint);
+    struct addresses found;
+    look_up(name->host, name->port, &found);
     (void)pthread_mutex_lock(&names->lock);
     name->is_looking_up = false;
-    name->has_failed = hint[0] == '\0';
-    if (!name->has_failed) {
-        name->known_ms = clock_ms();
-        memcpy(name->hint, hint, sizeof hint);
-    }
+    name->has_failed = found.count == 0;
+    name->looked_up_ms = clock_ms();
+    if (!name->has_failed) name_update(name, &found);
     (void)pthread_cond_broadcast(&names->changed);
     names_release(names);
     return NULL;
@@ -183,18 +217,18 @@ static void lookup_start(struct client_names *names, uint32_t place)
     names->users_count++;
 }
 
-/* Starts a lookup of the name unless its addresses are recent or a lookup is running. The caller
- * holds the lock. */
-static void name_want(struct client_names *names, uint32_t place)
+/* Starts a lookup of the name unless its addresses are younger than `age_ms` or a lookup is
+ * running. The caller holds the lock. */
+static void name_want(struct client_names *names, uint32_t place, uint64_t age_ms)
 {
     const struct name *name = &names->names[place];
-    bool is_fresh = name->hint[0] != '\0' && clock_ms() - name->known_ms < FRESH_MS;
+    bool is_fresh = name->addresses.count > 0 && clock_ms() - name->looked_up_ms < age_ms;
     if (name->is_needed && !name->is_looking_up && !is_fresh) lookup_start(names, place);
 }
 
 static bool is_usable(const struct name *name)
 {
-    return !name->is_needed || name->hint[0] != '\0';
+    return !name->is_needed || name->addresses.count > 0;
 }
 
 static bool wait_until(struct client_names *names, uint64_t time_ms)
@@ -211,12 +245,12 @@ static bool names_choose(struct client_names *names, uint32_t *place, uint64_t d
 {
     uint32_t wanted = *place;
     uint64_t alone_ms = clock_ms() + HEAD_START_MS;
-    name_want(names, wanted);
+    name_want(names, wanted, FRESH_MS);
     while (!is_usable(&names->names[wanted])) {
         if (names->names[wanted].has_failed || clock_ms() >= deadline_ms) return false;
         bool is_alone = clock_ms() < alone_ms;
         for (uint32_t i = 0; i < names->count && !is_alone; i++) {
-            if (names->names[i].hint[0] == '\0') name_want(names, i);
+            if (names->names[i].addresses.count == 0) name_want(names, i, FRESH_MS);
             if (!is_usable(&names->names[i])) continue;
             *place = i;
             return true;
@@ -226,12 +260,38 @@ static bool names_choose(struct client_names *names, uint32_t *place, uint64_t d
     return true;
 }
 
-bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t deadline_ms,
-                        char out_hint[CLIENT_HINT_BYTES])
+bool client_names_await(struct client_names *names, uint32_t *endpoint, uint64_t deadline_ms)
 {
     (void)pthread_mutex_lock(&names->lock);
     bool is_found = names_choose(names, endpoint, deadline_ms);
-    memcpy(out_hint, names->names[*endpoint].hint, CLIENT_HINT_BYTES);
     (void)pthread_mutex_unlock(&names->lock);
     return is_found;
+}
+
+uint32_t client_names_count(struct client_names *names, uint32_t endpoint)
+{
+    (void)pthread_mutex_lock(&names->lock);
+    uint32_t count = names->names[endpoint].addresses.count;
+    (void)pthread_mutex_unlock(&names->lock);
+    return count > 0 ? count : 1;
+}
+
+void client_names_get_hint(struct client_names *names, uint32_t endpoint,
+                           char out_hint[CLIENT_HINT_BYTES])
+{
+    const struct name *name = &names->names[endpoint];
+    (void)pthread_mutex_lock(&names->lock);
+    memcpy(out_hint, name->addresses.hints[name->current], CLIENT_HINT_BYTES);
+    (void)pthread_mutex_unlock(&names->lock);
+}
+
+void client_names_advance(struct client_names *names, uint32_t endpoint)
+{
+    struct name *name = &names->names[endpoint];
+    (void)pthread_mutex_lock(&names->lock);
+    if (name->addresses.count > 0) {
+        name->current = (name->current + 1) % name->addresses.count;
+        name_want(names, endpoint, LOOKUP_PAUSE_MS);
+    }
+    (void)pthread_mutex_unlock(&names->lock);
 }

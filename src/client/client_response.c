@@ -131,6 +131,21 @@ enum client_verdict client_response_end(struct trilith_response *response, int h
     return classify(response, outcome);
 }
 
+enum trilith_status client_response_status(const struct trilith_response *response)
+{
+    if (response->http_status >= 200 && response->http_status < 300) {
+        return TRILITH_OK;
+    }
+    switch (response->http_status) {
+    case 404:
+        return TRILITH_NOT_FOUND;
+    case 412:
+        return TRILITH_CONDITION_FAILED;
+    default:
+        return TRILITH_ERROR;
+    }
+}
+
 enum trilith_status client_fail(struct trilith_response *out_response, enum trilith_status status,
                                 const char *message)
 {

@@ -24,7 +24,7 @@ CURLcode client_tls_set(CURL *curl, struct trilith_credentials *credentials)
         if (code == CURLE_OK) code = set_pem(curl, CURLOPT_SSLKEY_BLOB, credentials->key);
         if (code != CURLE_OK) return code;
     }
-    if (credentials->authorities[0] == '\0') return CURLE_OK;
+    if (credentials->authorities == NULL) return CURLE_OK;
     /* Disable the system's CA directory, which libcurl would trust in addition to our CAs. */
     (void)curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);
     return set_pem(curl, CURLOPT_CAINFO_BLOB, credentials->authorities);
@@ -53,4 +53,21 @@ bool client_tls_describe_failure(const char *endpoint, CURLcode code, const char
     (void)snprintf(response->message, sizeof response->message,
                    "%s: the node has no TLS; " CLIENT_ADVICE_PLAIN, endpoint);
     return true;
+}
+
+void client_tls_advise(const struct trilith_credentials *credentials, const char *endpoint,
+                       struct trilith_response *response)
+{
+    bool has_token = credentials != NULL && credentials->token[0] != '\0';
+    if (strcmp(response->code, "tls_required") == 0) {
+        (void)snprintf(response->message, sizeof response->message,
+                       "%s accepts requests only over TLS; " CLIENT_ADVICE_TLS, endpoint);
+    } else if (strcmp(response->code, "unauthenticated") == 0 && !has_token) {
+        bool has_certificate = credentials != NULL && credentials->certificate != NULL;
+        /* A node that has seen the certificate explains the refusal itself. */
+        if (has_certificate && strstr(response->message, "certificate") != NULL) return;
+        size_t at = strlen(response->message);
+        (void)snprintf(response->message + at, sizeof response->message - at, "; %s",
+                       has_certificate ? CLIENT_ADVICE_CERTIFICATE : CLIENT_ADVICE_TOKEN);
+    }
 }

@@ -17,4 +17,9 @@ CURLcode client_tls_set(CURL *curl, struct trilith_credentials *credentials);
 bool client_tls_describe_failure(const char *endpoint, CURLcode code, const char *error,
                                  struct trilith_response *response);
 
+/* Adds advice on the client's TLS and token settings to an error message, because the node's own
+ * message is written for users of curl. */
+void client_tls_advise(const struct trilith_credentials *credentials, const char *endpoint,
+                       struct trilith_response *response);
+
 #endif

@@ -79,7 +79,7 @@ tests_unit_test_restore_intents_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/tr
 tests_unit_test_restore_intents_LDADD = libkv.a libstore.a libwire.a libbase.a $(LMDB_LIBS) \
     $(XXHASH_LIBS) $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_command_words
-tests_unit_test_command_words_SOURCES = src/trilith/common/endpoints.c \
+tests_unit_test_command_words_SOURCES = src/client/client_endpoint.c src/trilith/common/endpoints.c \
     src/trilith/common/endpoints.h src/trilith/common/spelling.c src/trilith/common/spelling.h \
     src/trilith/common/text.c src/trilith/common/text.h tests/unit/trilith/test_endpoints.c \
     tests/unit/trilith/test_spelling.c

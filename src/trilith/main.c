@@ -136,7 +136,7 @@ static bool connect_endpoints(struct command *command, struct node_config *confi
     if (!load_credentials(command, config)) return false;
     cli->client = cli_connect(cli, cli->endpoints, cli->timeout_ms);
     if (cli->client == NULL) {
-        (void)fprintf(stderr, "trilith: endpoints: there are too many, or one is too long\n");
+        (void)fprintf(stderr, "trilith: endpoints: there are too many\n");
         return false;
     }
     if (command->verb->run != cli_shell) trilith_client_set_single_round(cli->client);

@@ -263,22 +263,11 @@ static bool read_is_open(const struct node_config *config, bool *out_is_open)
  * only a warning, because the other members may still be reachable. */
 static void trust_certificates(const struct node_config *config, struct cli *cli)
 {
-    const struct trilith_credentials_options options = {.ca_file =
-                                                            string_of(&config->certificate_file)};
     char message[TRILITH_MESSAGE_BYTES];
-    struct trilith_credentials *chain = trilith_credentials_create(&options, message);
-    if (chain == NULL) {
+    const char *path = string_of(&config->certificate_file);
+    if (!client_credentials_trust_chain(cli->credentials, path, message)) {
         (void)fprintf(stderr, "trilith: warning: %s: tls-cert: %s\n", config->path, message);
-        return;
     }
-    size_t own_bytes = strlen(cli->credentials->authorities);
-    size_t chain_bytes = strlen(chain->authorities) + 1;
-    struct trilith_credentials *both =
-        realloc(cli->credentials, sizeof *both + own_bytes + chain_bytes);
-    if (both == NULL) abort();
-    memcpy(both->authorities + own_bytes, chain->authorities, chain_bytes);
-    trilith_credentials_destroy(chain);
-    cli->credentials = both;
 }
 
 bool node_config_load_credentials(const struct node_config *config, const char *ca_file,

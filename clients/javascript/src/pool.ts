@@ -8,7 +8,8 @@ import net from "node:net";
 import { Readable } from "node:stream";
 import tls from "node:tls";
 import { Client } from "undici";
-import type { Address, Settings } from "./settings.js";
+import type { Credentials } from "./credentials.js";
+import type { Address } from "./settings.js";
 
 const BODY_BYTES_MAX = 64 * 1024 * 1024;
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
@@ -52,8 +53,17 @@ export interface Breakdown {
 /** A function that examines a new connection by requests, and throws if the connection must not be used. */
 export type Check = (send: (request: Request) => Promise<Response>) => Promise<void>;
 
+/** The state that all pools of a client share. */
+export interface Shared {
+  credentials: Credentials;
+  closed: AbortSignal;
+  /** The function to call when a connection has ended without notice. */
+  onLoss: () => void;
+}
+
 interface Connection {
   socket: net.Socket;
+  secureContext?: tls.SecureContext;
   http: Client;
 }
 
@@ -81,19 +91,15 @@ function streamBody(body: Readable, socket: net.Socket, silenceMs: number): Read
 }
 
 export class Pool {
-  readonly #settings: Settings;
-  readonly #authorization?: string;
   #idle: Connection[] = [];
 
   constructor(
     readonly address: Address,
-    settings: Settings,
-    private readonly closed: AbortSignal,
+    /** The IP address to connect to, or undefined for any address of the host. */
+    readonly ip: string | undefined,
+    private readonly shared: Shared,
     private readonly check?: Check,
-  ) {
-    this.#settings = settings;
-    this.#authorization = settings.token && `Bearer ${settings.token}`;
-  }
+  ) {}
 
   /** Sends the request once, and waits at most `limitMs` for the connection and the response. */
   async send(request: Request, limitMs: number): Promise<Response | Breakdown> {
@@ -116,11 +122,12 @@ export class Pool {
       }
       wasSent = true;
       const response = await this.#exchange(connection, request);
-      if (!response.stream) this.#idle.push(connection);
+      if (!response.stream) this.#release(connection, response);
       if (response.status >= 500) this.closeIdle();
       return response;
     } catch (error) {
       socket.destroy();
+      if (!request.signal?.aborted) this.shared.onLoss();
       const { code, message } = error as NodeJS.ErrnoException;
       const isTls = socket instanceof tls.TLSSocket && (socket.authorizationError || code?.startsWith("ERR_SSL_"));
       const reason = isTls ? `TLS has failed (${code}); check the CAs, and whether the node has TLS` : message || code;
@@ -138,24 +145,40 @@ export class Pool {
     this.#idle = [];
   }
 
+  #release(connection: Connection, response: Response): void {
+    if (/close/i.test(response.header("connection") ?? "")) connection.socket.destroy();
+    else if (connection.socket.destroyed) this.shared.onLoss();
+    else this.#idle.push(connection);
+  }
+
   #takeIdle(): Connection | undefined {
-    let connection;
-    do connection = this.#idle.pop();
-    while (connection?.socket.destroyed);
-    return connection;
+    for (let connection; (connection = this.#idle.pop()); connection.socket.destroy()) {
+      if (connection.socket.destroyed) this.shared.onLoss();
+      else if (connection.secureContext === this.shared.credentials.secureContext) return connection;
+    }
+    return undefined;
   }
 
   #open(): Connection {
     const { name, host, port, usesTls } = this.address;
-    const { secureContext } = this.#settings;
+    const { closed, onLoss, credentials: { secureContext } } = this.shared;
+    const target = { host: this.ip ?? host, port };
+    // The certificate is checked against `servername`, or against the IP address if that is empty.
     const socket = usesTls
-      ? tls.connect({ host, port, secureContext, servername: net.isIP(host) ? "" : host, rejectUnauthorized: true })
-      : net.connect({ host, port });
+      ? tls.connect({ ...target, secureContext, servername: net.isIP(host) ? "" : host, rejectUnauthorized: true })
+      : net.connect(target);
     const close = () => socket.destroy(new Error("the client is closed"));
-    this.closed.addEventListener("abort", close);
+    const onEnd = () => {
+      const index = this.#idle.findIndex((idle) => idle.socket === socket);
+      if (index < 0) return;
+      this.#idle.splice(index, 1);
+      onLoss();
+    };
+    closed.addEventListener("abort", close);
     // Errors reach the request that uses the socket through other listeners.
-    socket.setNoDelay().on("error", () => {}).on("close", () => this.closed.removeEventListener("abort", close));
-    if (this.closed.aborted) close();
+    for (const event of ["end", "error", "close"]) socket.on(event, onEnd);
+    socket.setNoDelay().on("close", () => closed.removeEventListener("abort", close));
+    if (closed.aborted) close();
     const http = new Client(`${usesTls ? "https" : "http"}://${name}`, {
       connect: (_, done) => queueMicrotask(() => {
         if (socket.destroyed) done(new Error("the connection was closed"), null);
@@ -165,12 +188,13 @@ export class Pool {
       headersTimeout: 0,
       bodyTimeout: 0,
     });
-    return { socket, http };
+    return { socket, secureContext, http };
   }
 
   async #exchange({ http, socket }: Connection, request: Request): Promise<Response> {
     const { method, path, body, silenceMs } = request;
-    const headers = this.#authorization ? { authorization: this.#authorization, ...request.headers } : request.headers;
+    const { authorization } = this.shared.credentials;
+    const headers = authorization ? { authorization, ...request.headers } : request.headers;
     // undici must never pause a response, because it throws an uncaught exception if the connection ends meanwhile.
     const highWaterMark = BODY_BYTES_MAX;
     const data = await http.request({ method, path, headers, body, highWaterMark });

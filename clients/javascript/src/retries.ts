@@ -1,7 +1,7 @@
 // Decides whether and when a failed call is retried, and with which outcome it ends. This module does no I/O.
 
 import { errorOf, type Outcome, UnavailableError } from "./errors.js";
-import { type Breakdown, Response } from "./pool.js";
+import { type Breakdown, type Pool, Response } from "./pool.js";
 
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 200;
@@ -41,18 +41,25 @@ export function classify(result: Response | Breakdown): Failure {
   return { code, message, mayBeExecuted, isRetryable: isTransient || PER_NODE.has(code) };
 }
 
+/**
+ * Returns whether TLS has failed at all endpoints, given the latest error of each. A node that is down may still have a
+ * valid certificate, but a name may have addresses that no node uses.
+ */
+export function hasTlsFailed(endpoints: readonly Pool[], codes: Map<Pool, string>): boolean {
+  const refused = new Set(endpoints.filter((pool) => codes.get(pool) === "tls_failed").map(({ address }) => address));
+  return endpoints.every((pool) => refused.has(pool.address) && ["tls_failed", "unreachable"].includes(codes.get(pool)!));
+}
+
 /** The state of the retries of one call. Times are those of `performance.now()`. */
 export class Retries {
   outcome: Outcome = "not_executed";
   #deadline: number;
   #failuresCount = 0;
-  #tlsFailuresCount = 0;
   /** The failure that explains most about the call. */
   #reason = { code: "timeout", message: "the client has too many calls in progress" };
 
   constructor(
     private readonly isWrite: boolean,
-    private readonly endpointsCount: number,
     private readonly timeoutMs: number,
     private attemptMs: number,
     now: number,
@@ -78,12 +85,9 @@ export class Retries {
   }
 
   /** Returns the pause after a failed attempt at an endpoint, or throws the error with which the call ends. */
-  pauseMs({ code, message, isRetryable }: Failure, began: number, now: number): number {
-    const rounds = ++this.#failuresCount / this.endpointsCount;
-    this.#tlsFailuresCount = code === "tls_failed" ? this.#tlsFailuresCount + 1 : 0;
-    if (!isRetryable || (PER_NODE.has(code) && rounds >= 1) || this.#tlsFailuresCount === this.endpointsCount) {
-      throw errorOf(code, message, this.outcome);
-    }
+  pauseMs({ code, message, isRetryable }: Failure, endpointsCount: number, began: number, now: number): number {
+    const rounds = ++this.#failuresCount / endpointsCount;
+    if (!isRetryable || (PER_NODE.has(code) && rounds >= 1)) throw errorOf(code, message, this.outcome);
     if (code === "timeout") this.attemptMs *= 1.5; // The cluster may be slow rather than the node paused.
     const backoffMs = Math.min(PAUSE_MS_MIN * 2 ** (rounds - 1), PAUSE_MS_MAX);
     const pauseMs = Number.isInteger(rounds) ? (backoffMs * (1 + Math.random())) / 2 : 0;

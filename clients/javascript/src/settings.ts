@@ -1,14 +1,17 @@
 // Combines the options of `connect` with the environment, and loads the credentials.
 
-import { readFile } from "node:fs/promises";
-import { createSecureContext, type SecureContext } from "node:tls";
+import { resolve } from "node:path";
+import { Credentials } from "./credentials.js";
 import { checkOptions } from "./encoding.js";
 
 const TIMEOUT_MS_MAX = 2 ** 31 - 1; // The limit of setTimeout.
+const DEFAULT_PORTS: Record<string, string> = { http: "80", https: "443" };
 
 export interface ConnectOptions {
-  /** An access token; by default the content of the file `TRILITH_TOKEN_FILE`. */
+  /** An access token that never changes. */
   token?: string;
+  /** The file with an access token; by default `TRILITH_TOKEN_FILE`. */
+  tokenFile?: string;
   /** The file with the trusted CAs; by default `TRILITH_CA`, or else the CAs of Node. */
   ca?: string;
   /** The file with a client certificate; by default `TRILITH_CLIENT_CERT`. */
@@ -22,7 +25,7 @@ export interface ConnectOptions {
 }
 
 export interface Address {
-  /** The address as HOST:PORT. */
+  /** The address as HOST:PORT, without the zone of an IPv6 address. */
   name: string;
   host: string;
   port: number;
@@ -31,24 +34,26 @@ export interface Address {
 
 export interface Settings {
   endpoints: Address[];
-  token?: string;
-  secureContext?: SecureContext;
+  credentials: Credentials;
   timeoutMs: number;
   routing: boolean;
 }
 
 /** Parses HOST:PORT, and returns undefined for any other text. */
-export function parseAddress(name: string, usesTls: boolean): Address | undefined {
-  if (!/^([\w.-]+|\[[\da-f:.]+\]):[1-9]\d*$/i.test(name) || !URL.canParse(`http://${name}`)) return undefined;
-  const colon = name.lastIndexOf(":");
-  return { name, host: name.slice(0, colon).replace(/[[\]]/g, ""), port: Number(name.slice(colon + 1)), usesTls };
+export function parseAddress(text: string, usesTls: boolean): Address | undefined {
+  const [, host, port] = /^([\w.-]+|\[[\da-f:.]+(?:%[\w.-]+)?\]):([1-9]\d*)$/i.exec(text) ?? [];
+  const name = text.replace(/%.*\]/, "]");
+  if (!host || !URL.canParse(`http://${name}`)) return undefined;
+  return { name, host: host.replace(/[[\]]/g, ""), port: Number(port), usesTls };
 }
 
 function parseEndpoints(list: string | readonly string[], hasCredentials: boolean): Address[] {
-  return String(list).split(",").map((text, index) => {
-    const [, scheme, name = ""] = /^(?:(https?):\/\/)?(.*)$/.exec(text.trim()) ?? [];
-    const address = parseAddress(name, scheme ? scheme === "https" : hasCredentials);
-    if (!address) throw new TypeError(`endpoint ${index + 1} is not of the form [http[s]://]HOST:PORT`);
+  return String(list).trim().replace(/,$/, "").split(",").map((text, index) => {
+    const [, prefix = "", host, port] = /^(?:(https?):\/\/)?(.*?)(?::0*(\d+))?\/?$/is.exec(text.trim())!;
+    const scheme = prefix.toLowerCase();
+    const usesTls = scheme ? scheme === "https" : hasCredentials;
+    const address = parseAddress(`${host}:${port ?? DEFAULT_PORTS[scheme] ?? ""}`, usesTls);
+    if (!address) throw new TypeError(`endpoint ${index + 1} is not of the form HOST:PORT or http[s]://HOST[:PORT]`);
     return address;
   });
 }
@@ -57,36 +62,30 @@ function variable(name: string): string | undefined {
   return process.env[name] || undefined;
 }
 
-/** Reads a file, if there is a path. Errors omit the path, which may be a secret that was passed by mistake. */
-async function read(what: string, path?: string): Promise<string | undefined> {
-  if (path === undefined) return undefined;
-  return readFile(path, "utf8").catch(({ code }) => {
-    throw new TypeError(`cannot read the ${what} (${code}); expected the name of a readable file`);
-  });
+/** Returns a path that stays valid if the program changes its directory. */
+function absolute(path?: string): string | undefined {
+  return path === undefined ? undefined : resolve(path);
 }
 
 export async function loadSettings(
   list: string | readonly string[] | undefined, options: ConnectOptions,
 ): Promise<Settings> {
-  checkOptions(options, ["token", "ca", "cert", "key", "timeoutMs", "routing"]);
-  const { timeoutMs = 10_000, routing = true } = options;
+  checkOptions(options, ["token", "tokenFile", "ca", "cert", "key", "timeoutMs", "routing"]);
+  const { token, tokenFile, timeoutMs = 10_000, routing = true } = options;
   if (!Number.isFinite(timeoutMs) || timeoutMs < 1 || timeoutMs > TIMEOUT_MS_MAX) {
     throw new TypeError(`timeoutMs must be a number from 1 to ${TIMEOUT_MS_MAX}`);
   }
+  if (token !== undefined && tokenFile !== undefined) throw new TypeError("token and tokenFile exclude each other");
   // An identity in the options replaces that of the environment completely.
-  const identity = (name: string) => ((options.token ?? options.cert) === undefined ? variable(name) : undefined);
-  const token = (options.token ?? (await read("token", identity("TRILITH_TOKEN_FILE"))))?.trim();
-  const cert = await read("client certificate", options.cert ?? identity("TRILITH_CLIENT_CERT"));
-  const key = await read("client key", options.key ?? identity("TRILITH_CLIENT_KEY"));
-  const ca = await read("CAs", options.ca ?? variable("TRILITH_CA"));
-  if (token !== undefined && !/^trl_[\da-f]{64}$/.test(token)) {
-    throw new TypeError("the token must be trl_ and 64 hexadecimal digits");
-  }
-  if (ca !== undefined && !ca.includes("CERTIFICATE-----")) throw new TypeError("the CA file has no PEM certificate");
-  if (!cert !== !key) throw new TypeError("a client certificate needs both cert and key");
-
-  const hasCredentials = (token ?? cert ?? ca) !== undefined;
+  const identity = (name: string) => ((token ?? tokenFile ?? options.cert) === undefined ? variable(name) : undefined);
+  const files = {
+    token: absolute(tokenFile ?? identity("TRILITH_TOKEN_FILE")),
+    cert: absolute(options.cert ?? identity("TRILITH_CLIENT_CERT")),
+    key: absolute(options.key ?? identity("TRILITH_CLIENT_KEY")),
+    ca: absolute(options.ca ?? variable("TRILITH_CA")),
+  };
+  const hasCredentials = (token ?? files.token ?? files.cert ?? files.ca) !== undefined;
   const endpoints = parseEndpoints(list ?? variable("TRILITH_ENDPOINTS") ?? "127.0.0.1:8081", hasCredentials);
-  const secureContext = endpoints.some((each) => each.usesTls) ? createSecureContext({ ca, cert, key }) : undefined;
-  return { endpoints, token, secureContext, timeoutMs, routing };
+  const credentials = new Credentials(token, files, endpoints.some((each) => each.usesTls));
+  return { endpoints, credentials, timeoutMs, routing };
 }

@@ -3,14 +3,16 @@
 import { setMaxListeners } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { IHasher } from "hash-wasm";
+import type { Credentials } from "./credentials.js";
 import { parseJson } from "./encoding.js";
 import { ClosedError, type Outcome, TrilithError } from "./errors.js";
+import { Name } from "./names.js";
 import { type Breakdown, type Check, Pool, type Request, Response } from "./pool.js";
 import { Renewals } from "./renewals.js";
-import { classify, Retries } from "./retries.js";
+import { classify, type Failure, hasTlsFailed, Retries } from "./retries.js";
 import { Routes } from "./routes.js";
 import { Sessions, type WriteId } from "./sessions.js";
-import { parseAddress, type Settings } from "./settings.js";
+import { type Address, parseAddress, type Settings } from "./settings.js";
 
 const CALLS_MAX = 64; // Further calls wait, which bounds the number of connections and sessions.
 const BODY_BYTES_MAX = 2 * 1024 * 1024; // The largest --max-value-size.
@@ -45,6 +47,10 @@ function withId({ method, path, headers, body, signal }: Request, id: WriteId): 
   return { method, path, headers, body, signal };
 }
 
+function unresolved({ address }: Pool): Breakdown {
+  return { code: "unreachable", message: `${address.name}: cannot resolve the name`, wasSent: false };
+}
+
 function clusterIdOf(result: Response | Breakdown): string | undefined {
   return result instanceof Response ? parseJson<{ cluster_id?: string }>(result.body).cluster_id : undefined;
 }
@@ -52,7 +58,8 @@ function clusterIdOf(result: Response | Breakdown): string | undefined {
 export class Transport {
   readonly #closing = new AbortController();
   readonly closed: AbortSignal = this.#closing.signal;
-  readonly endpoints: readonly Pool[];
+  readonly #names = new Map<Address, Name>();
+  readonly #credentials: Credentials;
   readonly #timeoutMs: number;
   readonly #routes?: Routes;
   readonly #sessions = new Sessions();
@@ -66,16 +73,25 @@ export class Transport {
   constructor(settings: Settings, readonly hasher: IHasher) {
     setMaxListeners(0, this.closed);
     this.#timeoutMs = settings.timeoutMs;
-    this.endpoints = settings.endpoints.map((address) => new Pool(address, settings, this.closed));
+    const credentials = (this.#credentials = settings.credentials);
+    const shared = { credentials, closed: this.closed, onLoss: () => this.#sessions.abandon() };
+    for (const address of settings.endpoints) {
+      this.#names.set(address, new Name(address, (ip) => new Pool(address, ip, shared)));
+    }
     this.#current = this.endpoints[0]!;
     // The address of a leader could be forged without TLS, so a token must not follow it.
-    const isTokenSafe = !settings.token || settings.endpoints.every((address) => address.usesTls);
+    const isTokenSafe = !credentials.authorization || settings.endpoints.every((address) => address.usesTls);
     if (settings.routing && isTokenSafe) {
       this.#routes = new Routes(hasher, (name) => {
-        const address = parseAddress(name, settings.secureContext !== undefined);
-        return address && new Pool(address, settings, this.closed, this.#checkCluster);
+        const address = parseAddress(name, credentials.secureContext !== undefined);
+        return address && new Pool(address, undefined, shared, this.#checkCluster);
       });
     }
+  }
+
+  /** The pools of all known addresses of the endpoints. */
+  get endpoints(): readonly Pool[] {
+    return [...this.#names.values()].flatMap(({ pools }) => pools);
   }
 
   close(): void {
@@ -90,7 +106,7 @@ export class Transport {
       throw new TrilithError("body_too_large", `the request has more than ${BODY_BYTES_MAX} bytes`);
     }
     const attemptMs = this.#attemptMs(call);
-    const retries = new Retries(isWrite, this.endpoints.length, this.#timeoutMs, attemptMs, performance.now());
+    const retries = new Retries(isWrite, this.#timeoutMs, attemptMs, performance.now());
     const response = await this.#runInTurn(call, retries);
     try {
       return decode(response);
@@ -102,8 +118,11 @@ export class Transport {
 
   /** Returns the endpoint after one that has failed. Further calls do not begin at the failed endpoint. */
   failOver(failed: Pool): Pool {
-    const next = this.endpoints[(this.endpoints.indexOf(failed) + 1) % this.endpoints.length]!;
-    if (this.#current === failed) this.#current = next;
+    const { endpoints } = this;
+    const index = endpoints.indexOf(failed);
+    const next = index < 0 ? this.#current : endpoints[(index + 1) % endpoints.length]!;
+    if (this.#update(this.#current) === failed) this.#current = next;
+    this.#names.get(failed.address)?.refresh(true);
     return next;
   }
 
@@ -166,16 +185,42 @@ export class Transport {
     });
   }
 
+  /** Returns the endpoint, or its replacement if the addresses of its name have changed. */
+  #update(endpoint: Pool): Pool {
+    const name = this.#names.get(endpoint.address)!;
+    name.refresh(false);
+    return name.current(endpoint);
+  }
+
+  /** Returns whether another attempt may succeed. `codes` has the latest error of each endpoint. */
+  #mayRetry(failure: Failure, response: Response | undefined, codes: Map<Pool, string>): boolean {
+    const isTlsFailure = failure.code === "tls_failed";
+    const isRefusal = isTlsFailure || response?.status === 401;
+    if (isRefusal && this.#credentials.mayRetry(isTlsFailure, performance.now())) return true;
+    return isTlsFailure ? !hasTlsFailed(this.endpoints, codes) : failure.isRetryable;
+  }
+
   async #run(call: Call, retries: Retries): Promise<Response> {
-    const id = call.isWrite ? this.#sessions.begin() : undefined;
+    const codes = new Map<Pool, string>();
+    let id: WriteId | undefined;
     let endpoint = this.#current;
     for (let isFirst = true; ; isFirst = false) {
       this.checkActive(call.signal, retries.outcome);
+      if (!this.#update(endpoint).ip) {
+        await this.#names.get(endpoint.address)!.resolve(retries.limitMs(performance.now()), [this.closed, call.signal]);
+      }
+      if (call.isWrite && retries.outcome === "not_executed") id = await this.#sessions.begin(id);
+      this.checkActive(call.signal, retries.outcome);
+      endpoint = this.#update(endpoint);
       const began = performance.now();
+      this.#credentials.refresh(began);
       const leader = isFirst && call.key ? this.#routes?.find(call.key, began) : undefined;
-      const result = await (leader ?? endpoint).send(id ? withId(call, id) : call, retries.limitMs(began));
+      const result = leader || endpoint.ip
+        ? await (leader ?? endpoint).send(id ? withId(call, id) : call, retries.limitMs(began))
+        : unresolved(endpoint);
       const response = result instanceof Response ? result : undefined;
       if (call.key && !call.signal?.aborted) this.#updateRoutes(call.key, leader, response, began);
+      if (response && response.status < 500 && response.status !== 401) this.#credentials.recordSuccess();
       if (response && response.status < 300) {
         if (id) this.#sessions.end(id);
         return response;
@@ -185,11 +230,12 @@ export class Transport {
       retries.record(failure, began);
       this.checkActive(call.signal, retries.outcome);
       if (leader && (failure.isRetryable || DENIALS.includes(response?.status ?? 0))) continue;
+      failure.isRetryable = this.#mayRetry(failure, response, codes.set(endpoint, failure.code));
       if (id && response && retries.outcome === "not_executed") {
         if (!failure.isRetryable && failure.code !== "idempotency_key_reused") this.#sessions.end(id);
       }
       if (failure.isRetryable) endpoint = this.failOver(endpoint);
-      const pauseMs = retries.pauseMs(failure, began, performance.now());
+      const pauseMs = retries.pauseMs(failure, this.endpoints.length, began, performance.now());
       if (pauseMs > 0) await pause(pauseMs, this.closed);
     }
   }
@@ -208,7 +254,8 @@ export class Transport {
   /** Throws unless a leader is in the endpoints' cluster. Its address may lead elsewhere in the client's network. */
   readonly #checkCluster: Check = async (send) => {
     const request: Call = { method: "GET", path: "/v1/tablets" };
-    const results = await Promise.all([send(request), this.#current.send(request, this.#attemptMs(request))]);
+    const endpoint = this.#update(this.#current);
+    const results = await Promise.all([send(request), endpoint.send(request, this.#attemptMs(request))]);
     const [id, expected] = results.map(clusterIdOf);
     if (!id || id !== expected) throw new Error("the node is not known to be in the cluster of the endpoints");
   };

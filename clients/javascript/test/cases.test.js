@@ -1,15 +1,17 @@
 // The cases that all client libraries share.
 
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { createXXHash128 } from "hash-wasm";
 import { connect } from "trilith";
-import { cases, internal, open, serve, writeIds } from "./helpers.js";
+import { cases, internal, open, serve, serveNamed, writeIds } from "./helpers.js";
 
 const { decodeBytes, encodeTxn, parseEtag } = await internal("encoding");
 const { hasReached } = await internal("mirror");
 const { queuePrefix } = await internal("queue");
 const { tabletOf } = await internal("routes");
+const { loadSettings } = await internal("settings");
 
 test("tablets", async () => {
   const hasher = await createXXHash128();
@@ -51,8 +53,33 @@ test("etags", () => {
 });
 
 test("endpoints", async () => {
-  for (const { text, valid } of cases.endpoints) await (valid ? connect(text) : assert.rejects(connect(text), TypeError));
+  const urlOf = ({ usesTls, host, port }) => `${usesTls ? "https" : "http"}://${host.includes(":") ? `[${host}]` : host}:${port}`;
+  for (const { text, urls } of cases.endpoints) {
+    if (urls) assert.equal((await loadSettings(text, {})).endpoints.map(urlOf).join(), urls);
+    else await assert.rejects(connect(text), TypeError, text);
+  }
 });
+
+for (const { servers } of cases.addresses) {
+  test(`addresses: ${servers}`, async (t) => {
+    const { name, nodes } = await serveNamed(t, servers.map((response) => [response]));
+    await (await open(t, name)).get("k");
+    for (const { requests } of nodes) assert.deepEqual(requests.map(({ headers }) => headers.host), [name]);
+  });
+}
+
+for (const { file, responses, token } of cases.tokens) {
+  test(`tokens: "${file}" with ${responses}`, async (t) => {
+    const tokenOf = (letter) => letter && `trl_${letter.repeat(64)}`;
+    const { address, requests } = await serve(t, responses);
+    writeFileSync("token", tokenOf("a"));
+    const db = await open(t, `http://${address}`, { tokenFile: "token" });
+    await db.get("k").catch(() => {});
+    writeFileSync("token", tokenOf(file));
+    await db.get("k");
+    assert.equal(requests[responses.length - 1].headers.authorization, `Bearer ${tokenOf(token)}`);
+  });
+}
 
 for (const { call, responses, result } of cases.retries) {
   test(`retries: ${call} with ${responses}`, async (t) => {

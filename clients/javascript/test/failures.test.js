@@ -2,11 +2,12 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { inspect } from "node:util";
 import { AccessError, CompactedError, connect, LostError, UnavailableError } from "trilith";
-import { cases, collect, internal, open, serve, writeIds } from "./helpers.js";
+import { cases, collect, internal, open, serve, serveNamed, writeIds } from "./helpers.js";
 
 const { Renewals, RENEWALS_MAX } = await internal("renewals");
 const { Retries } = await internal("retries");
@@ -53,7 +54,7 @@ test("a silent node is left for the next endpoint, where later calls begin", asy
   const db = await open(t, [silent.address, healthy.address]);
   await db.put("k", "v");
   await db.put("k", "v");
-  assert.deepEqual(writeIds([...silent.requests, ...healthy.requests]), ["a1", "a1", "a2"]);
+  assert.deepEqual(writeIds([...silent.requests, ...healthy.requests]), ["a1", "a1", "b1"]);
 });
 
 test("a connection is reused, but not after a 5xx response", async (t) => {
@@ -64,11 +65,11 @@ test("a connection is reused, but not after a 5xx response", async (t) => {
 
 test("a retry does not outlive the idempotency record, and a refused write is not retried at the deadline", () => {
   for (const [mayBeExecuted, last] of [[true, 30_000], [false, 99_500]]) {
-    const retries = new Retries(true, 3, 100_000, 2000, 0);
+    const retries = new Retries(true, 100_000, 2000, 0);
     const failure = { code: "test", message: "test", mayBeExecuted, isRetryable: true };
     retries.record(failure, 0);
-    assert.equal(retries.pauseMs(failure, last - 1, last - 1), 0);
-    assert.throws(() => retries.pauseMs(failure, last, last), UnavailableError);
+    assert.equal(retries.pauseMs(failure, 3, last - 1, last - 1), 0);
+    assert.throws(() => retries.pauseMs(failure, 3, last, last), UnavailableError);
   }
 });
 
@@ -81,6 +82,37 @@ test("an aborted write has an unknown outcome, and its session is abandoned", as
   await assert.rejects(db.put("k", "v", { signal: controller.signal }), { code: "aborted", outcome: "unknown" });
   await db.put("k", "v");
   assert.deepEqual(writeIds(requests), ["a1", "a2", "b1"]);
+});
+
+test("a session ends with its idle connection, also if the process was suspended meanwhile", async (t) => {
+  const { address, requests } = await serve(t, ["ok", "ok"]);
+  const db = await open(t, address);
+  await db.put("k", "v");
+  requests[0].socket.destroy();
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150);
+  await db.put("k", "v");
+  assert.deepEqual(writeIds(requests), ["a1", "b1"]);
+});
+
+test("a name is resolved again after a failure", async (t) => {
+  const { name, ips } = await serveNamed(t, [({ url }) => (url.endsWith("first") ? "ok" : "no_leader"), ["ok"]]);
+  const later = ips.pop();
+  const db = await open(t, name, { timeoutMs: 30_000 });
+  await db.get("first");
+  ips[0] = later;
+  await db.get("second");
+});
+
+test("a token that stays invalid is retried only for a while", async (t) => {
+  const { address, requests } = await serve(t, () => (requests.length === 1 ? "ok" : "unauthenticated"));
+  t.mock.method(performance, "now", () => 1000 * requests.length);
+  writeFileSync("token", TOKEN);
+  const db = await open(t, `http://${address}`, { tokenFile: "token" });
+  await db.get("k");
+  for (const count of [5, 6]) {
+    await assert.rejects(db.get("k"), AccessError);
+    assert.equal(requests.length, count);
+  }
 });
 
 test("64 calls are in progress at once, and close ends them and those that wait", async (t) => {

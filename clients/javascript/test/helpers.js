@@ -1,5 +1,6 @@
 // Scripted servers and other support for the tests, which tests/system/client_javascript.py runs.
 
+import dns from "node:dns/promises";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -29,7 +30,7 @@ export async function collect(iterable, count = Infinity) {
  * Starts a server. The script is a list of responses, or a function that returns the response to a request. A response
  * is a name from cases.json, an object of the same form, or undefined for silence. With `stays` it does not end.
  */
-export async function serve(t, script) {
+export async function serve(t, script, host = "127.0.0.1", port = 0) {
   const requests = [];
   const server = createServer(async (request, response) => {
     const index = requests.push(request) - 1;
@@ -39,9 +40,18 @@ export async function serve(t, script) {
     if (status === 0) return request.socket.destroy();
     response.writeHead(status, headers)[stays ? "write" : "end"](typeof body === "string" ? body : JSON.stringify(body));
   });
-  await once(server.listen(0, "127.0.0.1"), "listening");
+  await once(server.listen(port, host), "listening");
   t.after(() => server.close().closeAllConnections());
-  return { address: `127.0.0.1:${server.address().port}`, requests, server };
+  return { address: `${host}:${server.address().port}`, requests, server };
+}
+
+/** Starts a server for each script, under a name that resolves to the addresses in `ips`. */
+export async function serveNamed(t, scripts) {
+  const ips = scripts.map((_, i) => `127.0.0.${i + 2}`);
+  const nodes = [];
+  for (const [i, ip] of ips.entries()) nodes.push(await serve(t, scripts[i], ip, nodes[0]?.server.address().port));
+  t.mock.method(dns, "lookup", async () => ips.map((address) => ({ address, family: 4 })));
+  return { name: `db.test:${nodes[0].server.address().port}`, ips, nodes };
 }
 
 /** Returns a letter for the Idempotency-Key of each request, followed by the sequence number. */

@@ -99,7 +99,8 @@ class Keys(Base):
         self.assertRaisesRegex(TypeError, "ttl must be", self.db.put, "k", "", ttl=0.5)
         for call in (self.db.get, self.db.delete, self.db.watch):
             self.assertRaisesRegex(trilith.TrilithError, "bad_request", call, "")
-        for options in ({"token": "a\nb"}, {"timeout": 0}, {"ca": os.devnull}, {"endpoints": "http://a:1"}):
+        for options in ({"token": "a\nb"}, {"timeout": 0}, {"ca": os.devnull}, {"token": "a", "token_file": "b"},
+                        {"endpoints": "http://a:1", "ca": os.environ["TRILITH_CA"]}):
             self.assertRaises(ValueError, trilith.connect, **options)
 
 

@@ -3,8 +3,11 @@
 import asyncio
 import contextlib
 import json
+import os
 import pathlib
 import pickle
+import socket
+import tempfile
 import traceback
 import unittest
 from types import SimpleNamespace
@@ -21,6 +24,10 @@ TOKEN = "trl_secret"
 
 def bytes_of(case):
     return case.encode() if isinstance(case, str) else bytes(case)
+
+
+def token_of(letter):
+    return letter and "trl_" + letter * 64
 
 
 def success(**body):
@@ -90,12 +97,27 @@ class Base(unittest.IsolatedAsyncioTestCase):
     def skip_time(self, module, seconds):
         self.patch(module, "now", lambda: _runtime.now() + seconds)
 
-    async def server(self, *responses):
+    async def server(self, *responses, host="127.0.0.1", port=0):
         server = Server(responses)
-        server.listener = await asyncio.start_server(server.serve, "127.0.0.1", 0)
-        server.address = f"127.0.0.1:{server.listener.sockets[0].getsockname()[1]}"
+        server.listener = await asyncio.start_server(server.serve, host, port)
+        server.port = server.listener.sockets[0].getsockname()[1]
+        server.address = f"{host}:{server.port}"
         self.addCleanup(server.listener.close)
         return server
+
+    async def named_servers(self, *scripts):
+        """Returns a server for each list of responses, and a name that resolves to the addresses in its `ips`."""
+        servers, ips = [], [f"127.0.0.{i + 2}" for i in range(len(scripts))]
+        for ip, responses in zip(ips, scripts):
+            servers.append(await self.server(*responses, host=ip, port=servers[0].port if servers else 0))
+        name = SimpleNamespace(address=f"db.test:{servers[0].port}", ips=ips)
+        self.patch(socket, "getaddrinfo", lambda host, port, *_, **__: [
+            (socket.AF_INET, socket.SOCK_STREAM, 0, "", (ip, port)) for ip in name.ips])
+        return servers, name
+
+    def token_file(self):
+        os.environ["TRILITH_TOKEN_FILE"] = f"{self.enterContext(tempfile.TemporaryDirectory())}/token"
+        return pathlib.Path(os.environ["TRILITH_TOKEN_FILE"])
 
     def client(self, *servers, timeout=300, **options):
         db = aio.connect([f"http://{server.address}" for server in servers], timeout=timeout, **options)
@@ -137,8 +159,27 @@ class SharedCases(Base):
 
     def test_endpoints(self):
         for case in CASES["endpoints"]:
-            with self.subTest(case), contextlib.nullcontext() if case["valid"] else self.assertRaises(ValueError):
-                aio.connect(case["text"])
+            with self.subTest(case), contextlib.nullcontext() if case["urls"] else self.assertRaises(ValueError):
+                self.assertEqual(",".join(aio.connect(case["text"]).settings.endpoints), case["urls"])
+
+    async def test_addresses(self):
+        for case in CASES["addresses"]:
+            servers, name = await self.named_servers(*([response] for response in case["servers"]))
+            await self.client(name).get("k")
+            self.assertEqual([server.header("Host") for server in servers], [[name.address]] * len(servers), case)
+
+    async def test_tokens(self):
+        path = self.token_file()
+        for case in CASES["tokens"]:
+            path.write_text(token_of("a"))
+            server = await self.server(*case["responses"])
+            db = self.client(server)
+            with contextlib.suppress(trilith.AccessDenied):
+                await db.get("k")
+            path.write_text(token_of(case["file"]))
+            await db.get("k")
+            self.assertEqual(server.header("Authorization")[len(case["responses"]) - 1:],
+                             [f"Bearer {token_of(case['token'])}"], case)
 
     async def test_retries(self):
         for case in CASES["retries"]:
@@ -212,6 +253,34 @@ class Requests(Base):
         await asyncio.wait([write := asyncio.create_task(db.put("k", "v"))])
         await db.put("k", "v")
         self.assertEqual(len(set(server.header("Idempotency-Key"))), 2)
+
+    async def test_a_session_ends_with_its_idle_connection(self):
+        server = await self.server("ok", "ok")
+        db = self.client(server)
+        await db.put("k", "v")
+        server.requests[0].connection.write_eof()       # The event loop does not run before the next write.
+        await db.put("k", "v")
+        self.assertEqual(server.header("Trilith-Sequence"), ["1", "1"])
+
+    async def test_a_name_is_resolved_again_after_a_failure(self):
+        self.enterContext(mock.patch("trilith._endpoints.LOOKUP_PAUSE_SECONDS", 0))
+        _, name = await self.named_servers(["ok", *["no_leader"] * 200], ["ok"])
+        db, later = self.client(name), name.ips.pop()
+        await db.get("k")
+        name.ips = [later]
+        await db.get("k")
+
+    async def test_a_token_that_stays_invalid_is_retried_only_for_a_while(self):
+        self.enterContext(mock.patch("trilith._credentials.GRACE_SECONDS", 0.1))
+        self.token_file().write_text(TOKEN)
+        server = await self.server("ok", *["unauthenticated"] * 100)
+        db = self.client(server)
+        await db.get("k")
+        for _ in range(2):
+            server.requests.clear()
+            with self.assertRaises(trilith.AccessDenied):
+                await db.get("k")
+        self.assertEqual(len(server.requests), 1)
 
     async def test_concurrency_is_bounded(self):
         server = await self.server(*["ok"] * 200)

@@ -65,12 +65,12 @@ class Client(Store):
         await self.close()
 
 
-def connect(endpoints: str | Sequence[str] | None = None, *, token: str | None = None, ca: Path | None = None,
-            client_cert: Path | None = None, client_key: Path | None = None, timeout: float = 10,
-            routing: bool = True) -> Client:
+def connect(endpoints: str | Sequence[str] | None = None, *, token: str | None = None, token_file: Path | None = None,
+            ca: Path | None = None, client_cert: Path | None = None, client_key: Path | None = None,
+            timeout: float = 10, routing: bool = True) -> Client:
     """Returns a client for the nodes at "HOST:PORT,HOST:PORT". It opens connections when it needs them.
 
     The defaults come from TRILITH_ENDPOINTS, TRILITH_TOKEN_FILE, TRILITH_CA, TRILITH_CLIENT_CERT and
     TRILITH_CLIENT_KEY. `timeout` limits each request with all its retries, in seconds.
     """
-    return Client(make_settings(endpoints, token, ca, client_cert, client_key, timeout, routing))
+    return Client(make_settings(endpoints, token, token_file, ca, client_cert, client_key, timeout, routing))

@@ -2,15 +2,21 @@
 
 import asyncio
 import contextlib
+import select
+import socket
 import ssl
-from collections.abc import Mapping
+import sys
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 import aiohttp
+import aiohttp.abc
 import yarl
 
+from ._credentials import Credentials
+from ._endpoints import Endpoint
 from ._errors import OutcomeUnknown, TrilithError, Unavailable
-from ._settings import Settings
+from ._native import original
 
 BODY_BYTES_MAX = 256 << 20              # the limit of a response, and of one line of a stream
 _KEEPALIVE_SECONDS = 60                 # less than the time after which a node closes an idle connection
@@ -22,6 +28,19 @@ class Response(NamedTuple):
     headers: Mapping[str, str]
     body: bytes                         # for a stream, the first line
     connection: "Connection"
+
+
+class _Resolver(aiohttp.abc.AbstractResolver):
+    """Directs a connection to one address of its host. The certificate is still checked against the host."""
+
+    def __init__(self, ip: str | None) -> None:
+        self._ip = ip
+
+    async def resolve(self, host: str, port: int = 0, family: int = socket.AF_UNSPEC) -> list[Any]:
+        return [{"hostname": host, "host": self._ip or host, "port": port, "family": family, "proto": 0, "flags": 0}]
+
+    async def close(self) -> None:
+        pass
 
 
 class _Connector(aiohttp.TCPConnector):
@@ -45,13 +64,17 @@ class _Connector(aiohttp.TCPConnector):
 class Connection:
     """One socket, which is opened by the first request, and carries one request at a time."""
 
-    def __init__(self, origin: str, settings: Settings) -> None:
-        self.origin = origin
+    def __init__(self, endpoint: Endpoint, credentials: Credentials) -> None:
+        self.endpoint, self.origin = endpoint, endpoint.origin
+        self._credentials, self._tls = credentials, credentials.tls
+        if self._tls is not None:
+            # gevent replaces the class with a subclass, possibly after the context was created. aiohttp would then
+            # ignore the context, and verify no certificate.
+            self._tls.__class__ = ssl.SSLContext
         self.is_verified = False        # true if the node is known to be in the endpoints' cluster
         headers = {"Accept-Encoding": "identity", "Trilith-Tie-Positions": "true"}
-        if settings.token:
-            headers["Authorization"] = f"Bearer {settings.token}"
-        self._connector = _Connector(ssl=settings.tls or True, keepalive_timeout=_KEEPALIVE_SECONDS)
+        self._connector = _Connector(ssl=self._tls or True, keepalive_timeout=_KEEPALIVE_SECONDS,
+                                     resolver=_Resolver(endpoint.ip), use_dns_cache=False)
         self._session = aiohttp.ClientSession(
             connector=self._connector, headers=headers, skip_auto_headers=("Accept", "Content-Type", "User-Agent"),
             cookie_jar=aiohttp.DummyCookieJar(), timeout=aiohttp.ClientTimeout(), auto_decompress=False)
@@ -60,13 +83,31 @@ class Connection:
         self._timeout: asyncio.Timeout | None = None    # the timeout of the request in progress
 
     @property
-    def is_open(self) -> bool:
-        return self._connector.socket is not None and not self._connector.socket.is_closing()
+    def is_reusable(self) -> bool:
+        """True if the idle connection is open, and has the current TLS settings."""
+        transport = self._connector.socket
+        if transport is None or transport.is_closing() or self._tls is not self._credentials.tls:
+            return False
+        if (raw := transport.get_extra_info("socket")) is None or raw.fileno() < 0:
+            return False
+        if sys.platform == "win32":
+            return True
+        # The event loop may not have run since the other side closed the connection.
+        poll = original(select, "poll")()
+        poll.register(raw, select.POLLIN)
+        return not poll.poll(0)
+
+    @property
+    def is_finished(self) -> bool:
+        """True if the last response has announced the end of the connection."""
+        return self._response is not None and "close" in self._response.headers.get("Connection", "").lower()
 
     async def request(self, method: str, target: str, headers: Mapping[str, str], body: bytes | None, seconds: float,
                       is_stream: bool = False) -> Response:
         """Sends a request once. Without a response it raises Unavailable if nothing was sent, or OutcomeUnknown."""
         self._connector.has_sent = False
+        if token := self._credentials.token:
+            headers = {**headers, "Authorization": f"Bearer {token}"}
         try:
             async with asyncio.timeout(seconds) as self._timeout:
                 # An encoded URL is not normalized, so keys such as `a/../b` stay as they are.
@@ -138,24 +179,36 @@ class Connection:
 class Pool:
     """All connections of a client."""
 
-    def __init__(self, settings: Settings) -> None:
-        self._settings = settings
+    def __init__(self, credentials: Credentials, on_loss: Callable[[], None]) -> None:
+        self._credentials = credentials
+        self._on_loss = on_loss         # the function to call when an idle connection has ended
         self._all: set[Connection] = set()
-        self._idle: dict[str, list[Connection]] = {}
+        self._idle: dict[Endpoint, list[Connection]] = {}
         self._closing: set[asyncio.Task[None]] = set()
 
-    def take(self, origin: str) -> Connection:
+    def take(self, endpoint: Endpoint) -> Connection:
         """Returns a connection, which the caller must pass to release() or discard()."""
-        while idle := self._idle.get(origin):
-            if idle[-1].is_open:
-                return idle.pop()
-            self.discard(idle.pop())
-        connection = Connection(origin, self._settings)
+        if not (idle := self._idle.get(endpoint)) or not idle[-1].is_reusable:
+            self._discard_lost()
+        if idle:
+            return idle.pop()
+        connection = Connection(endpoint, self._credentials)
         self._all.add(connection)
         return connection
 
     def release(self, connection: Connection) -> None:
-        self._idle.setdefault(connection.origin, []).append(connection)
+        if connection.is_finished:
+            self.discard(connection)
+        else:
+            self._idle.setdefault(connection.endpoint, []).append(connection)
+
+    def _discard_lost(self) -> None:
+        for idle in self._idle.values():
+            for connection in [connection for connection in idle if not connection.is_reusable]:
+                idle.remove(connection)
+                self.discard(connection)
+                self._on_loss()
+        self._idle = {endpoint: idle for endpoint, idle in self._idle.items() if idle}
 
     def discard(self, connection: Connection) -> None:
         if connection in self._all:
@@ -164,8 +217,8 @@ class Pool:
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
 
-    def discard_idle(self, origin: str) -> None:
-        for connection in self._idle.pop(origin, ()):
+    def discard_idle(self, endpoint: Endpoint) -> None:
+        for connection in self._idle.pop(endpoint, ()):
             self.discard(connection)
 
     async def close(self) -> None:

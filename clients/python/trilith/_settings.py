@@ -2,22 +2,25 @@
 
 import ipaddress
 import os
+import pathlib
 import re
-import ssl
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import TypeAlias
+
+from ._credentials import Credentials, Files
 
 Path: TypeAlias = str | os.PathLike[str]
 
-_ADDRESS = re.compile(r"(?:(?:[\w-]{1,63}\.){0,126}[\w-]{1,63}\.?|\[([0-9a-fA-F:.]+)\]):(\d{1,5})", re.ASCII)
+_ADDRESS = re.compile(r"(?:(?:[\w-]{1,63}\.){0,126}[\w-]{1,63}\.?|\[([\w:.%-]+)\]):(\d{1,5})", re.ASCII)
+_ENDPOINT = re.compile(r"(?:(https?)://)?(.*?)(?::0*(\d+))?/?", re.ASCII | re.IGNORECASE | re.DOTALL)
+_DEFAULT_PORTS = {"http": "80", "https": "443"}
 
 
 @dataclass(frozen=True)
 class Settings:
     endpoints: list[str]                # origins, such as https://a:8080
-    token: str | None = field(repr=False)
-    tls: ssl.SSLContext | None          # None if no endpoint uses TLS
+    credentials: Credentials
     timeout: float
     routing: bool
 
@@ -38,52 +41,44 @@ def _variable(name: str) -> str | None:
 
 
 def _origin_of(endpoint: str, default_scheme: str) -> str:
-    scheme, _, address = endpoint.strip().rpartition("://")
-    if scheme not in ("", "http", "https") or not is_address(address):
-        raise ValueError("each endpoint must be HOST:PORT, optionally after http:// or https://")
+    match = _ENDPOINT.fullmatch(endpoint.strip())
+    assert match is not None
+    scheme = (match[1] or "").lower()
+    address = f"{match[2]}:{match[3] or _DEFAULT_PORTS.get(scheme, '')}"
+    if not is_address(address):
+        raise ValueError("each endpoint must be HOST:PORT, http://HOST[:PORT] or https://HOST[:PORT]")
     return f"{scheme or default_scheme}://{address}"
 
 
-def _tls_context(ca: Path | None, cert: Path | None, key: Path | None) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    try:
-        if ca is None:
-            context.load_default_certs()
-        else:
-            context.load_verify_locations(ca)
-        if cert is not None:
-            context.load_cert_chain(cert, key)
-    except OSError as error:
-        raise ValueError(f"ca, client_cert and client_key must name readable PEM files: {error}") from error
-    return context
-
-
-def make_settings(endpoints: str | Sequence[str] | None, token: str | None, ca: Path | None, cert: Path | None,
-                  key: Path | None, timeout: float, routing: bool) -> Settings:
-    if token is None and cert is None:
+def make_settings(endpoints: str | Sequence[str] | None, token: str | None, token_file: Path | None, ca: Path | None,
+                  cert: Path | None, key: Path | None, timeout: float, routing: bool) -> Settings:
+    if token is None and token_file is None and cert is None:
         cert, key = _variable("TRILITH_CLIENT_CERT"), key or _variable("TRILITH_CLIENT_KEY")
-        if token_file := _variable("TRILITH_TOKEN_FILE"):
-            with open(token_file, encoding="latin-1") as file:
-                token = file.read()
+        token_file = _variable("TRILITH_TOKEN_FILE")
+    # TRILITH_CA may be set for other programs, so it does not conflict with http://.
+    needs_tls = ca is not None or cert is not None
     if ca is None:
         ca = _variable("TRILITH_CA")
     if endpoints is None:
         endpoints = _variable("TRILITH_ENDPOINTS") or "127.0.0.1:8081"
-    if token is not None and not re.fullmatch("[!-~]+", token := token.strip()):
-        raise ValueError("the token must be one word of printable ASCII characters")
+    if isinstance(endpoints, str):
+        endpoints = endpoints.strip().removesuffix(",").split(",")
+    if token is not None and token_file is not None:
+        raise ValueError("token and token_file exclude each other")
     if key is not None and cert is None:
         raise ValueError("client_key needs client_cert")
     if not timeout > 0:
         raise ValueError("the timeout must be a positive number of seconds")
 
-    needs_tls = ca is not None or cert is not None
-    origins = [_origin_of(endpoint, "https" if token or needs_tls else "http")
-               for endpoint in (endpoints.split(",") if isinstance(endpoints, str) else endpoints)]
+    has_token = token is not None or token_file is not None
+    origins = [_origin_of(endpoint, "https" if has_token or ca or cert else "http") for endpoint in endpoints]
     if not origins:
         raise ValueError("at least one endpoint is required")
     has_tls = [origin.startswith("https:") for origin in origins]
     if needs_tls and not any(has_tls):
         raise ValueError("ca and client_cert need TLS, but all endpoints begin with http://")
-    tls = _tls_context(ca, cert, key) if any(has_tls) else None
+    # The paths must stay valid if the program changes its directory.
+    files = Files(*(None if path is None else pathlib.Path(path).absolute() for path in (token_file, ca, cert, key)))
+    credentials = Credentials(token, files, any(has_tls))
     # An address that was received without TLS may be forged, and must not get the token.
-    return Settings(origins, token, tls, timeout, routing and (token is None or all(has_tls)))
+    return Settings(origins, credentials, timeout, routing and (not has_token or all(has_tls)))

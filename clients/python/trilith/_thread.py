@@ -4,12 +4,12 @@ import asyncio
 import contextlib
 import os
 import queue
-import threading
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from . import aio
 from ._errors import Closed
+from ._native import Mailbox, new_mutex, original, start_thread
 
 T = TypeVar("T")
 
@@ -20,13 +20,21 @@ class ClientThread:
     def __init__(self, client: aio.Client) -> None:
         self.client = client
         self._pid = os.getpid()
-        self._loop = asyncio.new_event_loop()
         self._stopping = asyncio.Event()
-        self._mutex = threading.RLock()         # reentrant, because a signal handler may call close()
+        self._mutex = new_mutex()               # reentrant, because a signal handler may call close()
         self._is_closed = False
         self._calls: dict[object, asyncio.Future[Any]] = {}
-        self._thread = threading.Thread(target=self._run_loop, name="trilith", daemon=True)
-        self._thread.start()
+        self._join: Callable[[], None] | None = None    # None if there is no thread, and the callers run the loop
+        created: queue.SimpleQueue[asyncio.AbstractEventLoop | Exception] = original(queue, "SimpleQueue")()
+        try:
+            self._join = start_thread(lambda: self._run_loop(created.put), "trilith")
+        except RuntimeError as error:
+            if "shutdown" not in str(error):
+                raise
+            created.put(asyncio.new_event_loop())       # Python 3.12 starts no threads while it exits.
+        if isinstance(loop := created.get(), Exception):
+            raise loop
+        self._loop: asyncio.AbstractEventLoop = loop
 
     @property
     def is_inherited(self) -> bool:
@@ -40,7 +48,7 @@ class ClientThread:
     def run(self, begin: Callable[[], Awaitable[T]]) -> T:
         """Awaits begin() in the event loop, and returns the result. An interruption, as by Ctrl-C, cancels the call."""
         self.check_process()
-        done: queue.SimpleQueue[asyncio.Future[T]] = queue.SimpleQueue()
+        done: Mailbox[asyncio.Future[T]] = Mailbox()
 
         async def call() -> T:
             return await begin()
@@ -53,6 +61,8 @@ class ClientThread:
             with self._mutex:
                 if self._is_closed:
                     raise Closed("closed", "the client is closed")
+                if not self._join:
+                    return self._loop.run_until_complete(call())
                 self._loop.call_soon_threadsafe(start)
             task = done.get()
         except BaseException:
@@ -69,14 +79,23 @@ class ClientThread:
             if not self._is_closed:
                 self._is_closed = True
                 self._loop.call_soon_threadsafe(self._stopping.set)
+                if not self._join:
+                    with contextlib.closing(self._loop):
+                        self._loop.run_until_complete(self._serve())
 
     def close(self) -> None:
         self.stop()
-        if not self.is_inherited:
-            self._thread.join()
+        if self._join and not self.is_inherited:
+            self._join()
 
-    def _run_loop(self) -> None:
-        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+    def _run_loop(self, report: Callable[[asyncio.AbstractEventLoop | Exception], None]) -> None:
+        try:
+            loop = asyncio.new_event_loop()     # Under gevent, a loop works only in the thread that has created it.
+        except Exception as error:
+            report(error)
+            return
+        report(loop)
+        with asyncio.Runner(loop_factory=lambda: loop) as runner:
             runner.run(self._serve())
 
     async def _serve(self) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Generic, Literal, TypeVar
 
+from ._endpoints import Endpoint, Endpoints
 from ._errors import MALFORMED, AccessDenied, OutcomeUnknown, TrilithError, Unavailable, error_of
 from ._http import Connection, Pool, Response
 from ._renewals import Renewals
@@ -61,10 +62,10 @@ class Transport:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self.tasks = Tasks()
-        self.pool = Pool(settings)
         self.sessions = Sessions()
-        self.routes = Routes("https" if settings.tls else "http")
-        self.preferred = 0              # the index of the endpoint that requests try first
+        self.pool = Pool(settings.credentials, self.sessions.abandon)
+        self.routes = Routes("https" if settings.credentials.tls else "http")
+        self.endpoints = Endpoints(settings.endpoints)
         self._cluster_id: str | None = None
         self._slots = asyncio.Semaphore(CONCURRENCY_MAX)
         self._renewals = Renewals()
@@ -102,17 +103,16 @@ class Transport:
                 raise Unavailable("overloaded", "the timeout has passed while earlier requests of this client ran")
             return await _Call(self, request, deadline).run()
 
-    def avoid(self, origin: str) -> None:
-        """Makes later requests begin at another endpoint, if they would begin at this one."""
-        if self.settings.endpoints[self.preferred] == origin:
-            self.preferred = (self.preferred + 1) % len(self.settings.endpoints)
-
-    async def attempt(self, origin: str, request: Request[T], write: WriteId | None, deadline: float) -> T:
-        """Sends the request once."""
+    def take_connection(self, endpoint: Endpoint) -> Connection:
+        """Returns a connection to a resolved endpoint, which the caller must pass to attempt()."""
         self.tasks.check_usable()
-        connection = self.pool.take(origin)
+        self.settings.credentials.refresh()
+        return self.pool.take(endpoint)
+
+    async def attempt(self, connection: Connection, request: Request[T], write: WriteId | None, deadline: float) -> T:
+        """Sends the request once."""
         try:
-            if not connection.is_verified and origin not in self.settings.endpoints:
+            if not connection.is_verified and connection.origin not in self.settings.endpoints:
                 await self._verify(connection, deadline)
             result = await self._exchange(connection, request, write, deadline)
         except TrilithError as error:
@@ -122,7 +122,9 @@ class Transport:
             else:
                 self.pool.discard(connection)
                 if error.code == "no_response":
-                    self.pool.discard_idle(origin)
+                    self.pool.discard_idle(connection.endpoint)
+                if not error.status:
+                    self.sessions.abandon()
             raise
         except BaseException:
             self.pool.discard(connection)
@@ -137,6 +139,8 @@ class Transport:
                                             request.kind == "stream")
         if request.key and self.settings.routing and (leader := response.headers.get("Trilith-Leader")):
             self.routes.learn(request.key, leader)
+        if response.status < 500 and response.status != 401:
+            self.settings.credentials.record_success()
         if response.status in (200, 201):
             try:
                 return request.decode(response)
@@ -147,8 +151,9 @@ class Transport:
     async def _verify(self, connection: Connection, deadline: float) -> None:
         """Checks that a leader's address leads to the endpoints' cluster, which it may not in the client's network."""
         try:
-            endpoint = self.settings.endpoints[self.preferred]
-            self._cluster_id = expected = self._cluster_id or await self.attempt(endpoint, _CLUSTER_ID, None, deadline)
+            if not (expected := self._cluster_id):
+                own = self.take_connection(await self.endpoints.resolve(self.endpoints.preferred, deadline))
+                self._cluster_id = expected = await self.attempt(own, _CLUSTER_ID, None, deadline)
             connection.is_verified = await self._exchange(connection, _CLUSTER_ID, None, deadline) == expected
         except TrilithError as error:
             raise Unavailable(error.code, error.message) from None
@@ -167,7 +172,8 @@ class _Call(Generic[T]):
 
     def __init__(self, transport: Transport, request: Request[T], deadline: float) -> None:
         self._transport, self._request, self._deadline = transport, request, deadline
-        self._write = transport.sessions.begin_write() if request.kind == "write" else None
+        self._endpoint = transport.endpoints.preferred      # the destination of the latest attempt
+        self._write: WriteId | None = None
         self._may_be_executed = False
 
     async def run(self) -> T:
@@ -185,11 +191,14 @@ class _Call(Generic[T]):
             self._transport.sessions.end_write(self._write)
         return result
 
-    async def _attempt(self, origin: str, seconds: float) -> T:
-        began = now()
+    async def _attempt(self, endpoint: Endpoint, seconds: float) -> T:
+        transport, began, self._endpoint = self._transport, now(), endpoint
+        self._endpoint = await transport.endpoints.resolve(endpoint, min(began + seconds, self._deadline))
+        connection = transport.take_connection(self._endpoint)      # This may abandon the sessions.
+        if self._request.kind == "write" and not self._may_be_executed:
+            self._write = transport.sessions.begin_write(self._write)
         try:
-            return await self._transport.attempt(origin, self._request, self._write,
-                                                 min(began + seconds, self._deadline))
+            return await transport.attempt(connection, self._request, self._write, min(now() + seconds, self._deadline))
         except OutcomeUnknown:
             if self._write:
                 self._may_be_executed = True
@@ -201,7 +210,7 @@ class _Call(Generic[T]):
         if self._request.key and (leader := routes.find(self._request.key)):
             began = now()
             try:
-                result = await self._attempt(leader, min(_LEADER_SECONDS, (self._deadline - began) / 2))
+                result = await self._attempt(Endpoint(leader), min(_LEADER_SECONDS, (self._deadline - began) / 2))
                 routes.record_success()
                 return result
             except TrilithError as error:
@@ -209,40 +218,52 @@ class _Call(Generic[T]):
                 if not (_is_transient(error) or isinstance(error, AccessDenied) or error.status == 421):
                     raise
                 routes.record_failure(leader, 0 if error.status else now() - began)
-                self._transport.avoid(leader)
+                self._transport.endpoints.avoid(self._endpoint)
                 if now() >= self._deadline:
                     raise
         return await self._try_endpoints()
 
     async def _try_endpoints(self) -> T:
         transport = self._transport
-        endpoints, timeout = transport.settings.endpoints, transport.settings.timeout
+        endpoints, timeout = transport.endpoints, transport.settings.timeout
         seconds = self._request.attempt_seconds or min(ATTEMPT_SECONDS, timeout / 3)
-        first, tried, backoff = transport.preferred, 0, pauses()
-        refused: set[str] = set()
+        endpoint, tried, backoff = endpoints.preferred, 0, pauses()
+        codes: dict[Endpoint, str] = {}         # the latest error of each endpoint
         reason: TrilithError | None = None      # the latest error that says more than that a node is down
         while True:
-            began, origin = now(), endpoints[(first + tried) % len(endpoints)]
+            began = now()
             tried += 1
             try:
-                return await self._attempt(origin, seconds)
+                return await self._attempt(endpoint, seconds)
             except TrilithError as error:
                 transport.tasks.check_usable()
-                if error.code in _ONCE_PER_ENDPOINT:
-                    # A node that is down may still have a valid certificate.
-                    refused.add(origin)
-                    if refused.issuperset(endpoints) or (error.status and tried >= len(endpoints)):
-                        raise
-                elif not _is_transient(error):
+                codes[self._endpoint] = error.code
+                if not self._may_retry(error, codes):
                     raise
-                transport.avoid(origin)
+                endpoints.avoid(self._endpoint)
+                endpoint = endpoints.after(self._endpoint)
                 if error.code == "no_response":
                     seconds *= 2
                 elif error.code != "connection_failed":
                     reason = error
                 # A retry that the deadline interrupts would turn a refusal into an unknown outcome.
                 needed = min(_RETRY_SECONDS_MIN, timeout / 4) + (now() - began if error.status == 503 else 0)
-                if tried % len(endpoints) == 0:
+                if tried % len(endpoints.all()) == 0:
                     await asyncio.sleep(min(next(backoff), self._deadline - now()))
                 if now() + needed >= self._deadline:
                     raise (reason or error) from None
+
+    def _may_retry(self, error: TrilithError, codes: dict[Endpoint, str]) -> bool:
+        """Returns whether another attempt may succeed. `codes` has the latest error of each endpoint."""
+        is_tls_failure = error.code == "tls_failed"
+        if (is_tls_failure or error.status == 401) and self._transport.settings.credentials.may_retry(is_tls_failure):
+            return True
+        if error.code not in _ONCE_PER_ENDPOINT:
+            return _is_transient(error)
+        endpoints = self._transport.endpoints.all()
+        if not is_tls_failure:
+            return any(endpoint not in codes for endpoint in endpoints)
+        # A node that is down may still have a valid certificate, but a name may have addresses that no node uses.
+        refused = {endpoint.origin for endpoint, code in codes.items() if code == "tls_failed"}
+        return not all(endpoint.origin in refused and codes.get(endpoint) in ("tls_failed", "connection_failed")
+                       for endpoint in endpoints)

@@ -5,7 +5,6 @@ import collections
 import contextlib
 import json
 import re
-import threading
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import TypeAlias
@@ -13,6 +12,7 @@ from typing import TypeAlias
 from ._data import Change, Key, Value, change_of_json, key_bytes, target
 from ._errors import MALFORMED, Closed, Compacted, TrilithError, Unavailable, error_of
 from ._http import Connection, Pool
+from ._native import new_mutex
 from ._runtime import Resource, pauses
 from ._store import Scan
 from ._transport import Request, Transport
@@ -135,11 +135,11 @@ class Watch(Resource, AsyncIterator[Change]):
                 if self._is_closed:
                     break
                 self._disconnect()
-                self._transport.avoid(connection.origin)
+                self._transport.endpoints.avoid(connection.endpoint)
                 # Other lasting errors recur as the response to the next request, but this one may follow a first line.
                 if isinstance(error := error_of(200, line), Compacted):
                     compacted_count += 1
-                    if compacted_count >= len(self._transport.settings.endpoints):
+                    if compacted_count >= len(self._transport.endpoints.all()):
                         raise error
                 await asyncio.sleep(next(backoff))
         return not self._is_closed
@@ -152,7 +152,7 @@ class Mirror(Resource):
         self._transport, self._bounds = transport, bounds
         self._values: dict[bytes, bytes] = {}
         self._watch: Watch | None = None        # the source of the changes after the copy; None during a load
-        self._mutex = threading.Lock()
+        self._mutex = new_mutex()
         self._changed = asyncio.Event()         # replaced after each change
         self._follower: asyncio.Task[None] | None = None
         self._failure: TrilithError | None = Closed("closed", "the mirror is not open; use `async with` or `await`")

@@ -11,15 +11,45 @@
 #include "trilith/client.h"
 #include "trilith/security/secret.h"
 
+enum client_file {
+    CLIENT_FILE_TOKEN,
+    CLIENT_FILE_CA,
+    CLIENT_FILE_SECRET,
+    CLIENT_FILE_CERTIFICATE,
+    CLIENT_FILE_KEY,
+    CLIENT_FILE_CHAIN, /* certificates that are trusted in addition to the CAs */
+    CLIENT_FILES_COUNT
+};
+
 struct trilith_credentials {
     char token[TOKEN_TEXT_BYTES]; /* "" if there is no token */
     char *certificate;            /* owned; the client's chain as PEM text, or NULL */
     char *key;                    /* owned; the key of `certificate` as PEM text, or NULL */
-    char authorities[];           /* trusted CAs as PEM text; "" for the CAs of the system */
+    char *authorities;   /* owned; trusted CAs as PEM text, or NULL for the CAs of the system */
+    bool is_token_fixed; /* true if the token was given as text */
+    char *paths[CLIENT_FILES_COUNT]; /* owned; absolute paths, or NULL for unused files */
+    uint64_t files_hash;             /* a hash of the files' contents when they were parsed */
+    /* Times on CLOCK_MONOTONIC. */
+    uint64_t check_ms;     /* the time from which the files have to be read again */
+    uint64_t grace_end_ms; /* the end of the grace period; UINT64_MAX if a refusal begins one */
 };
 
 /* Returns a copy, or NULL if memory is exhausted. */
 struct trilith_credentials *client_credentials_copy(const struct trilith_credentials *credentials);
+/* Adds the certificates in a file to the trusted CAs. Returns false, and changes nothing, after an
+ * error. */
+bool client_credentials_trust_chain(struct trilith_credentials *credentials, const char *path,
+                                    char out_message[TRILITH_MESSAGE_BYTES]);
+/* Adopts the changes of the files. If a file is missing or invalid, it is probably being replaced,
+ * and the previous credentials stay in use. */
+void client_credentials_reload(struct trilith_credentials *credentials, uint64_t now_ms);
+/* Records that a node has accepted the credentials. */
+void client_credentials_record_success(struct trilith_credentials *credentials);
+/* Reads the files after a 401 response or a TLS failure, and returns whether to retry. The files
+ * and the nodes do not change at the same moment, so credentials that are new or have worked get a
+ * grace period. */
+bool client_credentials_may_retry(struct trilith_credentials *credentials, bool is_tls_failure,
+                                  uint64_t now_ms);
 
 #define CLIENT_SCHEME_PLAIN "http://"
 #define CLIENT_SCHEME_TLS "https://"

@@ -295,10 +295,9 @@ static void use_credentials(void)
         (void)snprintf(bench.authorization, sizeof bench.authorization,
                        "Authorization: Bearer %s\r\n", credentials->token);
     }
-    bool has_authorities = credentials != NULL && credentials->authorities[0] != '\0';
     for (uint32_t i = 0; i < bench.targets_count && bench.trust == NULL; i++) {
         if (!bench.targets[i].uses_tls) continue;
-        bench.trust = tls_trust_create(has_authorities ? credentials->authorities : NULL);
+        bench.trust = tls_trust_create(credentials != NULL ? credentials->authorities : NULL);
         if (bench.trust == NULL) errx(1, "the certificates of the CAs cannot be loaded");
         if (credentials != NULL && credentials->certificate != NULL &&
             !tls_trust_present(bench.trust, credentials->certificate, credentials->key)) {

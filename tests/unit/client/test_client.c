@@ -62,6 +62,7 @@ Test(client, refused_write_is_not_repeated_just_before_its_deadline)
 #define RESPONSES_MAX 13u
 struct server {
     int listener;
+    struct sockaddr_in address; /* all zeros for a free port of 127.0.0.1 */
     char endpoint[64];
     const char *responses[RESPONSES_MAX];
     /* If there are no responses, the server accepts no connection, like a stopped process. */
@@ -97,6 +98,7 @@ static void *serve(void *context)
 static void server_start(struct server *server, pthread_t *out_thread)
 {
     struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    if (server->address.sin_family != 0) address = server->address;
     socklen_t address_bytes = sizeof address;
     server->listener = socket(AF_INET, SOCK_STREAM, 0);
     cr_assert_eq(bind(server->listener, (struct sockaddr *)&address, sizeof address), 0);
@@ -939,7 +941,7 @@ Test(client, write_that_libcurl_has_repeated_keeps_its_key, .timeout = 600)
     check_increments(&scene, 2, "a1 a2 a2");
 }
 
-Test(client, session_continues_after_a_lost_write_but_not_after_a_stale_write, .timeout = 600)
+Test(client, session_ends_after_a_lost_write_and_after_a_stale_write, .timeout = 600)
 {
     static struct scene scene = {
         .servers = {
@@ -956,7 +958,7 @@ Test(client, session_continues_after_a_lost_write_but_not_after_a_stale_write, .
     cr_assert_eq(increment(&scene, NULL), TRILITH_UNKNOWN);
     cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
     scene_end(&scene);
-    expect_keys(&scene.servers[0], "a1 a2 a3 b1");
+    expect_keys(&scene.servers[0], "a1 a2 b1 c1");
 }
 
 Test(client, key_of_the_caller_stays_plain, .timeout = 600)
@@ -989,6 +991,40 @@ Test(client, child_of_a_fork_has_its_own_session, .timeout = 600)
     cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
     scene_end(&scene);
     expect_keys(&scene.servers[0], "a1 a2 b1 a3");
+}
+
+Test(client, session_ends_with_its_idle_connection, .timeout = 600)
+{
+    static struct scene scene = {.servers = {{.responses = {ok_response}, .responses_count = 1}}};
+    scene_begin(&scene, 1, 60000);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    cr_assert_eq(pthread_join(scene.threads[0], NULL), 0); /* The connection is closed now. */
+    cr_assert_eq(pthread_create(&scene.threads[0], NULL, serve, &scene.servers[0]), 0);
+    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    scene_end(&scene);
+    expect_request(&scene.servers[0], 0, "Trilith-Sequence: 1\r");
+}
+
+Test(client, name_is_resolved_again_after_a_failure, .timeout = 600)
+{
+    static struct server server = {.responses = {ok_response}, .responses_count = 1};
+    pthread_t thread;
+    server_start(&server, &thread);
+    char endpoint[80];
+    snprintf(endpoint, sizeof endpoint, "db.test%s", strchr(server.endpoint, ':'));
+    struct trilith_client *client = trilith_client_create(endpoint, 30000);
+    struct trilith_response response;
+    names_set("db.test", "127.0.0.9");
+    trilith_client_set_single_attempt(client);
+    uint32_t failures_count = 0;
+    while (trilith_get(client, "k", 1, NULL, &response) != TRILITH_OK) {
+        cr_assert_lt(++failures_count, 300);
+        names_set("db.test", "127.0.0.1");
+        usleep(100000);
+    }
+    trilith_response_clear(&response);
+    trilith_client_destroy(client);
+    server_stop(&server, thread);
 }
 
 Test(client, renewals_have_no_key_and_are_retried, .timeout = 600)
@@ -1128,6 +1164,18 @@ Test(cases, queues)
     }
 }
 
+static void expect_urls(const char *list, const char *expected)
+{
+    char urls[1024] = "";
+    for (int at = 0; *list != '\0';) {
+        char endpoint[CLIENT_ENDPOINT_BYTES_MAX];
+        cr_assert_null(client_endpoint_parse(&list, endpoint));
+        at += snprintf(urls + at, sizeof urls - (size_t)at, ",%s%s",
+                       strstr(endpoint, "://") != NULL ? "" : "http://", endpoint);
+    }
+    cr_assert_str_eq(urls + 1, expected);
+}
+
 Test(cases, tablets_escapes_etags_and_endpoints)
 {
     json_t *row;
@@ -1151,7 +1199,8 @@ Test(cases, tablets_escapes_etags_and_endpoints)
     }
     for (size_t i = 0; (row = row_of("endpoints", i)) != NULL; i++) {
         struct trilith_client *client = trilith_client_create(text_of(row, "text"), 100);
-        cr_assert_eq(client != NULL, json_is_true(json_object_get(row, "valid")), "row %zu", i);
+        cr_assert_eq(client != NULL, text_of(row, "urls") != NULL, "row %zu", i);
+        if (client != NULL) expect_urls(text_of(row, "text"), text_of(row, "urls"));
         trilith_client_destroy(client);
     }
 }
@@ -1217,4 +1266,82 @@ Test(cases, sessions)
         }
         expect_keys(&scene.servers[0], keys + 1);
     }
+}
+
+/* Starts the row's two servers on one port of 127.0.0.2 and 127.0.0.3, and a client for db.test. */
+static void scene_begin_named(struct scene *scene, const json_t *row)
+{
+    *scene = (struct scene){.count = 2};
+    uint16_t port = 0;
+    for (uint32_t i = 0; i < scene->count; i++) {
+        const char *name = json_string_value(json_array_get(json_object_get(row, "servers"), i));
+        struct server *server = &scene->servers[i];
+        server->responses[server->responses_count++] =
+            format_response(json_object_get(json_object_get(cases, "responses"), name));
+        server->address = (struct sockaddr_in){.sin_family = AF_INET,
+                                               .sin_port = htons(port),
+                                               .sin_addr.s_addr = htonl(INADDR_LOOPBACK + 1 + i)};
+        server_start(server, &scene->threads[i]);
+        port = (uint16_t)strtoul(strchr(server->endpoint, ':') + 1, NULL, 10);
+    }
+    char endpoint[32];
+    snprintf(endpoint, sizeof endpoint, "db.test:%u", port);
+    scene->client = trilith_client_create(endpoint, 60000);
+}
+
+Test(cases, addresses)
+{
+    static struct scene scene;
+    json_t *row;
+    names_set("db.test", "127.0.0.2 127.0.0.3");
+    for (size_t i = 0; (row = row_of("addresses", i)) != NULL; i++) {
+        scene_begin_named(&scene, row);
+        cr_assert_eq(trilith_get(scene.client, "k", 1, NULL, &scene.response), TRILITH_OK);
+        cr_assert_eq(scene.response.attempts_count, 2, "row %zu", i);
+        scene_end(&scene);
+        expect_request(&scene.servers[1], 0, "Host: db.test:");
+    }
+}
+
+/* Returns the token that a letter stands for, or "" for "". The next call overwrites the token. */
+static const char *token_of(const char *letter)
+{
+    static char token[69] = "trl_";
+    memset(token + 4, letter[0], 64);
+    return letter[0] != '\0' ? token : "";
+}
+
+static void write_token(int fd, const char *letter)
+{
+    const char *token = token_of(letter);
+    cr_assert_eq(ftruncate(fd, 0), 0);
+    cr_assert_eq(pwrite(fd, token, strlen(token), 0), (ssize_t)strlen(token));
+}
+
+Test(cases, tokens)
+{
+    static struct scene scene;
+    char path[] = "/tmp/trilith-token-XXXXXX", endpoint[80], message[TRILITH_MESSAGE_BYTES];
+    int fd = mkstemp(path);
+    json_t *row;
+    for (size_t i = 0; (row = row_of("tokens", i)) != NULL; i++) {
+        const struct server *server = &scene.servers[0];
+        scene_begin_row(&scene, row);
+        snprintf(endpoint, sizeof endpoint, "http://%s", server->endpoint);
+        trilith_client_destroy(scene.client);
+        scene.client = trilith_client_create(endpoint, 60000);
+        write_token(fd, "a");
+        struct trilith_credentials *credentials = trilith_credentials_create(
+            &(struct trilith_credentials_options){.token_file = path}, message);
+        cr_assert(trilith_client_set_credentials(scene.client, credentials));
+        trilith_credentials_destroy(credentials);
+        (void)trilith_get(scene.client, "k", 1, NULL, &scene.response);
+        trilith_response_clear(&scene.response);
+        write_token(fd, text_of(row, "file"));
+        cr_assert_eq(trilith_get(scene.client, "k", 1, NULL, &scene.response), TRILITH_OK);
+        scene_end(&scene);
+        expect_request(server, server->responses_count - 1, token_of(text_of(row, "token")));
+    }
+    unlink(path);
+    close(fd);
 }

@@ -1,0 +1,54 @@
+/* client_state.h - the fields of a client, for client.c and client_settings.c. */
+
+#ifndef TRILITH_CLIENT_STATE_H
+#define TRILITH_CLIENT_STATE_H
+
+#include <curl/curl.h>
+#include <sys/types.h>
+
+#include "client_internal.h"
+
+#define ENDPOINTS_MAX CLIENT_ENDPOINTS_MAX
+#define ENDPOINT_BYTES_MAX CLIENT_ENDPOINT_BYTES_MAX
+#define CLUSTER_ID_BYTES 40u
+
+struct trilith_client {
+    CURL *curl;
+    pid_t pid; /* the process that opened the connections; used to detect a fork() */
+    struct client_session session;
+    uint64_t kept_ms; /* the time at which the last transfer left its connection open; 0 if not */
+    uint32_t timeout_ms;
+    uint32_t idle_s; /* how long a node may send nothing; 0 to derive it from the timeout */
+    uint32_t endpoints_count;
+    uint32_t endpoint; /* index of the current endpoint, normally the last that responded */
+    char endpoints[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX];
+    char addresses[ENDPOINTS_MAX][ENDPOINT_BYTES_MAX]; /* the endpoints without their schemes */
+    struct client_names *names;                        /* owned; the DNS cache for `addresses` */
+    struct trilith_credentials *credentials;           /* owned; may be NULL */
+    bool is_single_attempt;
+    bool is_single_round;
+    uint32_t lookup_s;   /* time for the first DNS lookup, in addition to the request's timeout */
+    uint64_t attempt_ms; /* the timeout of one attempt; 0 if none */
+    struct client_stop stop;
+    struct client_queue queue;
+    bool checks_cluster;
+    char cluster_id[CLUSTER_ID_BYTES]; /* the expected cluster id; "" if not known yet */
+    uint32_t trusted; /* index of the endpoint known to be in the cluster; ENDPOINTS_MAX if none */
+    bool is_silent[ENDPOINTS_MAX];        /* true if the endpoint's last request got no response */
+    uint32_t slow_handshakes_count;       /* number of TLS handshakes that timed out in sequence */
+    uint32_t tls_failures[ENDPOINTS_MAX]; /* number of consecutive TLS failures there */
+    char node[ENDPOINT_BYTES_MAX]; /* the only node whose responses are accepted; "" for any */
+    bool is_routing;
+    struct client_routes routes;
+    /* The remaining fields describe the HTTP transfer in progress. */
+    bool is_routed;
+    uint32_t sends_count; /* number of connections on which libcurl may have sent the request */
+    char error[CURL_ERROR_SIZE];
+    struct client_stream *stream; /* NULL if the whole body is collected in the response */
+    struct trilith_response *response;
+    uint64_t idle_ms;          /* the idle timeout of a request that is not a stream; 0 if none */
+    uint64_t idle_deadline_ms; /* the time at which the transfer is aborted as idle; 0 if none */
+    curl_off_t moved_bytes;    /* number of body bytes sent and received so far */
+};
+
+#endif
