@@ -13,6 +13,7 @@ import time
 
 from lib import client_programs, client_scenarios, npm
 from lib.cluster import ROOT, Cluster, base_directory, program
+from lib.named_cluster import check_follower
 from lib.secured import Certificate, add_token
 
 SOURCE = pathlib.Path(ROOT)
@@ -71,6 +72,7 @@ def main():
              "api": lambda: check_api(project),
              "scenarios": lambda: client_scenarios.run(command),
              "long": lambda: client_scenarios.run_long(command),
+             "name": lambda: check_follower([*command("discovery"), "follow"]),
              "lost": lambda: client_programs.run_with_lost_responses(command, options.seed),
              "balancer": lambda: client_programs.run_behind_balancer(command, options.seed),
              "faults": lambda: client_programs.run_under_faults(command, options.seed, options.rounds)}

@@ -6,6 +6,8 @@ protocol   The tests with prepared responses pass, including those of clients/ca
 cluster    The tests of the interface pass on a secured cluster with shards, and the code in the documents runs.
 scenarios  Transactions end, waiters keep their order, and mirrors load and notice a silent node.
 long       1,200 leases outlast a paused node, and waiters an outage of 30 s. This case runs only with --only.
+name       A mirror leaves a hanging address of a name, and outlasts a new token and a new secret.
+workers    The library works in the workers of gunicorn and Celery. This case runs only with --only.
 faults     The examples survive killed and paused leaders, and a reshard.
 balancer   The examples work through one balanced address.
 proxy      Each of 10,000 increments counts once, although responses are lost.
@@ -23,6 +25,7 @@ import tempfile
 
 from lib import client_programs, client_scenarios
 from lib.cluster import BUILD, ROOT, Cluster, base_directory
+from lib.named_cluster import check_follower
 from lib.secured import Certificate, add_token, read
 
 SOURCE = f"{ROOT}/clients/python"
@@ -83,7 +86,7 @@ def check_types(directory):
     python("-m", "mypy", "--strict", "--cache-dir", os.devnull, f"{SOURCE}/trilith", f"{ROOT}/examples/python", *pages)
 
 
-def check_cluster(directory):
+def run_with_cluster(directory, *names):
     ca = Certificate(directory, "ca")
     client = Certificate(directory, "client", ca)
     with Cluster(1, ["--shards", "1", "--tls-client-ca", ca.file], secured=True) as cluster:
@@ -91,7 +94,12 @@ def check_cluster(directory):
         env = client_programs.client_environment(cluster)
         env.update(PATH=f"{os.path.abspath(BUILD)}:{env['PATH']}", TRILITH_TEST_ENDPOINTS=cluster.view,
                    TRILITH_TEST_CERTIFICATE=f"{client.file}:{client.key_file}", https_proxy="http://127.0.0.1:1", no_proxy="")
-        run_unit_tests("test_cluster", env)
+        for name in names:
+            run_unit_tests(name, env)
+
+
+def check_cluster(directory):
+    run_with_cluster(directory, "test_cluster", "test_processes.Scripts")
     for page in PAGES:
         with Cluster(1) as cluster:
             code = re.sub(r"127\.0\.0\.1:808\d", cluster.view, code_of(page))
@@ -106,12 +114,14 @@ def main():
         "cluster": lambda: check_cluster(directory),
         "scenarios": lambda: client_scenarios.run(command),
         "long": lambda: client_scenarios.run_long(command),
+        "name": lambda: check_follower([*command("discovery"), "follow"]),
+        "workers": lambda: run_with_cluster(directory, "test_processes.Workers"),
         "faults": lambda: client_programs.run_under_faults(command, args.seed, args.rounds),
         "balancer": lambda: client_programs.run_behind_balancer(command, args.seed),
         "proxy": lambda: client_programs.run_with_lost_responses(command, args.seed),
     }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", nargs="+", choices=cases, default=[name for name in cases if name != "long"])
+    parser.add_argument("--only", nargs="+", choices=cases, default=[name for name in cases if name not in ("long", "workers")])
     parser.add_argument("--rounds", type=int, default=1, help="rounds of faults")
     parser.add_argument("--seed", type=int, default=random.getrandbits(32))
     args = parser.parse_args()

@@ -23,6 +23,11 @@ noinst_PROGRAMS += tests/system/client_load
 tests_system_client_load_SOURCES = tests/system/client_load.c
 tests_system_client_load_LDADD = libtrilith.a libbase.a $(CURL_LIBS) $(JANSSON_LIBS) $(OPENSSL_LIBS)
 
+noinst_PROGRAMS += tests/system/client_service
+tests_system_client_service_SOURCES = tests/system/client_service.c
+tests_system_client_service_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS)
+tests_system_client_service_LDADD = $(tests_system_client_load_LDADD)
+
 system_test_needs = trilithd trilith trilith-bench tests/system/client_load tests/system/clock_shim.so \
     tests/system/sync_shim.so
 system-test-needs: $(system_test_needs)
@@ -73,6 +78,13 @@ check-long: $(LONG_TESTS:%=long-%) check-scale
 $(LONG_TESTS:%=long-%): $(system_test_needs)
 	$(run_system) --measure $(@:long-%=%) $(OPTIONS)
 .PHONY: check-long $(LONG_TESTS:%=long-%)
+
+check-soak: trilithd trilith tests/system/client_service
+	$(run_system) client_soak $(OPTIONS)
+check-workers: trilithd trilith
+	$(install_packages) python3-celery python3-gevent python3-gunicorn
+	$(run_system) client_python --only workers
+.PHONY: check-soak check-workers
 
 # ---- large clusters ----
 # Up to 72 nodes would saturate one disk, so their data is in memory.

@@ -23,6 +23,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from lib.cluster import Cluster, Fake, base_directory, free_ports, program, trusting, wait_for
+from lib.named_cluster import check_follower
 from lib.namespaces import enter
 from lib.secured import Certificate, ask, curve, wait_logged
 
@@ -543,6 +544,10 @@ def test_demo(scratch):
             demo.kill()
     assert demo.returncode == 0 and "granite" in output and TOKEN.search(output), (output, errors)
     assert os.listdir(parent) == []
+
+
+def test_watch_under_one_name(_):
+    check_follower([program("trilith"), "watch", "--prefix", "services/"])
 
 
 def main():
