@@ -823,9 +823,9 @@ static enum trilith_status run(struct trilith_client *client, struct request *re
 }
 
 /* Keeps copies of a process from sharing a session, in which their equal writes would count as
- * retries. A copy from a snapshot has the same pid, but loses its connections. The child of a fork()
- * also gets its own connections; the inherited libcurl handle is not destroyed, because that would
- * end the parent's TLS connections. Returns false if memory is exhausted. */
+ * retries. A copy from a snapshot has the same pid, but loses its connections. The child of a
+ * fork() also gets its own connections; the inherited libcurl handle is not destroyed, because that
+ * would end the parent's TLS connections. Returns false if memory is exhausted. */
 static bool detect_copy(struct trilith_client *client)
 {
     if (client->kept_ms != 0) {

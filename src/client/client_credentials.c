@@ -325,8 +325,8 @@ static bool copy_text(const char *text, char **out_copy)
 }
 
 /* Copies a path, which may be NULL, so that it stays valid if the program changes its directory.
- * Symbolic links are kept, because replacing a link is a common way to replace a file. Returns false if
- * memory is exhausted. */
+ * Symbolic links are kept, because replacing a link is a common way to replace a file. Returns
+ * false if memory is exhausted. */
 static bool copy_path(const char *path, char **out_copy)
 {
     char directory[PATH_MAX];

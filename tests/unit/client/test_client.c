@@ -2,7 +2,6 @@
 
 #include <arpa/inet.h>
 #include <criterion/criterion.h>
-#include <jansson.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,6 +10,7 @@
 #include <unistd.h>
 
 #include "client_internal.h"
+#include "scene.h"
 #include "tests/lib/net_names.h"
 
 Test(client, scan_path_has_what_is_asked_for_and_no_more)
@@ -57,69 +57,7 @@ Test(client, refused_write_is_not_repeated_just_before_its_deadline)
     cr_assert(client_is_retry_too_late(300, 400));
 }
 
-/* A scripted server that accepts one connection per response and records the requests. For a NULL
- * response it closes the connection without responding. */
-#define RESPONSES_MAX 13u
-struct server {
-    int listener;
-    struct sockaddr_in address; /* all zeros for a free port of 127.0.0.1 */
-    char endpoint[64];
-    const char *responses[RESPONSES_MAX];
-    /* If there are no responses, the server accepts no connection, like a stopped process. */
-    uint32_t responses_count;
-    uint32_t delay_s; /* the delay before each response */
-    bool lingers;     /* whether connections stay open until the client closes them */
-    char requests[RESPONSES_MAX][4096];
-    /* The number of requests that arrived on a connection after its response. */
-    uint32_t late_requests_count;
-};
-
 static const char ok_response[] = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nETag: \"7\"\r\n\r\nok";
-
-static void *serve(void *context)
-{
-    struct server *server = context;
-    for (uint32_t i = 0; i < server->responses_count; i++) {
-        int connection = accept(server->listener, NULL, NULL);
-        ssize_t count = read(connection, server->requests[i], sizeof server->requests[i] - 1);
-        cr_assert_gt(count, 0);
-        const char *response = server->responses[i];
-        (void)sleep(server->delay_s);
-        if (response != NULL) {
-            cr_assert_eq(write(connection, response, strlen(response)), (ssize_t)strlen(response));
-        }
-        char byte;
-        if (server->lingers && read(connection, &byte, 1) > 0) server->late_requests_count++;
-        close(connection);
-    }
-    return NULL;
-}
-
-static void server_start(struct server *server, pthread_t *out_thread)
-{
-    struct sockaddr_in address = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    if (server->address.sin_family != 0) address = server->address;
-    socklen_t address_bytes = sizeof address;
-    server->listener = socket(AF_INET, SOCK_STREAM, 0);
-    cr_assert_eq(bind(server->listener, (struct sockaddr *)&address, sizeof address), 0);
-    cr_assert_eq(listen(server->listener, 8), 0);
-    cr_assert_eq(getsockname(server->listener, (struct sockaddr *)&address, &address_bytes), 0);
-    snprintf(server->endpoint, sizeof server->endpoint, "127.0.0.1:%u", ntohs(address.sin_port));
-    cr_assert_eq(pthread_create(out_thread, NULL, serve, server), 0);
-}
-
-static void server_stop(struct server *server, pthread_t thread)
-{
-    cr_assert_eq(pthread_join(thread, NULL), 0);
-    close(server->listener);
-}
-
-static void idempotency_key_of(const char *request, char out_key[64])
-{
-    const char *header = strstr(request, "Idempotency-Key: ");
-    cr_assert_not_null(header, "request without a key: %s", request);
-    cr_assert_eq(sscanf(header, "Idempotency-Key: %63s", out_key), 1);
-}
 
 Test(client, lost_write_is_not_repeated_in_another_cluster, .timeout = 600)
 {
@@ -607,45 +545,11 @@ Test(client, endpoint_whose_name_is_slow_is_not_waited_for_when_another_is_known
 
 /* ---- watches, leases and locks ---- */
 
-#define HEAD(status) "HTTP/1.1 " status " X\r\nConnection: close\r\n"
 #define RESPONSE(status, body) HEAD(status) "\r\n" body
 #define REVISION(status, number, body) HEAD(status) "ETag: \"" number "\"\r\n\r\n" body
 #define ERROR(code) "{\"error\":{\"code\":\"" code "\",\"message\":\"m\"}}"
 #define QUIET(position) "{\"position\":\"" position "\",\"events\":[]}\n"
 #define EVENT(position, op) "{\"position\":\"" position "\",\"events\":[{\"op\":\"" op "\"}]}\n"
-
-/* A fixture of one or two scripted servers and their client. */
-struct scene {
-    struct server servers[2];
-    pthread_t threads[2];
-    uint32_t count;
-    struct trilith_client *client;
-    struct trilith_response response;
-    /* The stream position of each message that a watch received, with "*" if it had events. */
-    char seen[256];
-};
-
-static void scene_begin(struct scene *scene, uint32_t count, uint32_t timeout_ms)
-{
-    char endpoints[160];
-    scene->count = count;
-    for (uint32_t i = 0; i < count; i++) server_start(&scene->servers[i], &scene->threads[i]);
-    snprintf(endpoints, sizeof endpoints, "%s,%s", scene->servers[0].endpoint,
-             scene->servers[1].endpoint);
-    scene->client = trilith_client_create(endpoints, timeout_ms);
-}
-
-static void scene_end(struct scene *scene)
-{
-    trilith_response_clear(&scene->response);
-    trilith_client_destroy(scene->client);
-    for (uint32_t i = 0; i < scene->count; i++) server_stop(&scene->servers[i], scene->threads[i]);
-}
-
-static void expect_request(const struct server *server, uint32_t index, const char *part)
-{
-    cr_assert_not_null(strstr(server->requests[index], part), "%s", server->requests[index]);
-}
 
 /* Records the stream position of a watch message, and ends the watch at position 9. */
 static bool note_line(void *context, const struct trilith_watch_line *line)
@@ -887,31 +791,6 @@ Test(client, lock_whose_grant_was_lost_is_recognized_and_renewed, .timeout = 600
 
 #define NO_RECORD RESPONSE("429", ERROR("too_many_idempotency_keys"))
 
-/* Checks the idempotency keys that the server has received. `expected` has a letter for each
- * distinct key, followed by any sequence number, or a dash for a request without a key. */
-static void expect_keys(const struct server *server, const char *expected)
-{
-    char keys[RESPONSES_MAX][64];
-    uint32_t keys_count = 0;
-    char text[128] = "";
-    for (uint32_t i = 0; i < server->responses_count; i++) {
-        const char *request = server->requests[i];
-        char letter = '-';
-        if (strstr(request, "Idempotency-Key") != NULL) {
-            idempotency_key_of(request, keys[keys_count]);
-            uint32_t at = 0;
-            while (strcmp(keys[at], keys[keys_count]) != 0) at++;
-            if (at == keys_count) keys_count++;
-            letter = (char)('a' + at);
-        }
-        const char *sequence = strstr(request, "Trilith-Sequence: ");
-        sequence = sequence != NULL ? sequence + strlen("Trilith-Sequence: ") : "";
-        snprintf(text + strlen(text), sizeof text - strlen(text), "%s%c%.*s", i > 0 ? " " : "",
-                 letter, (int)strcspn(sequence, "\r"), sequence);
-    }
-    cr_assert_str_eq(text, expected);
-}
-
 static enum trilith_status increment(struct scene *scene, const char *key)
 {
     const struct trilith_write_options options = {.idempotency_key = key};
@@ -1071,277 +950,4 @@ Test(client, single_endpoint_that_is_unavailable_gets_a_new_connection, .timeout
     cr_assert_eq(increment(&scene, NULL), TRILITH_ERROR);
     scene_end(&scene);
     cr_assert_eq(scene.servers[0].late_requests_count, 0);
-}
-
-/* ---- test cases shared by the client libraries of all languages ---- */
-
-static json_t *cases;
-
-static void load_cases(void)
-{
-    cases = json_load_file(TL_SRCDIR "/clients/cases.json", JSON_ALLOW_NUL, NULL);
-}
-
-static void free_cases(void)
-{
-    json_decref(cases);
-}
-
-TestSuite(cases, .init = load_cases, .fini = free_cases, .timeout = 600);
-
-/* Returns a test case from the named table of cases.json, or NULL after the last case. */
-static json_t *row_of(const char *table, size_t index)
-{
-    json_t *row = json_array_get(json_object_get(cases, table), index);
-    cr_assert(row != NULL || index > 0, "cases.json has no %s", table);
-    return row;
-}
-
-static const char *text_of(const json_t *row, const char *name)
-{
-    return json_string_value(json_object_get(row, name));
-}
-
-/* Converts a string or an array of numbers to bytes. */
-static struct client_kv_key key_of(const json_t *row, const char *name)
-{
-    const json_t *json = json_object_get(row, name);
-    struct client_kv_key key = {.bytes = json_string_length(json)};
-    if (key.bytes > 0) memcpy(key.data, json_string_value(json), key.bytes);
-    for (; key.bytes < json_array_size(json); key.bytes++) {
-        key.data[key.bytes] = (char)json_integer_value(json_array_get(json, key.bytes));
-    }
-    return key;
-}
-
-/* Formats a test case's response as HTTP text, which is freed with the test cases. Returns NULL for
- * a response that is to be lost. */
-static const char *format_response(json_t *response)
-{
-    int status = (int)json_integer_value(json_object_get(response, "status"));
-    if (status == 0 || text_of(response, "http") != NULL) return text_of(response, "http");
-    char headers[256] = "";
-    json_t *fields = json_object_get(response, "headers");
-    for (void *at = json_object_iter(fields); at != NULL; at = json_object_iter_next(fields, at)) {
-        snprintf(headers + strlen(headers), sizeof headers - strlen(headers), "%s: %s\r\n",
-                 json_object_iter_key(at), json_string_value(json_object_iter_value(at)));
-    }
-    char *json = json_dumps(json_object_get(response, "body"), 0);
-    const char *body = json != NULL ? json : text_of(response, "body");
-    json_t *http = json_sprintf(HEAD("%d") "%s\r\n%s", status, headers, body);
-    free(json);
-    json_object_set_new(response, "http", http);
-    return json_string_value(http);
-}
-
-static void scene_begin_row(struct scene *scene, const json_t *row)
-{
-    const json_t *names = json_object_get(row, "responses");
-    const json_t *responses = json_object_get(cases, "responses");
-    *scene = (struct scene){.servers = {{.responses_count = (uint32_t)json_array_size(names)}}};
-    for (size_t i = 0; i < json_array_size(names); i++) {
-        const char *name = json_string_value(json_array_get(names, i));
-        scene->servers[0].responses[i] = format_response(json_object_get(responses, name));
-    }
-    scene_begin(scene, 1, 60000);
-}
-
-Test(cases, queues)
-{
-    json_t *row;
-    for (size_t i = 0; (row = row_of("queues", i)) != NULL; i++) {
-        struct client_kv_key key = key_of(row, "key");
-        size_t padding = (size_t)json_integer_value(json_object_get(row, "padding"));
-        memset(key.data + key.bytes, 'x', padding);
-        key.bytes += padding;
-        bool has_shards = json_is_true(json_object_get(row, "shards"));
-        const char *suffix = json_string_value(json_object_get(row, "suffix"));
-        struct client_kv_key prefix = client_queue_prefix(key.data, key.bytes, has_shards);
-        cr_assert_eq(prefix.bytes, suffix != NULL ? key.bytes + strlen(suffix) : 0, "row %zu", i);
-        if (suffix == NULL) continue;
-        cr_assert_arr_eq(prefix.data, key.data, key.bytes);
-        cr_assert_str_eq(prefix.data + key.bytes, suffix);
-    }
-}
-
-static void expect_urls(const char *list, const char *expected)
-{
-    char urls[1024] = "";
-    for (int at = 0; *list != '\0';) {
-        char endpoint[CLIENT_ENDPOINT_BYTES_MAX];
-        cr_assert_null(client_endpoint_parse(&list, endpoint));
-        at += snprintf(urls + at, sizeof urls - (size_t)at, ",%s%s",
-                       strstr(endpoint, "://") != NULL ? "" : "http://", endpoint);
-    }
-    cr_assert_str_eq(urls + 1, expected);
-}
-
-Test(cases, tablets_escapes_etags_and_endpoints)
-{
-    json_t *row;
-    for (size_t i = 0; (row = row_of("tablets", i)) != NULL; i++) {
-        struct client_kv_key key = key_of(row, "key");
-        json_int_t tablet = json_integer_value(json_object_get(row, "tablet"));
-        cr_assert_eq(client_tablet_of_key(key.data, key.bytes), tablet, "row %zu", i);
-    }
-    for (size_t i = 0; (row = row_of("escapes", i)) != NULL; i++) {
-        struct client_kv_key key = key_of(row, "bytes");
-        char *path = client_kv_path(key.data, key.bytes, "");
-        cr_assert_str_eq(path + strlen("/v1/kv/"), text_of(row, "escaped"));
-        free(path);
-    }
-    for (size_t i = 0; (row = row_of("etags", i)) != NULL; i++) {
-        char line[64];
-        struct trilith_response response = {.revision = 0};
-        snprintf(line, sizeof line, "ETag: %s\r\n", text_of(row, "etag"));
-        client_on_header(line, 1, strlen(line), &response);
-        cr_assert_eq(response.revision, strtoull(text_of(row, "revision"), NULL, 10), "%s", line);
-    }
-    for (size_t i = 0; (row = row_of("endpoints", i)) != NULL; i++) {
-        struct trilith_client *client = trilith_client_create(text_of(row, "text"), 100);
-        cr_assert_eq(client != NULL, text_of(row, "urls") != NULL, "row %zu", i);
-        if (client != NULL) expect_urls(text_of(row, "text"), text_of(row, "urls"));
-        trilith_client_destroy(client);
-    }
-}
-
-Test(cases, json)
-{
-    json_t *row;
-    for (size_t i = 0; (row = row_of("json", i)) != NULL; i++) {
-        struct client_kv_key key = key_of(row, "bytes");
-        struct trilith_condition condition = {.kind = TRILITH_IF_VALUE};
-        condition.key = condition.value = key.data;
-        condition.key_bytes = condition.value_bytes = key.bytes;
-        char *text = client_encode_transaction(
-            &(struct trilith_transaction){.conditions = &condition, .conditions_count = 1});
-        json_t *root = json_loads(text, JSON_ALLOW_NUL, NULL);
-        json_t *members = json_array_get(json_object_get(root, "if"), 0);
-        cr_assert(json_equal(members, json_object_get(row, "members")), "%s", text);
-        json_decref(root);
-        free(text);
-    }
-}
-
-Test(cases, retries)
-{
-    static struct scene scene;
-    json_t *row;
-    for (size_t i = 0; (row = row_of("retries", i)) != NULL; i++) {
-        scene_begin_row(&scene, row);
-        bool is_put = strcmp(text_of(row, "call"), "put") == 0;
-        enum trilith_status status =
-            is_put ? trilith_put(scene.client, "k", 1, "", 0, NULL, &scene.response)
-                   : trilith_get(scene.client, "k", 1, NULL, &scene.response);
-        const char *outcome = status == TRILITH_UNKNOWN ? "unknown" : "not_executed";
-        const char *result = status == TRILITH_OK ? "ok" : outcome;
-        uint32_t count = scene.servers[0].responses_count;
-        cr_assert_str_eq(result, text_of(row, "result"), "row %zu: %s", i, result);
-        cr_assert_eq(scene.response.attempts_count, count, "row %zu", i);
-        scene_end(&scene);
-        char keys[3 * RESPONSES_MAX + 1] = "";
-        for (size_t j = 0; j < count; j++) {
-            snprintf(keys + strlen(keys), sizeof keys - strlen(keys), " %s", is_put ? "a1" : "-");
-        }
-        expect_keys(&scene.servers[0], keys + 1);
-    }
-}
-
-Test(cases, sessions)
-{
-    static struct scene scene;
-    json_t *row;
-    for (size_t i = 0; (row = row_of("sessions", i)) != NULL; i++) {
-        scene_begin_row(&scene, row);
-        for (json_int_t left = json_integer_value(json_object_get(row, "puts")); left > 0; left--) {
-            (void)trilith_put(scene.client, "k", 1, "", 0, NULL, &scene.response);
-            trilith_response_clear(&scene.response);
-        }
-        scene_end(&scene);
-        char keys[128] = "";
-        const json_t *requests = json_object_get(row, "requests");
-        for (size_t j = 0; j < json_array_size(requests); j++) {
-            snprintf(keys + strlen(keys), sizeof keys - strlen(keys), " %s",
-                     json_string_value(json_array_get(requests, j)));
-        }
-        expect_keys(&scene.servers[0], keys + 1);
-    }
-}
-
-/* Starts the row's two servers on one port of 127.0.0.2 and 127.0.0.3, and a client for db.test. */
-static void scene_begin_named(struct scene *scene, const json_t *row)
-{
-    *scene = (struct scene){.count = 2};
-    uint16_t port = 0;
-    for (uint32_t i = 0; i < scene->count; i++) {
-        const char *name = json_string_value(json_array_get(json_object_get(row, "servers"), i));
-        struct server *server = &scene->servers[i];
-        server->responses[server->responses_count++] =
-            format_response(json_object_get(json_object_get(cases, "responses"), name));
-        server->address = (struct sockaddr_in){.sin_family = AF_INET,
-                                               .sin_port = htons(port),
-                                               .sin_addr.s_addr = htonl(INADDR_LOOPBACK + 1 + i)};
-        server_start(server, &scene->threads[i]);
-        port = (uint16_t)strtoul(strchr(server->endpoint, ':') + 1, NULL, 10);
-    }
-    char endpoint[32];
-    snprintf(endpoint, sizeof endpoint, "db.test:%u", port);
-    scene->client = trilith_client_create(endpoint, 60000);
-}
-
-Test(cases, addresses)
-{
-    static struct scene scene;
-    json_t *row;
-    names_set("db.test", "127.0.0.2 127.0.0.3");
-    for (size_t i = 0; (row = row_of("addresses", i)) != NULL; i++) {
-        scene_begin_named(&scene, row);
-        cr_assert_eq(trilith_get(scene.client, "k", 1, NULL, &scene.response), TRILITH_OK);
-        cr_assert_eq(scene.response.attempts_count, 2, "row %zu", i);
-        scene_end(&scene);
-        expect_request(&scene.servers[1], 0, "Host: db.test:");
-    }
-}
-
-/* Returns the token that a letter stands for, or "" for "". The next call overwrites the token. */
-static const char *token_of(const char *letter)
-{
-    static char token[69] = "trl_";
-    memset(token + 4, letter[0], 64);
-    return letter[0] != '\0' ? token : "";
-}
-
-static void write_token(int fd, const char *letter)
-{
-    const char *token = token_of(letter);
-    cr_assert_eq(ftruncate(fd, 0), 0);
-    cr_assert_eq(pwrite(fd, token, strlen(token), 0), (ssize_t)strlen(token));
-}
-
-Test(cases, tokens)
-{
-    static struct scene scene;
-    char path[] = "/tmp/trilith-token-XXXXXX", endpoint[80], message[TRILITH_MESSAGE_BYTES];
-    int fd = mkstemp(path);
-    json_t *row;
-    for (size_t i = 0; (row = row_of("tokens", i)) != NULL; i++) {
-        const struct server *server = &scene.servers[0];
-        scene_begin_row(&scene, row);
-        snprintf(endpoint, sizeof endpoint, "http://%s", server->endpoint);
-        trilith_client_destroy(scene.client);
-        scene.client = trilith_client_create(endpoint, 60000);
-        write_token(fd, "a");
-        struct trilith_credentials *credentials = trilith_credentials_create(
-            &(struct trilith_credentials_options){.token_file = path}, message);
-        cr_assert(trilith_client_set_credentials(scene.client, credentials));
-        trilith_credentials_destroy(credentials);
-        (void)trilith_get(scene.client, "k", 1, NULL, &scene.response);
-        trilith_response_clear(&scene.response);
-        write_token(fd, text_of(row, "file"));
-        cr_assert_eq(trilith_get(scene.client, "k", 1, NULL, &scene.response), TRILITH_OK);
-        scene_end(&scene);
-        expect_request(server, server->responses_count - 1, token_of(text_of(row, "token")));
-    }
-    unlink(path);
-    close(fd);
 }
