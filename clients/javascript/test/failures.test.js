@@ -265,6 +265,20 @@ test("a mirror reloads after compacted, and reports a permanent error", async (t
 
 // ---- locks ----
 
+test("a silent node gets a bounded number of renewals", async (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  const { address, requests } = await serve(t, ({ url }) => {
+    now = 20_000; // A late grant is renewed at once.
+    if (requests.length === 200 + 64) db.close();
+    return url === "/v1/leases/8" ? undefined : { body: { lease: "8" } };
+  });
+  const db = await open(t, address);
+  t.mock.method(globalThis, "setTimeout", (callback) => setInterval(callback, 2 ** 30).unref()); // No attempt times out.
+  await Promise.all(Array.from({ length: 200 }, () => assert.rejects(db.lease({ ttl: 30 }), { code: "closed" })));
+  assert.equal(new Set(requests.map(({ socket }) => socket)).size, 64);
+});
+
 test("the renewal with the earliest deadline is next, and other tablets do not wait", async () => {
   const [renewals, admitted, server] = [new Renewals(), [], new EventTarget()];
   const response = once(server, "response");

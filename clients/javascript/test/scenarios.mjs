@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "trilith";
 
 const [name, ...words] = process.argv.slice(2);
-const db = await connect(undefined, { timeoutMs: { wait: 1000, leases: 10_000 }[name] ?? 60_000 });
+const db = await connect(undefined, { timeoutMs: { wait: 1000, leases: Number(words[1]) * 1000 }[name] ?? 60_000 });
 
 /** @param {Record<string, string>} links */
 function link(links) {
@@ -49,7 +49,8 @@ async function mirror() {
 }
 
 async function leases() {
-  const held = await Promise.all(Array.from({ length: Number(words[0]) }, (_, i) => db.lease({ tag: `${i}` })));
+  const [length, ttl] = words.map(Number);
+  const held = await Promise.all(Array.from({ length }, (_, i) => db.lease({ ttl, tag: `${i}` })));
   console.log("granted");
   await once(process.stdin.resume(), "end");
   console.log(held.filter((lease) => !lease.held).length);

@@ -52,9 +52,9 @@ async def mirror():
                 break
 
 
-async def leases(count):
-    async with trilith.aio.connect() as db:
-        held = await asyncio.gather(*(db.lease(tag=f"{i}") for i in range(int(count))))
+async def leases(count, ttl):
+    async with trilith.aio.connect(timeout=int(ttl)) as db:
+        held = await asyncio.gather(*(db.lease(int(ttl), tag=f"{i}") for i in range(int(count))))
         print("granted")
         await asyncio.to_thread(sys.stdin.read)
         print(sum(lease.is_lost for lease in held))

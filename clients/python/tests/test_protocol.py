@@ -412,6 +412,23 @@ class Transactions(Base):
 
 
 class Renewals(Base):
+    async def test_a_silent_node_gets_a_bounded_number(self):
+        def respond():
+            if server.requests[-1].target == "/v1/leases/8":
+                return SILENT
+            self.skip_time(_leases, 600)        # A late grant is renewed at once.
+            return success(lease="8")
+
+        server = await self.server(*[respond] * 400)
+        db = self.client(server)
+        leases = asyncio.gather(*(db.lease(1000) for _ in range(200)), return_exceptions=True)
+        while len(server.requests) < 200 + 64:
+            server.has_request.clear()
+            await server.has_request.wait()
+        await db.close()
+        self.assertEqual({error.code for error in await leases}, {"closed"})
+        self.assertEqual(server.targets().count("/v1/leases/8"), 64)
+
     async def test_the_earliest_deadline_is_next_and_other_tablets_do_not_wait(self):
         async def renew(tablet, deadline):
             async with renewals.turn(tablet, deadline):

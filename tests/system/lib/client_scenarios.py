@@ -7,7 +7,7 @@ walk          Walks the linked list a, b in a transaction, reverses the list bef
 wait KEY TTL  Takes the lock twice, with a timeout of one second for requests, and prints each fencing token.
 mirror        Prints the number and the sum of the values in its first copy of the prefix {m}. It then prints `stale` and
               `current` when the mirror reports these states, and exits when the copy is empty.
-leases COUNT  Prints `granted` when it has the leases. At the end of its input it prints how many are lost.
+leases N TTL  Prints `granted` when it has N leases. At the end of its input it prints how many are lost.
 """
 
 import contextlib
@@ -128,16 +128,16 @@ def check_mirror(command, options, is_compacted=True):
         mirror.finish()
 
 
-def check_leases(command, options, count=1200):
+def check_leases(command, options, count=1200, ttl=10):
     """Checks that many leases outlast a paused leader, and need few sockets."""
     with Scene(command, options, 3) as scene:
         victim = scene.node if options else scene.cluster.leader()
         nodes = sorted(scene.cluster.nodes, key=lambda node: node is not victim)
-        holder = scene.start("leases", str(count), endpoints=",".join(node.address for node in nodes))
+        holder = scene.start("leases", str(count), str(ttl), endpoints=",".join(node.address for node in nodes))
         scene.wait_for(lambda: holder.lines, "the leases")
-        time.sleep(2)                   # The election then coincides with the first renewals.
+        time.sleep(ttl / 5)             # The election then coincides with the first renewals.
         victim.pause()
-        most, end = 0, time.monotonic() + 15        # longer than the TTL
+        most, end = 0, time.monotonic() + 1.5 * ttl
         while time.monotonic() < end:
             most = max(most, len(os.listdir(f"/proc/{holder.process.pid}/fd")))
             time.sleep(0.1)
