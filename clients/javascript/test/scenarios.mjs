@@ -24,7 +24,7 @@ async function walk() {
   }));
   const impatient = await connect(undefined, { timeoutMs: 500 });
   await impatient.transact(async (t) => {
-    setTimeout(() => console.log("timer"), 10);
+    setImmediate(() => console.log("yielded"));
     t.put("a", "");
     for (;;) await t.get("a");
   }).catch((error) => console.log(error.code));
@@ -56,5 +56,5 @@ async function leases() {
   console.log(held.filter((lease) => !lease.held).length);
 }
 
-await { walk, wait, mirror, leases }[name]?.();
+await [walk, wait, mirror, leases].find((mode) => mode.name === name)?.();
 db.close();

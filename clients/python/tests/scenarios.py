@@ -17,8 +17,7 @@ async def walk():
         return b"".join(path).decode()
 
     async def spin(t):
-        timer = asyncio.create_task(asyncio.sleep(0.01))
-        timer.add_done_callback(lambda _: print("timer"))
+        asyncio.get_running_loop().call_soon(print, "yielded")
         t.put("a", "")
         while True:
             await t.get("a")

@@ -3,7 +3,7 @@
 The caller passes `command`, as in client_programs.py. The program `scenarios` has these modes:
 
 walk          Walks the linked list a, b in a transaction, reverses the list before its last read, and prints the path. It then
-              loops over a cached read, and prints `timer` from a timer, and the code of the error that ends the loop.
+              loops over a cached read, and prints `yielded` from the event loop, and the code of the error that ends the loop.
 wait KEY TTL  Takes the lock twice, with a timeout of one second for requests, and prints each fencing token.
 mirror        Prints the number and the sum of the values in its first copy of the prefix {m}. It then prints `stale` and
               `current` when the mirror reports these states, and exits when the copy is empty.
@@ -55,7 +55,7 @@ def check_walk(command, options):
     with Scene(command, options) as scene:
         walker = scene.start("walk")
         scene.wait_for(lambda: len(walker.lines) == 3, "the end of the transactions")
-        assert walker.lines == ["ba" if options else "ab", "timer", "timeout"], walker.lines
+        assert walker.lines == ["ba" if options else "ab", "yielded", "timeout"], walker.lines
 
 
 def check_queue(command, options, outage_s=2):
