@@ -70,7 +70,8 @@ class Scripts(Base):
             import asyncio, gc, os, selectors, socket, trilith
             run = asyncio.SelectorEventLoop(selectors.PollSelector()).run_until_complete
             db = trilith.aio.connect(os.environ["TRILITH_TEST_ENDPOINTS"], timeout=60)
-            run(db.put("n", 0))
+            for _ in range(2):
+                run(db.put("n", 0))
             for each in gc.get_objects():       # No connection survives a snapshot.
                 if isinstance(each, socket.socket) and each.family == socket.AF_INET:
                     each.shutdown(socket.SHUT_RDWR)
