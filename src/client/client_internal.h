@@ -101,7 +101,7 @@ enum trilith_status client_watch(struct trilith_client *client,
 
 /* ---- client_queue.c ---- */
 
-#define CLIENT_KV_KEY_BYTES_MAX 480u
+#define CLIENT_KV_KEY_BYTES_MAX 4096u
 
 struct client_kv_key {
     char data[CLIENT_KV_KEY_BYTES_MAX + 1];

@@ -25,8 +25,9 @@ enum tl_err kv_deletion_add(struct kv_apply *apply, struct kv_deletion *deletion
     enum tl_err err = kv_row_read(apply, key, &old);
     if (err != TL_OK) return err;
     if (!old.exists) return kv_apply_corrupt(apply, "the row of a deadline or lease is missing");
-    if (deletion->bytes + old.header.value_bytes > KV_DELETION_BYTES_MAX) return TL_OK;
-    deletion->bytes += old.header.value_bytes;
+    size_t bytes = old.header.value_bytes + key_excess_bytes(key.count);
+    if (deletion->bytes + bytes > KV_DELETION_BYTES_MAX) return TL_OK;
+    deletion->bytes += bytes;
     deletion->rows[deletion->count++] = (struct kv_deleted){key, old, is_expired};
     *out_is_added = true;
     return TL_OK;

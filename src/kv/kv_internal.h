@@ -168,7 +168,7 @@ TL_MUST_CHECK enum tl_err kv_row_touch(struct kv_apply *apply, const struct comm
 /* The rows that an entry is going to delete. */
 struct kv_deletion {
     uint32_t count;
-    size_t bytes; /* total size of the rows' values */
+    size_t bytes; /* total size of the rows' values, and key_excess_bytes() of their keys */
     struct kv_deleted {
         struct bytes key; /* borrowed until kv_table_end() */
         struct kv_row old;

@@ -249,10 +249,12 @@ enum tl_err kv_records_write(struct kv_apply *apply, const struct command *comma
         .version = result->version,
         .number = result->number,
     };
-    /* There are many records, and each is kept for minutes, so large results are not stored. */
+    /* There are many records, and each is kept for minutes, so large results are not stored. But
+     * a repeated range deletion would end early without the key at which it continues. */
     struct bytes results =
         apply->recorded_results != NULL ? buf_bytes(apply->recorded_results) : result->results;
-    if (results.count <= RECORD_RESULTS_BYTES_MAX) record.results = results;
+    if (results.count <= RECORD_RESULTS_BYTES_MAX || command->type == COMMAND_DELETE_RANGE)
+        record.results = results;
     bool has_moved = store(apply, old, &record) && old->exists;
     /* Without this, old records would remain as long as all writes are in existing sessions. */
     return has_moved ? evict_some(apply, NULL) : TL_OK;

@@ -8,7 +8,8 @@ enum tl_err kv_row_read(struct kv_apply *apply, struct bytes key, struct kv_row 
     TL_ASSERT(key.count <= KEY_BYTES_MAX);
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     *out_old = (struct kv_row){.exists = false};
-    apply->cost_bytes += KV_ROW_COST_BYTES;
+    apply->cost_bytes +=
+        KV_ROW_COST_BYTES * (1 + key_excess_bytes(key.count) / SHORT_KEY_BYTES_MAX);
     enum tl_err err =
         kv_table_get(apply->table, env_key_make(ENV_KEY_ROW, key, buffer), &out_old->row);
     if (err == TL_ERR_NOT_FOUND) {

@@ -15,7 +15,7 @@
 
 #include <stdlib.h>
 
-_Static_assert(TXN_COMPOUND_LIST_MAX *(EVENT_HEAD_BYTES + KEY_BYTES_MAX + ROW_HEADER_BYTES +
+_Static_assert(TXN_COMPOUND_LIST_MAX *(EVENT_HEAD_BYTES + SHORT_KEY_BYTES_MAX + ROW_HEADER_BYTES +
                                        CONTENT_TYPE_BYTES_MAX) <=
                    EVENT_REVISION_BYTES_MAX - TXN_EFFECT_BYTES_MAX - EVENT_PREVIOUS_BYTES_MAX,
                "the events of any transaction fit into one revision");
@@ -293,6 +293,7 @@ static enum tl_err plan_step(struct plan *plan, struct step *step)
     const struct txn_op *op = step->op;
     step->result = (struct txn_result){.status = KV_NOT_FOUND};
     if (op->type == COMMAND_DELETE_RANGE) return plan_delete_range(plan, step);
+    if (op->type != COMMAND_GET) plan->effect_bytes += key_excess_bytes(op->key.count);
     enum tl_err err = kv_row_read(apply, op->key, &step->old);
     if (err != TL_OK || op->type == COMMAND_DELETE) return err;
     if (op->type == COMMAND_GET) return plan_get(apply, step, &plan->effect_bytes);

@@ -64,7 +64,7 @@ tests_unit_test_node_LDFLAGS = $(AM_LDFLAGS) $(LMDB_FAULT_WRAPS) -Wl,--wrap=data
     -Wl,--wrap=data_dir_total_bytes -Wl,--wrap=node_find_group -Wl,--wrap=kv_state_apply
 tests_unit_test_node_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(CRITERION_CFLAGS)
-tests_unit_test_node_LDADD = libnode.a libkv.a libstore.a libraft.a libwire.a libbase.a \
+tests_unit_test_node_LDADD = libnode.a libkv.a libstore.a libraft.a libwire.a libsecurity.a libbase.a $(OPENSSL_LIBS) \
     $(LMDB_LIBS) $(XXHASH_LIBS) $(CRITERION_LIBS)
 
 # All sequences of six failures, returns, joins and restarts, and of four that overlap.

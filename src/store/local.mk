@@ -11,7 +11,7 @@ libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/memt
     src/store/data_dir_tables.c
 libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/store/env/lmdb_tree.c \
     src/store/env/lmdb_tree.h src/store/env/lmdb_page.h src/store/env/lmdb_walk.c \
-    src/store/env/lmdb_walk.h
+    src/store/env/lmdb_walk.h src/store/env/key_segments.c src/store/env/key_segments.h
 libstore_a_SOURCES += include/trilith/store/crash.h src/store/env/lmdb_crash.c \
     src/store/env/lmdb_crash.h src/store/env/file_check.c include/trilith/store/file_check.h
 libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c \
@@ -27,7 +27,7 @@ libstore_a_SOURCES += src/store/memtable/arena.c src/store/memtable/arena.h \
 libstore_a_SOURCES += src/store/table/history_table.c src/store/table/history_table.h \
     src/store/table/snapshot_cut.c src/store/table/snapshot_stage.c src/store/table/spool.c \
     src/store/table/spool.h src/store/table/table.c src/store/table/table_builder.c \
-    src/store/table/table_builder.h \
+    src/store/table/table_builder.h src/store/table/table_cursor.c src/store/table/table_lmdb.h \
     src/store/table/table_delete.c src/store/table/table_internal.h src/store/table/table_sums.c \
     src/store/table/table_verify.c
 libstore_a_SOURCES += include/trilith/store/key_ranges.h src/store/table/key_ranges.c \
@@ -36,6 +36,8 @@ libstore_a_SOURCES += src/store/view/kv_table.c src/store/view/revision_scan.c \
     src/store/view/scan.c src/store/view/view.c src/store/view/view_internal.h \
     src/store/view/view_walk.c src/store/view/prefetch.c
 EXTRA_DIST += src/store/FORMAT.md
+# The store and the libraries that it needs.
+STORE_LIBS = libstore.a libwire.a libsecurity.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) $(OPENSSL_LIBS)
 
 include tests/lib/local.mk
 
@@ -43,7 +45,7 @@ check_PROGRAMS += tests/unit/test_view_threads
 tests_unit_test_view_threads_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c \
     tests/unit/store/test_view_threads.c tests/lib/rows.h tests/lib/tmpdir.h
 tests_unit_test_view_threads_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib
-tests_unit_test_view_threads_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS)
+tests_unit_test_view_threads_LDADD = $(STORE_LIBS)
 
 if HAVE_CRITERION
 check_PROGRAMS += tests/unit/test_log_store
@@ -57,7 +59,7 @@ tests_unit_test_log_store_SOURCES = tests/lib/lmdb_fault.c tests/lib/log_entries
     tests/unit/store/log_store_fixture.h
 tests_unit_test_log_store_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) $(LMDB_CFLAGS) \
     $(CRITERION_CFLAGS)
-tests_unit_test_log_store_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(CRITERION_LIBS)
+tests_unit_test_log_store_LDADD = $(STORE_LIBS) $(CRITERION_LIBS)
 tests_unit_test_log_store_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
 
 check_PROGRAMS += tests/unit/test_memtable
@@ -69,8 +71,7 @@ tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests
     tests/lib/sys_fault.h tests/lib/tmpdir.h
 tests_unit_test_memtable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_memtable_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) \
-    $(CRITERION_LIBS)
+tests_unit_test_memtable_LDADD = $(STORE_LIBS) $(CRITERION_LIBS)
 tests_unit_test_memtable_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
 
 check_PROGRAMS += tests/unit/test_prefetch
@@ -83,13 +84,12 @@ tests_unit_test_prefetch_LDFLAGS = -Wl,--wrap=madvise
 check_PROGRAMS += tests/unit/test_snapshot
 tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \
     tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/test_snapshot.c \
-    tests/unit/store/test_file_check.c tests/unit/store/test_salvage.c \
+    tests/unit/store/test_file_check.c tests/unit/store/test_salvage.c tests/unit/store/test_long_keys.c \
     tests/unit/store/test_table_verify.c tests/lib/full_table.h tests/lib/lmdb_fault.h \
     tests/lib/sys_fault.h tests/lib/tmpdir.h
 tests_unit_test_snapshot_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
-tests_unit_test_snapshot_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) \
-    $(CRITERION_LIBS)
+tests_unit_test_snapshot_LDADD = $(STORE_LIBS) $(CRITERION_LIBS)
 tests_unit_test_snapshot_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
 
 check_PROGRAMS += tests/unit/test_store_durable
@@ -102,6 +102,5 @@ tests_unit_test_store_durable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/li
     $(CRITERION_CFLAGS)
 # sync_trace.c overrides functions of the C library, and defines open() without a prototype.
 tests_unit_test_store_durable_CFLAGS = $(AM_CFLAGS) -Wno-missing-prototypes -Wno-pedantic
-tests_unit_test_store_durable_LDADD = libstore.a libwire.a libbase.a $(LMDB_LIBS) $(XXHASH_LIBS) \
-    $(CRITERION_LIBS) -ldl
+tests_unit_test_store_durable_LDADD = $(STORE_LIBS) $(CRITERION_LIBS) -ldl
 endif

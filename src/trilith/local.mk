@@ -76,7 +76,7 @@ tests_unit_test_restore_intents_SOURCES = src/trilith/backup/restore_intents.c \
     tests/lib/rows.c tests/lib/rows.h tests/unit/trilith/test_restore_intents.c
 tests_unit_test_restore_intents_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(CRITERION_CFLAGS)
-tests_unit_test_restore_intents_LDADD = libkv.a libstore.a libwire.a libbase.a $(LMDB_LIBS) \
+tests_unit_test_restore_intents_LDADD = libkv.a $(STORE_LIBS) \
     $(XXHASH_LIBS) $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_command_words
 tests_unit_test_command_words_SOURCES = src/client/client_endpoint.c src/trilith/common/endpoints.c \

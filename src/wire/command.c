@@ -343,6 +343,19 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     return TL_OK;
 }
 
+size_t command_key_bytes_max(const struct command *command)
+{
+    if (command->type == COMMAND_DELETE_RANGE)
+        return TL_MAX(command->key.count, command->value.count);
+    struct load_traits traits;
+    if (command->type == COMMAND_LOAD && load_check_items(command->value, &traits) == NULL)
+        return traits.key_bytes_max;
+    struct txn *txn = txn_of_command(command);
+    size_t bytes = txn != NULL ? txn_traits(txn).key_bytes_max : command->key.count;
+    txn_destroy(txn);
+    return bytes;
+}
+
 /* Reads the format version without decoding the payload, because the node calls this function for
  * every entry that it stores, and because the COMMAND_MARK of a later version would fail to
  * decode. */

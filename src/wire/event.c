@@ -117,7 +117,7 @@ bool event_filter_has_key(const struct event_filter *filter, struct bytes key)
 }
 
 void event_filter_set_range(struct event_filter *filter, struct bytes prefix, struct bytes start,
-                            struct bytes end, uint8_t space[KEY_BYTES_MAX])
+                            struct bytes end, uint8_t *space)
 {
     TL_ASSERT(prefix.count <= KEY_BYTES_MAX);
     filter->start = bytes_compare(prefix, start) > 0 ? prefix : start;
@@ -130,8 +130,7 @@ void event_filter_set_range(struct event_filter *filter, struct bytes prefix, st
     if (end.count == 0 || bytes_compare(successor, end) < 0) filter->end = successor;
 }
 
-void event_filter_set_key(struct event_filter *filter, struct bytes key,
-                          uint8_t space[KEY_BYTES_MAX])
+void event_filter_set_key(struct event_filter *filter, struct bytes key, uint8_t *space)
 {
     TL_ASSERT(key.count >= 1 && key.count <= KEY_BYTES_MAX);
     if (key.count == KEY_BYTES_MAX) { /* no other key has this prefix */

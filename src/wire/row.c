@@ -261,7 +261,7 @@ struct hash128 record_element(struct bytes env_key, struct bytes record)
 
 void record_encode(const struct record *record, uint8_t *out_bytes)
 {
-    TL_ASSERT(record->results.count <= RECORD_RESULTS_BYTES_MAX);
+    TL_ASSERT(record_bytes(record) <= RECORD_BYTES_MAX);
     memset(out_bytes, 0, RECORD_BYTES);
     out_bytes[RECORD_AT_FORMAT] = RECORD_FORMAT;
     out_bytes[RECORD_AT_STATUS] = record->status;
@@ -284,7 +284,7 @@ void record_encode(const struct record *record, uint8_t *out_bytes)
 
 enum tl_err record_decode(struct bytes source, struct record *out_record)
 {
-    if (source.count < RECORD_BYTES || source.count > RECORD_BYTES + RECORD_RESULTS_BYTES_MAX) {
+    if (source.count < RECORD_BYTES || source.count > RECORD_BYTES_MAX) {
         return TL_ERR_CORRUPT;
     }
     const uint8_t *at = source.data;

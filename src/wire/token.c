@@ -67,7 +67,7 @@ struct buf *token_encode(const struct token *token)
     size_t bytes = HEAD_BYTES;
     if (has_times(token)) bytes += TIMES_BYTES + token->earlier_count * EARLIER_BYTES;
     for (uint32_t i = 0; i < token->grants_count; i++) {
-        TL_ASSERT(token->grants[i].prefix.count <= KEY_BYTES_MAX);
+        TL_ASSERT(token->grants[i].prefix.count <= SHORT_KEY_BYTES_MAX);
         bytes += GRANT_HEAD_BYTES + token->grants[i].prefix.count;
     }
     struct buf *value = buf_create(bytes);
@@ -110,7 +110,7 @@ enum tl_err token_decode(struct bytes value, struct token *out_token)
     for (uint32_t i = 0; i < token.grants_count; i++) {
         uint8_t right = read_u8(&reader);
         struct bytes prefix = read_bytes(&reader, read_u16(&reader));
-        if ((right != RIGHT_READ && right != RIGHT_WRITE) || prefix.count > KEY_BYTES_MAX) {
+        if ((right != RIGHT_READ && right != RIGHT_WRITE) || prefix.count > SHORT_KEY_BYTES_MAX) {
             return TL_ERR_INVALID;
         }
         token.grants[i] = (struct grant){.right = (enum right)right, .prefix = prefix};
@@ -207,7 +207,7 @@ static bool ends_within(struct bytes end, struct bytes prefix)
 {
     while (prefix.count > 0 && prefix.data[prefix.count - 1] == UINT8_MAX) prefix.count--;
     if (prefix.count == 0) return true;
-    uint8_t successor[KEY_BYTES_MAX];
+    uint8_t successor[SHORT_KEY_BYTES_MAX];
     memcpy(successor, prefix.data, prefix.count);
     successor[prefix.count - 1]++;
     return end.count > 0 && bytes_compare(end, bytes_make(successor, prefix.count)) <= 0;

@@ -464,6 +464,11 @@ static void add_list(struct txn_traits *traits, uint32_t count)
     traits->is_compound |= count > TXN_LIST_MAX;
 }
 
+static void add_key(struct txn_traits *traits, struct bytes key)
+{
+    traits->key_bytes_max = TL_MAX(traits->key_bytes_max, key.count);
+}
+
 /* Adds the traits of a transaction except steps_max, which it returns. */
 static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
 {
@@ -475,6 +480,8 @@ static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
             condition->type > TXN_IF_EXISTS || condition->comparison != TXN_EQUAL;
         traits->is_compound |= condition->is_range;
         traits->has_ranges |= condition->is_range;
+        add_key(traits, condition->key);
+        add_key(traits, condition->end);
     }
     uint32_t steps_max = 0;
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
@@ -491,6 +498,8 @@ static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
             traits->may_grow |=
                 op->type == COMMAND_PUT || op->type == COMMAND_APPEND || op->type == COMMAND_INCR;
             traits->has_ranges |= op->type == COMMAND_DELETE_RANGE;
+            add_key(traits, op->key);
+            if (op->type == COMMAND_DELETE_RANGE) add_key(traits, op->value);
             if (op->type == COMMAND_TXN) steps_count += add_traits(op->nested, traits);
         }
         steps_max = TL_MAX(steps_max, steps_count);

@@ -155,7 +155,7 @@ static void try_record(struct bytes source)
 {
     struct record record;
     if (record_decode(source, &record) == TL_OK) {
-        uint8_t bytes[RECORD_BYTES + RECORD_RESULTS_BYTES_MAX];
+        uint8_t bytes[RECORD_BYTES_MAX];
         record_encode(&record, bytes);
         expect_same(source, bytes_make(bytes, record_bytes(&record)));
     }

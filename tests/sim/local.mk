@@ -21,7 +21,8 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clock
     src/store/table/spool.h src/store/table/table_builder.h src/store/table/table_sums.c \
     src/store/memtable/history.c src/store/table/history_table.c src/store/table/history_table.h \
     src/store/table/table_verify.c src/store/view/view.c src/store/view/view_internal.h \
-    src/store/view/view_walk.c src/store/view/prefetch.c src/store/env/lmdb_tree.c
+    src/store/view/view_walk.c src/store/view/prefetch.c src/store/env/lmdb_tree.c \
+    src/store/env/key_segments.c
 libsim_a_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(LMDB_CFLAGS)
 
 # The real LMDB log store with renamed symbols, so that it links beside the simulated log store.
@@ -34,8 +35,8 @@ libsimlog_a_SOURCES = tests/sim/mirror_store.h src/store/env/lmdb_env.c src/stor
     src/store/env/lmdb_walk.c src/store/log/log_store_verify.c src/store/env/lmdb_crash.c
 libsimlog_a_CPPFLAGS = $(AM_CPPFLAGS) $(LMDB_CFLAGS) -include $(top_srcdir)/tests/sim/mirror_store.h
 
-SIM_LIBS = libsim.a libnode.a libkv.a libsim.a libsimlog.a libraft.a libwire.a libbase.a \
-    $(XXHASH_LIBS) $(LMDB_LIBS)
+SIM_LIBS = libsim.a libnode.a libkv.a libsim.a libsimlog.a libraft.a libwire.a libsecurity.a \
+    libbase.a $(OPENSSL_LIBS) $(XXHASH_LIBS) $(LMDB_LIBS)
 
 noinst_PROGRAMS += trilith-sim
 trilith_sim_SOURCES = tests/sim/main.c
@@ -47,6 +48,6 @@ tests_unit_test_mem_disk_SOURCES = tests/unit/sim/test_mem_disk.c tests/lib/full
     tests/lib/full_table.h tests/lib/log_entries.c tests/lib/log_entries.h
 tests_unit_test_mem_disk_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) -I$(top_srcdir)/tests/lib \
     $(CRITERION_CFLAGS)
-tests_unit_test_mem_disk_LDADD = libsim.a libsimlog.a libsim.a libwire.a libbase.a $(XXHASH_LIBS) \
-    $(LMDB_LIBS) $(CRITERION_LIBS)
+tests_unit_test_mem_disk_LDADD = libsim.a libsimlog.a libsim.a libwire.a libsecurity.a libbase.a \
+    $(OPENSSL_LIBS) $(XXHASH_LIBS) $(LMDB_LIBS) $(CRITERION_LIBS)
 endif

@@ -865,7 +865,7 @@ static void judge_write(struct sim *sim, const struct judgement *judgement)
 
 static void judge_read_key(struct sim *sim, const struct judgement *judgement, uint32_t i)
 {
-    uint8_t buffer[16];
+    uint8_t buffer[KEY_BYTES_MAX];
     struct bytes key = bytes_make(buffer, workload_key(sim, judgement->keys[i], buffer));
     const struct model_version *version =
         model_find(&sim->models[judgement->group], key, judgement->applied);
@@ -892,7 +892,7 @@ static void judge_read_key(struct sim *sim, const struct judgement *judgement, u
 static bool is_expected(const struct sim *sim, const struct judgement *judgement, uint32_t number)
 {
     const struct sim_scan *scan = &judgement->scan;
-    uint8_t buffers[3][16];
+    uint8_t buffers[3][KEY_BYTES_MAX];
     struct bytes key = bytes_make(buffers[0], workload_key(sim, number, buffers[0]));
     struct bytes start = bytes_make(buffers[1], workload_key(sim, scan->start, buffers[1]));
     struct bytes end = bytes_make(buffers[2], workload_key(sim, scan->end, buffers[2]));
@@ -948,7 +948,7 @@ static void judge_count(struct sim *sim, const struct judgement *judgement)
 static void judge_absent(struct sim *sim, const struct judgement *judgement, raft_index floor)
 {
     const struct model *model = &sim->models[judgement->group];
-    uint8_t buffer[16];
+    uint8_t buffer[KEY_BYTES_MAX];
     struct bytes key = bytes_make(buffer, workload_key(sim, judgement->keys[0], buffer));
     for (raft_index i = floor; i <= model->steps_count; i++) {
         const struct model_version *version = model_find(model, key, i);

@@ -39,7 +39,8 @@ static bool read_kept(const struct sim_node *node, struct bytes key, const struc
 static enum tl_err read_key(const struct sim *sim, const struct sim_node *node,
                             struct view_reader *reader, struct judgement *judgement, uint32_t i)
 {
-    uint8_t key[1 + 16] = {ENV_KEY_ROW};
+    uint8_t key[1 + KEY_BYTES_MAX];
+    key[0] = ENV_KEY_ROW;
     size_t count = 1 + workload_key(sim, judgement->keys[i], key + 1);
     struct bytes row;
     struct tl_fault fault;
@@ -74,7 +75,7 @@ static enum tl_err read_scan(const struct sim *sim, struct view_reader *reader,
                              struct judgement *judgement)
 {
     const struct sim_scan *scan = &judgement->scan;
-    uint8_t buffers[2][16];
+    uint8_t buffers[2][KEY_BYTES_MAX];
     struct scan_page page = {.rows_max = scan->rows_max,
                              .bytes_max = SIZE_MAX,
                              .range.is_reverse = scan->is_reverse,

@@ -93,7 +93,7 @@ static void check_no_pending_key(struct sim *sim, raft_group group, const struct
 {
     for (uint32_t number = 0; number < SIM_KEYS_MAX; number++) {
         if (sim->serial.pending[number] == 0) continue;
-        uint8_t space[16];
+        uint8_t space[KEY_BYTES_MAX];
         struct bytes key = bytes_make(space, workload_key(sim, number, space));
         if (group != 0 && tablet_of_key(key) != group) continue;
         if (model_lock_needed(command, key) == MODEL_LOCK_NONE) continue;

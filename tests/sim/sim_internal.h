@@ -154,6 +154,7 @@ struct swarm {
     bool has_wild_clocks;      /* true if all wall clocks start hours or days off */
     bool reads_are_inline;     /* true if reads run on the event loop, not on another thread */
     uint8_t bootstrap_formats;
+    bool has_long_keys; /* true if the keys have from SHORT_KEY_BYTES_MAX to KEY_BYTES_MAX bytes */
     /* When the operator upgrades the cluster's format; a time after the fault phase means never. */
     uint64_t upgrade_ns;
     size_t history_bytes;
@@ -364,7 +365,7 @@ struct client {
     uint64_t attempt;        /* the number of the request whose response the client awaits */
     uint32_t attempts_count; /* how often the client has sent its current operation */
     struct command command;  /* the current write, whose key and value are stored in this struct */
-    uint8_t key[16];
+    uint8_t key[KEY_BYTES_MAX];
     uint8_t value[SIM_VALUE_BYTES_MAX + 48];
     bool is_read;
     enum node_consistency consistency;
@@ -949,7 +950,7 @@ void workload_on_event(struct sim *sim, const struct sim_event *event);
 void workload_drop_event(const struct sim_event *event);
 bool workload_is_idle(const struct sim *sim);
 void workload_deinit(struct sim *sim);
-size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[16]);
+size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[KEY_BYTES_MAX]);
 /* Makes client 0 send one write or linearizable read to the node. All clients must be idle. */
 void workload_probe(struct sim *sim, uint32_t node, bool is_read);
 
@@ -1114,8 +1115,8 @@ const char *tablets_find_unsettled(struct sim *sim, raft_group group, uint32_t *
 /* Checks that every key of the command belongs to the group. */
 void tablets_check_command(struct sim *sim, raft_group group, const struct buf *entry);
 /* Builds the node_fetch() request for a client's read. The keys are stored in `buffers`. */
-void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t buffers[2][16],
-                        struct fetch *out_fetch);
+void tablets_make_fetch(struct sim *sim, const struct judgement *judgement,
+                        uint8_t buffers[2][KEY_BYTES_MAX], struct fetch *out_fetch);
 /* Sometimes changes a read so that it asks for a recent past revision. */
 void tablets_maybe_read_past(const struct sim *sim, struct judgement *judgement,
                              struct fetch *fetch);

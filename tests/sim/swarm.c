@@ -863,6 +863,20 @@ static void profile_calm(struct swarm *swarm)
     swarm->moment_mean_ns = 0;
 }
 
+/* Configures a run of another profile, with long keys. */
+static void profile_keys(struct swarm *swarm)
+{
+    static void (*const applied[])(struct swarm *) = {profile_snapshots, profile_watches,
+                                                      profile_expiry, profile_transactions};
+    applied[swarm->upgrade_ns % TL_COUNT_OF(applied)](swarm);
+    swarm->has_long_keys = true;
+    swarm->keys_count = SIM_KEYS_MAX;
+    /* The small limits and slow links of other runs could not carry a transaction of such keys. */
+    swarm->limits_divisor = 1;
+    swarm->queue_bytes_max = 1u << 20;
+    memset(swarm->bytes_per_s, 0, sizeof swarm->bytes_per_s);
+}
+
 /* The number of profiles (predefined mixes of faults) in a seed's first random choice. Other
  * profiles use separate random draws, so that recorded seeds keep their behaviour, or run only on
  * request. */
@@ -895,8 +909,9 @@ static const struct profile {
     {"tentative", profile_tentative},   {"rebalance", profile_rebalance},
     {"reshards", profile_reshards},     {"transactions", profile_transactions},
     {"learners", profile_learners},     {"zones", profile_zones},
-    {"lasting", profile_lasting},       {"watches", profile_watches},
-    {"expiry", profile_expiry},         {"restarts", profile_restarts},
+    {"lasting", profile_lasting},       {"keys", profile_keys},
+    {"watches", profile_watches},       {"expiry", profile_expiry},
+    {"restarts", profile_restarts},
 };
 
 static const struct profile *find_profile(const char *name)

@@ -24,7 +24,7 @@ bool sim_is_sharded(const struct sim *sim)
 raft_group tablets_group_of(const struct sim *sim, uint32_t key)
 {
     if (!sim_is_sharded(sim)) return NODE_DATA_GROUP;
-    uint8_t buffer[16];
+    uint8_t buffer[KEY_BYTES_MAX];
     return tablet_of_key(bytes_make(buffer, workload_key(sim, key, buffer)));
 }
 
@@ -249,8 +249,8 @@ const char *tablets_find_unsettled(struct sim *sim, raft_group group, uint32_t *
 
 /* ---- reads that any node may carry out ---- */
 
-void tablets_make_fetch(struct sim *sim, const struct judgement *judgement, uint8_t buffers[2][16],
-                        struct fetch *out_fetch)
+void tablets_make_fetch(struct sim *sim, const struct judgement *judgement,
+                        uint8_t buffers[2][KEY_BYTES_MAX], struct fetch *out_fetch)
 {
     const struct sim_scan *scan = &judgement->scan;
     *out_fetch = (struct fetch){.group = judgement->group, .kind = FETCH_ROW};

@@ -47,7 +47,7 @@ struct watcher {
     struct sim *sim;
     uint32_t number;
     struct node_watch watch;
-    uint8_t bounds[2][16];
+    uint8_t bounds[2][KEY_BYTES_MAX];
     enum pace pace;
     bool has_range;
     /* For each tablet, the revision up to which events were checked. */
@@ -421,9 +421,7 @@ static void draw_range(struct watcher *watcher)
     uint32_t key = (uint32_t)prng_below(prng, sim->swarm.keys_count);
     filter->start = bytes_make(watcher->bounds[0], workload_key(sim, key, watcher->bounds[0]));
     if (prng_chance(prng, 400000)) {
-        /* To watch a single key, end the range at that key plus a zero byte. */
-        filter->end =
-            bytes_make(watcher->bounds[1], workload_key(sim, key, watcher->bounds[1]) + 1);
+        event_filter_set_key(filter, filter->start, watcher->bounds[1]);
         watch->first_group = tablets_group_of(sim, key);
         watch->groups_count = 1;
     } else {

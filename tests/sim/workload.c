@@ -22,7 +22,7 @@ struct request {
     struct node_read read;
     /* The state of a read that may be forwarded to another node, or NULL. */
     struct node_fetch *fetch;
-    uint8_t keys[2][16]; /* storage for the keys of a read request */
+    uint8_t keys[2][KEY_BYTES_MAX]; /* storage for the keys of a read request */
     struct sim *sim;
     uint32_t client;
     uint32_t node;
@@ -54,13 +54,22 @@ struct reply {
 
 /* Writes the name of the key with this number, and returns its length. Names sort like their
  * numbers, even with the hash tags that keep some keys in one tablet. */
-size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[16])
+size_t workload_key(const struct sim *sim, uint32_t number, uint8_t out_key[KEY_BYTES_MAX])
 {
-    if (sim_is_sharded(sim)) {
-        uint32_t tag = tablets_keys_with(sim, number).first;
-        return (size_t)snprintf((char *)out_key, 16, "{%u}key%u", tag, number);
+    static const size_t long_bytes[] = {SHORT_KEY_BYTES_MAX, SHORT_KEY_BYTES_MAX + 1, 1500,
+                                        KEY_BYTES_MAX - 1, KEY_BYTES_MAX};
+    TL_ASSERT(number <= 9);
+    char *text = (char *)out_key;
+    size_t count = (size_t)(sim_is_sharded(sim) ? snprintf(text, KEY_BYTES_MAX, "{%u}key",
+                                                           tablets_keys_with(sim, number).first)
+                                                : snprintf(text, KEY_BYTES_MAX, "key"));
+    if (sim->swarm.has_long_keys) { /* The padding sorts after every digit. */
+        size_t padded = long_bytes[TL_MIN(number, TL_COUNT_OF(long_bytes) - 1)] - 1;
+        memset(out_key + count, '_', padded - count);
+        count = padded;
     }
-    return (size_t)snprintf((char *)out_key, 16, "key%u", number);
+    out_key[count] = (uint8_t)('0' + number);
+    return count + 1;
 }
 
 static void push_client(struct sim *sim, uint64_t delay_ns, enum event_kind kind,
@@ -262,7 +271,7 @@ static struct txn_condition draw_txn_condition(struct sim *sim, const struct cli
 
 /* Generates a transaction's random reads and writes of adjacent keys. No key is written twice. */
 static uint32_t draw_ops(struct sim *sim, struct client *client, struct key_range range,
-                         uint8_t keys[][16], struct txn_op *out_ops)
+                         uint8_t keys[][KEY_BYTES_MAX], struct txn_op *out_ops)
 {
     uint32_t keys_count = range.count;
     uint32_t first = (uint32_t)prng_below(&sim->work_random, keys_count);
@@ -302,7 +311,7 @@ static void set_txn(struct sim *sim, struct client *client, struct txn *txn)
 
 /* Returns a new transaction, whose keys are stored in `keys`. */
 static struct txn *make_txn(struct sim *sim, struct client *client, struct key_range range,
-                            uint8_t keys[SIM_KEYS_MAX][16])
+                            uint8_t keys[SIM_KEYS_MAX][KEY_BYTES_MAX])
 {
     struct txn *txn = txn_create(TXN_ITEMS_DRAWN_MAX, TXN_ITEMS_DRAWN_MAX, TXN_ITEMS_DRAWN_MAX);
     int count = snprintf((char *)client->value, sizeof client->value, "<%u.%" PRIu64 ">",
@@ -322,7 +331,7 @@ static struct txn *make_txn(struct sim *sim, struct client *client, struct key_r
 
 static void draw_txn(struct sim *sim, struct client *client, struct key_range range)
 {
-    uint8_t keys[SIM_KEYS_MAX][16];
+    uint8_t keys[SIM_KEYS_MAX][KEY_BYTES_MAX];
     set_txn(sim, client, make_txn(sim, client, range, keys));
 }
 
@@ -334,7 +343,7 @@ static bool is_across_tablets(const struct txn *txn)
 /* Generates a transaction with keys of several tablets. Some of them only read. */
 static void draw_cross_txn(struct sim *sim, struct client *client)
 {
-    uint8_t keys[SIM_KEYS_MAX][16];
+    uint8_t keys[SIM_KEYS_MAX][KEY_BYTES_MAX];
     struct txn *txn = NULL;
     do {
         txn_destroy(txn);
@@ -379,7 +388,7 @@ struct extended {
     struct bytes value;
     /* All key names, followed by an empty key that ends an unbounded range. */
     struct bytes keys[SIM_KEYS_MAX + 1];
-    uint8_t texts[SIM_KEYS_MAX][16];
+    uint8_t texts[SIM_KEYS_MAX][KEY_BYTES_MAX];
 };
 
 /* Returns a random end for a key range that begins at this key. The range may be empty or

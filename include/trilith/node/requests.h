@@ -297,9 +297,8 @@ struct node_fetch {
     uint32_t damaged_at;
     struct node_read read; /* the local read, while this node executes the fetch */
     struct node_prefetch prefetch;
-    uint64_t rows_count; /* the rows counted so far */
-    uint32_t seen_bytes; /* length of `seen`, the last key that this node has read; 0 if none */
-    uint8_t seen[KEY_BYTES_MAX];
+    uint64_t rows_count;    /* the rows counted so far */
+    struct buf *seen;       /* the last key that this node has read, or NULL */
     struct past_read *past; /* the progress of a fetch with is_at, between two steps; or NULL */
     /* The progress of the proof that a range is unchanged since a position below the history. */
     struct fetch_proof {

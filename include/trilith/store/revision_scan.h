@@ -38,14 +38,13 @@ struct revision_scan {
     /* These fields are private. */
     uint64_t undone_count; /* number of revisions after `revision` whose events have been read */
     struct memtable *undo;
-    size_t kept_bytes;  /* the size of the undo set after the window was last narrowed */
-    size_t limit_bytes; /* length of `limit`, the first key after the window; 0 if there is none */
-    uint8_t limit[KEY_BYTES_MAX];
-    size_t last_bytes; /* length of `last`, the last key scanned; 0 if none yet */
-    uint8_t last[KEY_BYTES_MAX];
+    size_t kept_bytes;     /* the size of the undo set after the window was last narrowed */
+    struct buf *limit;     /* the first key after the window, or NULL */
+    struct bytes last;     /* the last key scanned; empty before the first key and after the scan */
+    struct buf *last_copy; /* the memory of `last` between two slices, or NULL */
 };
 
-/* Makes a new scan begin after `key`, in its direction. An empty key has no effect. */
+/* Makes a new scan begin after `key`, in its direction. The key is borrowed like the bounds. An empty key has no effect. */
 void revision_scan_skip(struct revision_scan *scan, struct bytes key);
 
 /* Runs a slice, between view_begin() and view_end(). `applied` is the revision of the view and of

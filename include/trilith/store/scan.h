@@ -42,7 +42,7 @@ struct scan_page {
     uint64_t rows_count;
     bool is_cut;  /* true if is_time_up() has ended the page */
     bool is_last; /* true if the range has no further rows; otherwise continue after `next` */
-    uint8_t next[KEY_BYTES_MAX];
+    const uint8_t *next; /* borrowed until view_end() */
     size_t next_bytes;
 };
 

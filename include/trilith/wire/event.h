@@ -84,11 +84,12 @@ TL_MUST_CHECK enum tl_err history_item_decode(struct bytes env_key, struct bytes
 
 bool event_filter_has_key(const struct event_filter *filter, struct bytes key);
 /* Sets the bounds to the keys that have the prefix and lie in [start, end). Each argument has at
- * most KEY_BYTES_MAX bytes, and may be empty. The bounds borrow from the arguments and `space`. */
+ * most KEY_BYTES_MAX bytes, and may be empty. The bounds borrow from the arguments and `space`,
+ * which has at least prefix.count bytes. */
 void event_filter_set_range(struct event_filter *filter, struct bytes prefix, struct bytes start,
-                            struct bytes end, uint8_t space[KEY_BYTES_MAX]);
-/* Sets the filter's bounds so that they match only `key`, which must not be empty. */
-void event_filter_set_key(struct event_filter *filter, struct bytes key,
-                          uint8_t space[KEY_BYTES_MAX]);
+                            struct bytes end, uint8_t *space);
+/* Sets the filter's bounds so that they match only `key`, which must not be empty. `space` has at
+ * least key.count + 1 bytes. */
+void event_filter_set_key(struct event_filter *filter, struct bytes key, uint8_t *space);
 
 #endif

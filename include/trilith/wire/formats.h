@@ -17,7 +17,8 @@
 #define FORMATS_NEWEST 6u /* the version of a new cluster */
 #define FORMATS_MAX 255u  /* the largest version that the encodings can represent */
 
-#define FORMATS_REPLACED 6u /* the first version with placement_member.is_replaced */
+#define FORMATS_REPLACED 6u  /* the first version with placement_member.is_replaced */
+#define FORMATS_LONG_KEYS 6u /* the first version with keys above SHORT_KEY_BYTES_MAX */
 
 /* Returns whether data with this format version is too old for this program. */
 static inline bool formats_is_too_old(uint64_t formats)

@@ -96,8 +96,9 @@ static inline bool lease_is_owned_by(const struct lease *lease, struct bytes nam
 /* ---- pages: a lease with some of its keys, as the result of a read ---- */
 
 #define LEASE_PAGE_KEYS_MAX 1000u
+/* A page with long keys ends at this size, and has fewer keys. */
 #define LEASE_PAGE_BYTES_MAX \
-    (24u + LEASE_OWNER_BYTES_MAX + LEASE_PAGE_KEYS_MAX * (4u + KEY_BYTES_MAX))
+    (24u + LEASE_OWNER_BYTES_MAX + LEASE_PAGE_KEYS_MAX * (4u + SHORT_KEY_BYTES_MAX))
 
 struct lease_page {
     struct lease lease; /* only ttl_s and owner; ttl_s is 0 if the lease is unknown or has ended */

@@ -11,9 +11,17 @@
 #include "trilith/base/codec.h"
 #include "trilith/wire/entry.h"
 
-#define KEY_BYTES_MAX 480u
+#define KEY_BYTES_MAX 4096u
+#define SHORT_KEY_BYTES_MAX 480u /* the limit below FORMATS_LONG_KEYS, and in the older APIs */
 #define VALUE_BYTES_MAX (2u * 1024u * 1024u)
 #define CONTENT_TYPE_BYTES_MAX 255u
+
+/* Returns the bytes of a key that count like a value against the limits of one revision. A short
+ * key has none, so that its commands have the same outcome in all format versions. */
+static inline size_t key_excess_bytes(size_t key_bytes)
+{
+    return key_bytes > SHORT_KEY_BYTES_MAX ? key_bytes - SHORT_KEY_BYTES_MAX : 0;
+}
 
 #define ROW_FORMAT 1u
 #define ROW_HEADER_BYTES 96u
@@ -81,6 +89,8 @@ struct hash128 row_element(struct bytes key, struct bytes row);
  * of each kind reads: rest of the key -> value. */
 #define ENV_KEY_BYTES_MAX (10u + KEY_BYTES_MAX) /* the longest key: the deadline item of a row */
 enum env_key_kind {
+    /* A part of a long env key. Only a table's file has this kind (src/store/FORMAT.md 3). */
+    ENV_KEY_SEGMENT = 'l',
     ENV_KEY_META = 'm', /* nothing -> struct group_state */
     /* The values of these two kinds begin with env_key_checksum() (attempt.h). */
     ENV_KEY_INTENT = 'n', /* id of an attempt -> intent */
@@ -109,8 +119,9 @@ bool env_key_is_valid(struct bytes env_key, struct bytes value);
 
 /* An idempotency record: the stored result of a request with an Idempotency-Key. */
 #define RECORD_FORMAT 1u
-#define RECORD_BYTES 96u /* encoded size, excluding the results of a transaction */
-#define RECORD_RESULTS_BYTES_MAX 1024u
+#define RECORD_BYTES 96u               /* encoded size, excluding the results of a transaction */
+#define RECORD_RESULTS_BYTES_MAX 1024u /* the limit of the results of a transaction */
+#define RECORD_BYTES_MAX (RECORD_BYTES + KEY_BYTES_MAX)
 struct record {
     /* hash of the request; a different request with this idempotency key is refused */
     struct hash128 fingerprint;
@@ -123,7 +134,8 @@ struct record {
     uint64_t revision;
     uint64_t version;
     int64_t number;
-    struct bytes results; /* a transaction's results; <= RECORD_RESULTS_BYTES_MAX; borrowed */
+    /* a transaction's results, or the key at which a range deletion continues; borrowed */
+    struct bytes results;
 };
 static inline size_t record_bytes(const struct record *record)
 {

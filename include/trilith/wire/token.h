@@ -27,7 +27,7 @@ enum right { RIGHT_READ = 1, RIGHT_WRITE = 2 };
 
 struct grant {
     enum right right;
-    struct bytes prefix; /* at most KEY_BYTES_MAX bytes; empty for all keys */
+    struct bytes prefix; /* at most SHORT_KEY_BYTES_MAX bytes; empty for all keys */
 };
 
 /* A text that a rotation has replaced. */

@@ -181,7 +181,7 @@ void member_serve(struct exchange *exchange)
         return;
     }
     if (!exchange_take_dry_run(exchange, &is_dry_run)) return;
-    const struct failure *failure = exchange_take_key(exchange, PREFIX);
+    const struct failure *failure = exchange_take_short_key(exchange, PREFIX);
     if (failure == NULL && exchange->request.body.count > 0) {
         failure = failure_of_refusal(REFUSAL_BODY);
     }

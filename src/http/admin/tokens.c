@@ -156,7 +156,7 @@ static bool take_grants(const json_t *prefixes, enum right right, struct token *
 {
     for (size_t i = 0; i < json_array_size(prefixes); i++) {
         const json_t *prefix = json_array_get(prefixes, i);
-        if (!json_is_string(prefix) || json_string_length(prefix) > KEY_BYTES_MAX ||
+        if (!json_is_string(prefix) || json_string_length(prefix) > SHORT_KEY_BYTES_MAX ||
             token->grants_count == TOKEN_GRANTS_MAX) {
             return false;
         }
@@ -347,7 +347,7 @@ static void serve_rotate(struct exchange *exchange)
 void token_serve(struct exchange *exchange)
 {
     /* An error leaves the name empty, which begin_change() refuses. */
-    (void)exchange_take_key(exchange, TOKENS_PREFIX);
+    (void)exchange_take_short_key(exchange, TOKENS_PREFIX);
     struct bytes name = exchange->key;
     size_t suffix_at = name.count - TL_MIN(name.count, strlen(ROTATE_SUFFIX));
     bool is_rotation = name.count > 0 && text_is(bytes_skip(name, suffix_at), ROTATE_SUFFIX);

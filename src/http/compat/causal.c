@@ -18,7 +18,7 @@ uint64_t causal_time_of(const struct kv_result *result)
 
 const struct failure *causal_take_request(struct exchange *exchange, struct bytes key)
 {
-    TL_ASSERT(key.count > 0 && key.count <= KEY_BYTES_MAX);
+    TL_ASSERT(key.count > 0 && key.count <= SHORT_KEY_BYTES_MAX);
     exchange->key = key;
     exchange->ignores_content_headers = true;
     exchange->may_be_tentative = true;

@@ -217,8 +217,8 @@ static size_t count_points(struct bytes utf8)
 static const char *take_key(struct exchange *exchange)
 {
     static const char too_long[] = "Key is too long";
-    const struct failure *failure = exchange_take_key(exchange, PATH "/");
-    if (failure == failure_of_refusal(REFUSAL_KEY_LONG)) return too_long;
+    const struct failure *failure = exchange_take_short_key(exchange, PATH "/");
+    if (failure == failure_of_refusal(REFUSAL_SHORT_KEY_LONG)) return too_long;
     if (failure != NULL) return failure->message;
     if (!utf8_is_valid(exchange->key)) return "Key is not UTF-8";
     return count_points(exchange->key) > KEY_POINTS_MAX ? too_long : NULL;

@@ -34,7 +34,7 @@ static bool take_request(struct exchange *exchange)
 {
     struct query_param consistency = {.name = "consistency"};
     const struct failure *failure = exchange_parse_query(exchange, &consistency, 1);
-    if (failure == NULL) failure = exchange_take_key(exchange, PREFIX);
+    if (failure == NULL) failure = exchange_take_short_key(exchange, PREFIX);
     if (failure == NULL) failure = exchange_take_options(exchange, &consistency);
     if (failure != NULL) refuse_failure(exchange, failure);
     return failure == NULL;

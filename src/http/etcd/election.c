@@ -31,11 +31,11 @@ struct ticket {
     struct contender *contender; /* NULL after the call has ended */
     bool is_writing;
     uint32_t withdrawals_count;
-    struct queue_key key;
+    struct buf *key;
     uint64_t revision; /* the revision of the put; 0 until its result has arrived */
     bool is_new;       /* true if the put has created the key */
     /* the key before the own key at the last search, if any, and its create revision */
-    struct queue_key predecessor;
+    struct buf *predecessor;
     uint64_t predecessor_revision;
 };
 
@@ -46,6 +46,13 @@ struct contender {
 
 static void on_ticket_written(struct node_write *write, enum tl_err err,
                               const struct kv_result *result);
+
+static void ticket_destroy(struct ticket *ticket)
+{
+    buf_release(ticket->key);
+    buf_release(ticket->predecessor);
+    free(ticket);
+}
 
 static enum tl_err write_ticket(struct ticket *ticket, struct command *command)
 {
@@ -74,18 +81,18 @@ static enum tl_err write_ticket(struct ticket *ticket, struct command *command)
  * client keeps its place when it repeats the call on another node. */
 static void delete_key(struct ticket *ticket)
 {
-    struct txn_op op = {.type = COMMAND_DELETE, .key = queue_key_bytes(&ticket->key)};
+    struct txn_op op = {.type = COMMAND_DELETE, .key = buf_bytes(ticket->key)};
     struct txn_condition conditions[] = {
         {.type = TXN_IF_REVISION, .key = op.key, .number = ticket->revision},
         {.type = TXN_IF_CREATE_REVISION,
-         .key = queue_key_bytes(&ticket->predecessor),
+         .key = ticket->predecessor != NULL ? buf_bytes(ticket->predecessor) : bytes_make(NULL, 0),
          .number = ticket->predecessor_revision},
     };
     const struct txn txn = {.conditions_count = ticket->is_new ? 1 : 2,
                             .conditions = conditions,
                             .ops_count[TXN_THEN] = 1,
                             .ops[TXN_THEN] = &op};
-    if ((ticket->is_new || ticket->predecessor.count > 0) &&
+    if ((ticket->is_new || ticket->predecessor != NULL) &&
         ticket->withdrawals_count++ < WITHDRAWALS_MAX) {
         struct buf *encoded = txn_encode(&txn);
         struct command command = {
@@ -93,7 +100,7 @@ static void delete_key(struct ticket *ticket)
         (void)write_ticket(ticket, &command); /* is_writing shows the outcome */
         buf_release(encoded);
     }
-    if (!ticket->is_writing) free(ticket);
+    if (!ticket->is_writing) ticket_destroy(ticket);
 }
 
 /* Ends the wait of a call, and deletes its key in the background. */
@@ -154,7 +161,8 @@ static void on_own_key_found(struct queue *queue, uint64_t revision, Etcd__KeyVa
     enum refusal refusal = queue_check_caller(queue);
     bool must_wait = own != NULL && queue->found.count > 0;
     if (must_wait) {
-        contender->ticket->predecessor = queue->found;
+        buf_release(contender->ticket->predecessor);
+        contender->ticket->predecessor = buf_copy(key_copy_bytes(&queue->found));
         contender->ticket->predecessor_revision = queue->found_create_revision;
     }
     if (refusal != REFUSAL_NONE) {
@@ -163,7 +171,7 @@ static void on_own_key_found(struct queue *queue, uint64_t revision, Etcd__KeyVa
         queue_watch(queue);
         queue_resume(queue);
     } else {
-        free(TL_TAKE(&contender->ticket));
+        ticket_destroy(TL_TAKE(&contender->ticket));
         exchange_wait_end(call->exchange);
         if (own != NULL) {
             respond_acquired(call, revision, own);
@@ -207,7 +215,7 @@ static void on_ticket_written(struct node_write *write, enum tl_err err,
     if (ticket->contender != NULL) {
         on_key_put(ticket->contender, err, result);
     } else if (err == TL_OK && ticket->withdrawals_count > 0) {
-        free(ticket);
+        ticket_destroy(ticket);
     } else {
         delete_key(ticket);
     }
@@ -224,11 +232,12 @@ static void put_key(struct etcd_call *call, int64_t lease)
     char digits[QUEUE_LEASE_DIGITS_MAX + 1];
     size_t count = (size_t)snprintf(digits, sizeof digits, "%s%" PRIx64, lease < 0 ? "-" : "",
                                     lease < 0 ? -(uint64_t)lease : (uint64_t)lease);
-    memcpy(queue->own.data, prefix.data, prefix.count);
-    memcpy(queue->own.data + prefix.count, digits, count);
-    queue->own.count = prefix.count + count;
+    uint8_t *own = exchange_alloc(exchange, prefix.count + count);
+    memcpy(own, prefix.data, prefix.count);
+    memcpy(own + prefix.count, digits, count);
+    queue->own = bytes_make(own, prefix.count + count);
     struct command command = {.type = COMMAND_PUT,
-                              .key = queue_key_bytes(&queue->own),
+                              .key = queue->own,
                               .is_timed = true,
                               .lease = (uint64_t)lease,
                               .caller = exchange_caller_name(exchange),
@@ -242,7 +251,7 @@ static void put_key(struct etcd_call *call, int64_t lease)
                                          .pump = exchange->server->pump,
                                          .timeout_ns = exchange->server->options.request_timeout_ns,
                                          .contender = contender,
-                                         .key = queue->own};
+                                         .key = buf_copy(queue->own)};
     exchange->on_cancel = withdraw;
     exchange_wait_begin(exchange, EXCHANGE_HANDLING);
     exchange->is_unlimited = true;

@@ -6,12 +6,9 @@
 static struct bytes successor_of(h2o_mem_pool_t *pool, struct bytes key)
 {
     key.count = TL_MIN(key.count, KEY_BYTES_MAX);
-    uint8_t space[KEY_BYTES_MAX];
     struct event_filter filter;
-    event_filter_set_key(&filter, key, space);
-    if (filter.end.count == 0) return filter.end;
-    void *copy = h2o_mem_alloc_pool(pool, filter.end.count);
-    return bytes_make(memcpy(copy, filter.end.data, filter.end.count), filter.end.count);
+    event_filter_set_key(&filter, key, h2o_mem_alloc_pool(pool, key.count + 1));
+    return filter.end;
 }
 
 struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
@@ -31,6 +28,16 @@ struct key_range key_range_make(h2o_mem_pool_t *pool, ProtobufCBinaryData key,
         return range;
     struct bytes nothing = bytes_make(key.data, TL_MIN(key.len, KEY_BYTES_MAX));
     return (struct key_range){.start = nothing, .end = nothing};
+}
+
+struct txn_op call_deletion_of(const struct etcd_call *call, struct key_range range)
+{
+    /* The range of a longest short key has a long end. A short end instead would delete other keys
+     * if long keys were enabled before the command is executed. */
+    if (range.is_single && range.end.count > SHORT_KEY_BYTES_MAX &&
+        !exchange_has_long_keys(call->exchange))
+        return (struct txn_op){.type = COMMAND_DELETE, .key = range.start};
+    return (struct txn_op){.type = COMMAND_DELETE_RANGE, .key = range.start, .value = range.end};
 }
 
 bool call_authorize(struct etcd_call *call, enum right right, struct key_range range)

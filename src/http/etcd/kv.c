@@ -107,8 +107,9 @@ void serve_put(struct etcd_call *call)
 struct deletion {
     Etcd__DeleteResponse response;
     struct key_range rest;
+    enum command_type type; /* the command of the current step */
     bool is_last;
-    uint8_t next[2][KEY_BYTES_MAX]; /* alternating buffers for a step's start and end keys */
+    struct key_copy next[2]; /* alternating buffers for a step's start and end keys */
     uint32_t steps_count;
 };
 
@@ -122,8 +123,9 @@ static void start_step(struct etcd_call *call, uint64_t revision)
         call_respond(call, &deletion->response);
         return;
     }
-    struct command command = {
-        .type = COMMAND_DELETE_RANGE, .key = deletion->rest.start, .value = deletion->rest.end};
+    const struct txn_op op = call_deletion_of(call, deletion->rest);
+    struct command command = {.type = op.type, .key = op.key, .value = op.value};
+    deletion->type = op.type;
     call->exchange->deadline_ns = 0;
     call_write(call, &command, on_step);
 }
@@ -134,14 +136,16 @@ static void on_step(struct etcd_call *call, const struct kv_result *result)
     struct deletion *deletion = call->state;
     struct key_range deleted = deletion->rest;
     deletion->response.header = call_header(call, result->group_revision);
-    deletion->response.deleted += result->number;
+    int64_t count =
+        deletion->type == COMMAND_DELETE ? result->status == KV_DELETED : result->number;
+    deletion->response.deleted += count;
     deletion->is_last = result->results.count == 0;
     if (!deletion->is_last) {
-        uint8_t *next = deletion->next[deletion->steps_count++ % 2];
-        memcpy(next, result->results.data, result->results.count);
-        deletion->rest.start = deleted.end = bytes_make(next, result->results.count);
+        struct key_copy *next = &deletion->next[deletion->steps_count++ % 2];
+        deletion->rest.start = deleted.end =
+            key_copy_set(next, call->exchange->pool, result->results);
     }
-    if (!request->prev_kv || result->number == 0) {
+    if (!request->prev_kv || count == 0) {
         start_step(call, 0);
         return;
     }

@@ -368,11 +368,10 @@ struct listing {
     struct etcd_call *call;
     ProtobufCMessage *response;
     uint64_t id;          /* the lease whose keys are listed; 0 to list the leases */
-    uint32_t items_count; /* items examined in this turn */
+    uint32_t items_count; /* items examined in this turn; a long key counts as several */
     bool is_cut;
     bool is_damaged;
-    size_t next_bytes; /* the length of `next`; 0 before the first turn has been cut short */
-    uint8_t next[ENV_KEY_BYTES_MAX];
+    struct key_copy next; /* the env key at which the next turn begins; empty in the first turn */
 };
 
 static bool may_see(const struct exchange *exchange, const struct lease *lease)
@@ -399,10 +398,10 @@ static bool on_item(void *context, struct bytes env_key, struct bytes value)
     struct bytes key;
     if (!lease_key_parse(env_key, &id, &key) || (listing->id != 0 && id != listing->id))
         return false;
-    listing->is_cut = listing->items_count++ == SLICE_ITEMS;
+    listing->is_cut = listing->items_count >= SLICE_ITEMS;
+    listing->items_count += 1 + (uint32_t)(key.count / SHORT_KEY_BYTES_MAX);
     if (listing->is_cut) {
-        memcpy(listing->next, env_key.data, env_key.count);
-        listing->next_bytes = env_key.count;
+        (void)key_copy_set(&listing->next, call->exchange->pool, env_key);
         return false;
     }
     if (value.data == NULL) return true;
@@ -417,7 +416,7 @@ static void describe_listing(struct exchange *exchange, struct prefetch *prefetc
     static const uint8_t kinds[] = {ENV_KEY_LEASE, ENV_KEY_LEASE + 1};
     const struct etcd_call *call = exchange->etcd_call;
     const struct listing *listing = call->state;
-    struct bytes next = bytes_make(listing->next, listing->next_bytes);
+    struct bytes next = key_copy_bytes(&listing->next);
     if (call->request_type == &etcd__time_to_live_request__descriptor) {
         const Etcd__TimeToLiveRequest *request = call->request;
         prefetch_add_lease(prefetch, TL_MAX((uint64_t)request->id, 1u),
@@ -438,8 +437,9 @@ static void list(struct etcd_call *call, struct view_reader *reader)
     struct listing *listing = call->state;
     uint8_t space[ENV_KEY_BYTES_MAX];
     struct bytes start = lease_key_make(TL_MAX(listing->id, 1u), bytes_make(NULL, 0), space);
-    if (listing->next_bytes > 0)
-        start = bytes_make(memcpy(space, listing->next, listing->next_bytes), listing->next_bytes);
+    if (listing->next.count > 0)
+        start =
+            bytes_make(memcpy(space, listing->next.data, listing->next.count), listing->next.count);
     listing->items_count = 0;
     listing->is_cut = false;
     struct tl_fault fault = {.reason = "a lease is damaged", .group = exchange->group};
@@ -503,7 +503,7 @@ static void on_view(struct exchange *exchange, enum tl_err err, struct view_read
     }
     (void)call_header(call, exchange->revision);
     bool is_for_lease = call->request_type == &etcd__time_to_live_request__descriptor;
-    if (!is_for_lease || listing->next_bytes > 0 || fill_time_to_live(call, reader))
+    if (!is_for_lease || listing->next.count > 0 || fill_time_to_live(call, reader))
         list(call, reader);
 }
 

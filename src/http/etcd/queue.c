@@ -7,23 +7,33 @@
 
 #include "queue.h"
 
+/* The copies of the name: two bounds, and the own key in the queue and in its handler. */
+#define NAME_COPIES_COUNT 4u
+/* The copies of other keys: `after`, `found`, `watch_end`, and the handler's copy of `found`. */
+#define KEY_COPIES_COUNT 4u
+
 static struct http_server *server_of(const struct queue *queue)
 {
     return queue->call->exchange->server;
 }
 
-static void set_key(struct queue_key *out_key, struct bytes key)
+static struct bytes set_key(const struct queue *queue, struct key_copy *copy, struct bytes key)
 {
-    memcpy(out_key->data, key.data, key.count);
-    out_key->count = key.count;
+    return key_copy_set(copy, queue->call->exchange->pool, key);
 }
 
 bool queue_init(struct queue *queue, struct etcd_call *call, ProtobufCBinaryData name,
                 enum right right, size_t state_bytes)
 {
     struct exchange *exchange = call->exchange;
-    if (name.len + 1 + QUEUE_LEASE_DIGITS_MAX > KEY_BYTES_MAX) {
+    size_t key_bytes = name.len + 1 + QUEUE_LEASE_DIGITS_MAX;
+    if (key_bytes > KEY_BYTES_MAX) {
         call_fail(call, ETCD_TOO_LARGE);
+        return false;
+    }
+    const struct failure *failure = exchange_check_key_bytes(exchange, key_bytes);
+    if (failure != NULL) {
+        etcd_respond_failure(exchange, failure);
         return false;
     }
     size_t count = name.len + 1;
@@ -40,7 +50,7 @@ bool queue_init(struct queue *queue, struct etcd_call *call, ProtobufCBinaryData
     const struct scan_range keys = {.start = queue->range.start, .end = queue->range.end};
     if (!exchange_authorize_range(exchange, right, &keys)) return false;
     size_t held_bytes = 0;
-    if (call_hold(call, &held_bytes, state_bytes)) return true;
+    if (call_hold(call, &held_bytes, state_bytes + NAME_COPIES_COUNT * key_bytes)) return true;
     call_fail(call, ETCD_OVERLOADED);
     return false;
 }
@@ -84,7 +94,7 @@ static void fetch_page(struct queue *queue)
 {
     start_fetch(queue, (struct fetch){.kind = FETCH_PAGE,
                                       .prefix = queue->range.start,
-                                      .after = queue_key_bytes(&queue->after),
+                                      .after = key_copy_bytes(&queue->after),
                                       .has_no_values = true,
                                       .rows_max = FETCH_ROWS_MAX});
 }
@@ -112,17 +122,19 @@ static void take_page(struct queue *queue, const struct fetch_result *result)
     struct bytes key, content_type, value;
     struct row_header header;
     while (fetch_row_next(&rows, &key, &header, &content_type, &value)) {
-        set_key(&queue->after, key);
+        (void)set_key(queue, &queue->after, key);
         if (!is_better(queue, header.create_revision)) continue;
-        set_key(&queue->found, key);
+        (void)set_key(queue, &queue->found, key);
         queue->found_create_revision = header.create_revision;
         queue->position = result->revision;
     }
-    const struct queue_key *wanted = queue->own.count > 0 ? &queue->own : &queue->found;
-    if (!result->is_last) {
+    struct bytes wanted = queue->own.count > 0 ? queue->own : key_copy_bytes(&queue->found);
+    if (!call_hold(queue->call, &queue->keys_bytes, KEY_COPIES_COUNT * queue->after.capacity)) {
+        queue->on_failed(queue, TL_ERR_FULL);
+    } else if (!result->is_last) {
         fetch_page(queue);
-    } else if (wanted->count > 0) {
-        start_fetch(queue, (struct fetch){.kind = FETCH_ROW, .key = queue_key_bytes(wanted)});
+    } else if (wanted.count > 0) {
+        start_fetch(queue, (struct fetch){.kind = FETCH_ROW, .key = wanted});
     } else {
         queue->position = queue->begin_revision;
         queue->on_found(queue, result->revision, NULL);
@@ -198,8 +210,10 @@ void queue_watch(struct queue *queue)
         .on_end = on_end,
     };
     if (queue->found.count > 0) {
-        event_filter_set_key(&queue->watch.filter, queue_key_bytes(&queue->found),
-                             queue->watch_end);
+        uint8_t space[KEY_BYTES_MAX + 1];
+        struct event_filter *filter = &queue->watch.filter;
+        event_filter_set_key(filter, key_copy_bytes(&queue->found), space);
+        filter->end = set_key(queue, &queue->watch_end, filter->end);
     }
     enum tl_err err = node_watch_open(server_of(queue)->node, &queue->watch, &queue->position);
     queue->is_watching = err == TL_OK;

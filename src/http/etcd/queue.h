@@ -13,16 +13,6 @@
 
 #define QUEUE_LEASE_DIGITS_MAX 17u /* the hexadecimal digits of a lease's id, and a sign */
 
-struct queue_key {
-    size_t count; /* 0 if there is no key */
-    uint8_t data[KEY_BYTES_MAX];
-};
-
-static inline struct bytes queue_key_bytes(const struct queue_key *key)
-{
-    return bytes_make(key->data, key->count);
-}
-
 struct queue {
     /* The handler sets these fields. No callback is called before the function that has started the
      * operation returns, except on_failed. */
@@ -34,18 +24,19 @@ struct queue {
     void (*on_failed)(struct queue *queue, enum tl_err err);
     /* The caller's key. If it is set, a search finds the key just before it instead of the first
      * key. own_create_revision is a guess, which a search corrects. */
-    struct queue_key own;
+    struct bytes own;
     uint64_t own_create_revision;
     /* The handler may read these fields. */
     struct etcd_call *call;
     struct key_range range;
-    struct queue_key found; /* the first key, or the key before the own key */
+    struct key_copy found; /* the first key, or the key before the own key */
     uint64_t found_create_revision;
     /* These fields are private. */
     uint64_t position;       /* the revision after which a watch begins */
     uint64_t begin_revision; /* a revision from before the search */
-    struct queue_key after;  /* the last key of the previous page */
-    uint8_t watch_end[KEY_BYTES_MAX];
+    struct key_copy after;   /* the last key of the previous page */
+    struct key_copy watch_end;
+    size_t keys_bytes; /* the memory for copies of keys that is charged to the call */
     bool is_fetching;
     bool is_watching;
     struct node_fetch fetch;

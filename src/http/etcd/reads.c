@@ -366,7 +366,7 @@ static void describe_range(const struct reads *reads, const struct read_state *s
     const Etcd__RangeRequest *request = state->read.request;
     const struct txn_condition *condition = state->read.condition;
     bool has_begun = state == present(reads) && reads->stage == READ_SCANNING;
-    struct bytes last = bytes_make(reads->scan.last, has_begun ? reads->scan.last_bytes : 0);
+    struct bytes last = has_begun ? reads->scan.last : bytes_make(NULL, 0);
     const struct prefetch_range range = {
         .start = last.count > 0 ? last : keys->start,
         .skips_start = last.count > 0,

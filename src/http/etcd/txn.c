@@ -222,11 +222,8 @@ static struct txn_condition without_long_key(struct txn_condition condition)
 
 static struct txn_op write_of(const struct etcd_call *call, const Etcd__RequestOp *op)
 {
-    if (op->is_case == ETCD__REQUEST_OP__IS_REQUEST_DELETE_RANGE) {
-        struct key_range range = range_of(call, op);
-        return (struct txn_op){
-            .type = COMMAND_DELETE_RANGE, .key = range.start, .value = range.end};
-    }
+    if (op->is_case == ETCD__REQUEST_OP__IS_REQUEST_DELETE_RANGE)
+        return call_deletion_of(call, range_of(call, op));
     const Etcd__PutRequest *put = op->request_put;
     return (struct txn_op){
         .type = COMMAND_PUT,
@@ -274,7 +271,7 @@ static enum etcd_status encode(const struct txn *txn, struct buf **out_encoded)
 /* Returns the number of events of the operation with this result. */
 static uint32_t events_of(const struct txn_result *result)
 {
-    if (result->status == KV_TXN) return 0;
+    if (result->status == KV_TXN || result->status == KV_NOT_FOUND) return 0;
     return result->status == KV_DELETED ? (uint32_t)result->number : 1;
 }
 
@@ -292,6 +289,8 @@ static struct txn_result take_result(struct builder *builder)
 {
     struct txn_result result = {.status = KV_TXN};
     builder->is_malformed |= txn_result_decode(&builder->results, &result) != TL_OK;
+    /* Only the deletion of a single key (call_deletion_of()) has a revision, and no count. */
+    if (result.status == KV_DELETED && result.revision != 0) result.number = 1;
     builder->events_count += events_of(&result);
     return result;
 }

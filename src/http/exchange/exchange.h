@@ -22,6 +22,7 @@
 #include "trilith/node/admin.h"
 #include "trilith/node/status.h"
 #include "trilith/store/scan.h"
+#include "trilith/wire/formats.h"
 #include "trilith/wire/token.h"
 #include "trilith/wire/txn.h"
 #include "trilith/store/view.h"
@@ -757,8 +758,14 @@ bool exchange_take_flags(struct exchange *exchange, const char *const *names, bo
                          size_t count);
 /* Parses a query that may contain only the flag dry_run, and notes a dry run for the audit log. */
 bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run);
+/* Returns whether the cluster's format version allows keys above SHORT_KEY_BYTES_MAX. */
+bool exchange_has_long_keys(const struct exchange *exchange);
+/* Returns why the cluster does not accept a key or bound of this length, or NULL. */
+const struct failure *exchange_check_key_bytes(const struct exchange *exchange, size_t key_bytes);
 /* Decodes and checks the key that follows `prefix` in the path. */
 const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix);
+/* Takes a key like exchange_take_key(), but of at most SHORT_KEY_BYTES_MAX bytes. */
+const struct failure *exchange_take_short_key(struct exchange *exchange, const char *prefix);
 /* Fills exchange->options from the headers, and from the query parameter, which may be NULL. */
 const struct failure *exchange_take_options(struct exchange *exchange,
                                             const struct query_param *consistency);

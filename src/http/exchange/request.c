@@ -93,7 +93,20 @@ bool exchange_take_get(struct exchange *exchange, struct query_param *params, si
     return exchange_take_query(exchange, params, params_count);
 }
 
-const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix)
+bool exchange_has_long_keys(const struct exchange *exchange)
+{
+    return node_formats(exchange->server->node) >= FORMATS_LONG_KEYS;
+}
+
+const struct failure *exchange_check_key_bytes(const struct exchange *exchange, size_t key_bytes)
+{
+    if (key_bytes > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
+    if (key_bytes <= SHORT_KEY_BYTES_MAX || exchange_has_long_keys(exchange)) return NULL;
+    return http_has_cluster(exchange->server) ? failure_of_refusal(REFUSAL_NOT_ENABLED)
+                                              : failure_of_err(TL_ERR_STARTING);
+}
+
+static const struct failure *take_key(struct exchange *exchange, const char *prefix, bool is_short)
 {
     size_t prefix_bytes = strlen(prefix);
     TL_ASSERT(exchange->path.count >= prefix_bytes);
@@ -103,9 +116,21 @@ const struct failure *exchange_take_key(struct exchange *exchange, const char *p
     uint8_t *key = exchange_alloc(exchange, raw.count);
     size_t key_bytes;
     if (!percent_decode(raw, key, &key_bytes)) return failure_of_refusal(REFUSAL_ESCAPE);
-    if (key_bytes > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
-    exchange->key = bytes_make(key, key_bytes);
-    return NULL;
+    if (is_short && key_bytes > SHORT_KEY_BYTES_MAX)
+        return failure_of_refusal(REFUSAL_SHORT_KEY_LONG);
+    const struct failure *failure = exchange_check_key_bytes(exchange, key_bytes);
+    if (failure == NULL) exchange->key = bytes_make(key, key_bytes);
+    return failure;
+}
+
+const struct failure *exchange_take_key(struct exchange *exchange, const char *prefix)
+{
+    return take_key(exchange, prefix, false);
+}
+
+const struct failure *exchange_take_short_key(struct exchange *exchange, const char *prefix)
+{
+    return take_key(exchange, prefix, true);
 }
 
 static const struct failure *take_consistency(struct request_options *options, struct bytes value)

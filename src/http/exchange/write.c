@@ -34,6 +34,14 @@ static bool may_be_tentative(const struct exchange *exchange)
 static void start_write(struct exchange *exchange, const struct command *command,
                         bool may_be_repeated, exchange_on_written on_written)
 {
+    const struct failure *failure =
+        exchange_has_long_keys(exchange)
+            ? NULL
+            : exchange_check_key_bytes(exchange, command_key_bytes_max(command));
+    if (failure != NULL) {
+        respond_failure(exchange, failure);
+        return;
+    }
     TL_ASSERT(exchange->is_authorized);
     exchange->on_written = on_written;
     exchange->write = (struct node_write){

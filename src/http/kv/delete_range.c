@@ -10,8 +10,7 @@
 
 struct range_deletion {
     struct event_filter bounds;
-    uint8_t end[KEY_BYTES_MAX];
-    uint8_t next[KEY_BYTES_MAX];
+    struct key_copy next;
     struct bytes start; /* the first key of the next step */
     struct hash128 idempotency_key;
     uint64_t steps_count;
@@ -41,8 +40,7 @@ static void on_step(struct exchange *exchange, enum tl_err err, const struct kv_
     deletion->deleted_count += (uint64_t)result->number;
     bool is_sharded = http_is_sharded(exchange->server);
     if (result->status == KV_DELETED && result->results.count > 0) {
-        memcpy(deletion->next, result->results.data, result->results.count);
-        deletion->start = bytes_make(deletion->next, result->results.count);
+        deletion->start = key_copy_set(&deletion->next, exchange->pool, result->results);
     } else if (is_sharded && deletion->group < TABLETS_COUNT) {
         deletion->group++;
         /* The first step in each tablet uses the session's own record, which orders the deletion
@@ -79,7 +77,7 @@ static const struct failure *take_request(struct exchange *exchange, struct scan
     bool is_all = false;
     const struct failure *failure = exchange_parse_query(exchange, params, TL_COUNT_OF(params));
     if (failure == NULL) failure = exchange_take_options(exchange, NULL);
-    if (failure == NULL) failure = kv_take_range(params, out_range);
+    if (failure == NULL) failure = kv_take_range(exchange, params, out_range);
     if (failure == NULL) failure = kv_take_flag(exchange, &params[3], &is_all);
     if (failure != NULL) return failure;
     if (exchange->options.condition != CONDITION_NONE) {
@@ -100,7 +98,8 @@ void delete_range_serve(struct exchange *exchange)
     struct range_deletion *deletion = exchange_alloc(exchange, sizeof *deletion);
     *deletion = (struct range_deletion){.idempotency_key = exchange->options.idempotency_key,
                                         .group = NODE_DATA_GROUP};
-    event_filter_set_range(&deletion->bounds, range.prefix, range.start, range.end, deletion->end);
+    event_filter_set_range(&deletion->bounds, range.prefix, range.start, range.end,
+                           exchange_alloc(exchange, range.prefix.count + 1));
     deletion->start = deletion->bounds.start;
     exchange->range_deletion = deletion;
     start_step(exchange);

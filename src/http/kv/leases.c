@@ -213,7 +213,7 @@ void lease_serve(struct exchange *exchange)
     }
     raft_group tablet = lease_id_tablet(exchange->lease->id);
     const struct failure *failure = kv_check_lease(exchange, exchange->lease->id, tablet);
-    if (after.value.count > KEY_BYTES_MAX) failure = failure_of_refusal(REFUSAL_KEY_LONG);
+    if (failure == NULL) failure = exchange_check_key_bytes(exchange, after.value.count);
     if (failure != NULL) {
         respond_failure(exchange, failure);
     } else if (is_get) {

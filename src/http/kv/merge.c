@@ -38,7 +38,7 @@ static bool is_before(const struct merge *merge, struct bytes a, struct bytes b)
 
 static struct bytes last_of(const struct merge_source *source)
 {
-    return bytes_make(source->last, source->last_bytes);
+    return key_copy_bytes(&source->last);
 }
 
 static bool is_full(const struct merge *merge)
@@ -55,20 +55,19 @@ static struct run *choose(const struct merge *merge, struct run *old, struct run
     return new->has_row ? new : NULL;
 }
 
-static void record_page(struct merge_source *source, struct bytes page, bool is_last)
+static void record_page(struct merge_source *source, h2o_mem_pool_t *pool, struct bytes page,
+                        bool is_last)
 {
     struct bytes last = bytes_make(NULL, 0);
     for (struct run run = run_begin(page); run.has_row; run_next(&run)) last = run.key;
     source->is_complete = is_last;
-    if (last.count == 0) return;
-    memcpy(source->last, last.data, last.count);
-    source->last_bytes = last.count;
+    if (last.count > 0) (void)key_copy_set(&source->last, pool, last);
 }
 
 struct buf *merge_add(struct merge *merge, uint32_t source, struct bytes page, bool is_last)
 {
     TL_ASSERT(source < TABLETS_COUNT);
-    record_page(&merge->sources[source], page, is_last);
+    record_page(&merge->sources[source], merge->pool, page, is_last);
     struct run old = run_begin(merge->rows);
     struct run new = run_begin(page);
     struct buf *buf = buf_create(merge->rows.count + page.count);
@@ -97,7 +96,7 @@ bool merge_needs(const struct merge *merge, uint32_t source)
     TL_ASSERT(source < TABLETS_COUNT);
     const struct merge_source *from = &merge->sources[source];
     if (from->is_complete) return false;
-    if (from->last_bytes == 0) return true;
+    if (from->last.count == 0) return true;
     return !is_full(merge) || is_before(merge, last_of(from), merge->last);
 }
 
@@ -107,7 +106,7 @@ uint32_t merge_find_limiting(const struct merge *merge)
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
         const struct merge_source *source = &merge->sources[i];
         if (source->is_complete) continue;
-        if (source->last_bytes == 0) return i;
+        if (source->last.count == 0) return i;
         if (found == TABLETS_COUNT ||
             is_before(merge, last_of(source), last_of(&merge->sources[found]))) {
             found = i;

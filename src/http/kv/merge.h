@@ -11,18 +11,19 @@
 #ifndef TL_HTTP_MERGE_H
 #define TL_HTTP_MERGE_H
 
+#include "../syntax/text.h"
 #include "trilith/wire/fetch.h"
 #include "trilith/wire/tablet.h"
 
 /* The state of one tablet's pages. */
 struct merge_source {
-    bool is_complete; /* true if the tablet has no more rows in the range */
-    size_t last_bytes;
-    uint8_t last[KEY_BYTES_MAX]; /* the last key received; none if last_bytes is 0 */
+    bool is_complete;     /* true if the tablet has no more rows in the range */
+    struct key_copy last; /* the last key received; empty if there is none */
 };
 
 struct merge {
-    /* The caller sets these four fields, and zeroes all others. */
+    /* The caller sets these five fields, and zeroes all others. */
+    h2o_mem_pool_t *pool; /* the pool for the last keys of the sources */
     bool is_reverse;
     bool has_no_values; /* if false, values that a tablet has omitted count toward bytes_max */
     uint32_t rows_max;  /* >= 1 */

@@ -14,11 +14,13 @@ const struct failure *kv_take_flag(struct exchange *exchange, const struct query
     return exchange_wrong_param(exchange, param->name, "0 or 1");
 }
 
-const struct failure *kv_take_range(const struct query_param params[3],
+const struct failure *kv_take_range(const struct exchange *exchange,
+                                    const struct query_param params[3],
                                     struct scan_range *out_range)
 {
     for (size_t i = 0; i < 3; i++) {
-        if (params[i].value.count > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
+        const struct failure *failure = exchange_check_key_bytes(exchange, params[i].value.count);
+        if (failure != NULL) return failure;
     }
     *out_range = (struct scan_range){
         .prefix = params[0].value, .start = params[1].value, .end = params[2].value};

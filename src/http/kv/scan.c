@@ -35,12 +35,11 @@ struct scan {
     uint64_t rows_count; /* rows counted in earlier turns */
     struct text text;    /* the response so far */
     /* The key after which a count continues, or at which the fetches of a round end. */
-    uint8_t key[KEY_BYTES_MAX];
+    struct key_copy key;
     /* These fields are used for a page that is merged from several tablets. */
     struct merge *merge;
     bool omits_large_values; /* true in the first of two possible passes */
-    bool is_narrowed;        /* true if the second pass reads only up to `bound` */
-    uint8_t bound[KEY_BYTES_MAX];
+    bool is_narrowed;        /* true if the second pass reads only a part of the range */
     uint32_t rounds_count;
     uint32_t sources[TABLETS_COUNT]; /* the merge source of each fetch in this round */
 };
@@ -74,10 +73,12 @@ static bool take_limit(const struct query_param *param, uint32_t *out_limit)
 static const struct failure *take_params(struct exchange *exchange,
                                          const struct query_param *params, struct scan *scan)
 {
-    const struct failure *failure = kv_take_range(&params[PARAM_PREFIX], &scan->page.range);
+    const struct failure *failure =
+        kv_take_range(exchange, &params[PARAM_PREFIX], &scan->page.range);
     if (failure != NULL) return failure;
     scan->page.range.after = params[PARAM_AFTER].value;
-    if (scan->page.range.after.count > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
+    failure = exchange_check_key_bytes(exchange, scan->page.range.after.count);
+    if (failure != NULL) return failure;
     const struct {
         const struct query_param *param;
         bool *out_is_set;
@@ -267,8 +268,8 @@ static void on_count_view(struct exchange *exchange, enum tl_err err, struct vie
         respond_scan(exchange, scan->rows_count);
         return;
     }
-    memcpy(scan->key, page->next, page->next_bytes);
-    page->range.after = bytes_make(scan->key, page->next_bytes);
+    page->range.after =
+        key_copy_set(&scan->key, exchange->pool, bytes_make(page->next, page->next_bytes));
     exchange->server->counters.scan_slices_count++;
     exchange_pause_view(exchange);
 }
@@ -301,7 +302,7 @@ static void respond_merged(struct exchange *exchange)
     while (page->rows_count < count &&
            fetch_row_next(&reader, &key, &header, &content_type, &value)) {
         add_item(scan, key, &header, content_type, value);
-        memcpy(page->next, key.data, key.count);
+        page->next = key.data;
         page->next_bytes = key.count;
         page->rows_count++;
     }
@@ -332,8 +333,8 @@ static struct scan_range range_to_ask(struct scan *scan)
     struct scan_range range = scan->page.range;
     const struct merge *merge = scan->merge;
     if (!merge->is_cut) return range;
-    memcpy(scan->key, merge->last.data, merge->last.count);
-    *(range.is_reverse ? &range.start : &range.end) = bytes_make(scan->key, merge->last.count);
+    *(range.is_reverse ? &range.start : &range.end) =
+        key_copy_set(&scan->key, merge->pool, merge->last);
     return range;
 }
 
@@ -359,7 +360,7 @@ static bool ask_tablets(struct exchange *exchange)
         fetch->has_no_values = scan->page.has_no_values;
         fetch->omits_large_values = scan->omits_large_values;
         fetch->rows_max = rows_to_ask(scan, scan->sources[i], count, TL_MAX(missing_count, 1u));
-        if (source->last_bytes > 0) fetch->after = bytes_make(source->last, source->last_bytes);
+        if (source->last.count > 0) fetch->after = key_copy_bytes(&source->last);
     }
     scan->rounds_count++;
     exchange_fetch(exchange, fetches, count, on_tablet_page);
@@ -371,6 +372,7 @@ static void begin_pass(struct exchange *exchange, uint32_t tablets)
 {
     struct scan *scan = exchange->scan;
     *scan->merge = (struct merge){
+        .pool = exchange->pool,
         .is_reverse = scan->page.range.is_reverse,
         .has_no_values = scan->page.has_no_values,
         .rows_max = scan->page.rows_max,
@@ -384,27 +386,21 @@ static void begin_pass(struct exchange *exchange, uint32_t tablets)
 }
 
 /* Restricts the scan's range to the keys up to and including `last`, in the scan's direction. */
-static void narrow_range(struct scan *scan, struct bytes last)
+static void narrow_range(struct exchange *exchange, struct bytes last)
 {
-    struct scan_page *page = &scan->page;
-    size_t count = last.count;
-    scan->is_narrowed = true;
-    memcpy(page->next, last.data, count); /* in case all rows are deleted meanwhile */
-    page->next_bytes = count;
-    memcpy(scan->bound, last.data, count);
+    struct scan_page *page = &exchange->scan->page;
+    exchange->scan->is_narrowed = true;
+    last.data = memcpy(exchange_alloc(exchange, last.count), last.data, last.count);
+    page->next = last.data; /* in case all rows are deleted meanwhile */
+    page->next_bytes = last.count;
     if (page->range.is_reverse) {
-        page->range.start = bytes_make(scan->bound, count);
+        page->range.start = last;
         return;
     }
     /* The end is exclusive, so it is the next possible key. */
-    if (count < KEY_BYTES_MAX) {
-        scan->bound[count++] = 0;
-    } else {
-        while (count > 0 && scan->bound[count - 1] == 0xff) count--;
-        if (count == 0) return;
-        scan->bound[count - 1]++;
-    }
-    page->range.end = bytes_make(scan->bound, count);
+    struct event_filter only_last;
+    event_filter_set_key(&only_last, last, exchange_alloc(exchange, last.count + 1));
+    page->range.end = only_last.end;
 }
 
 /* Begins the second pass if the page lacks a value. Returns whether it has begun. */
@@ -425,7 +421,7 @@ static bool maybe_fetch_values(struct exchange *exchange)
         lacks_value = lacks_value || value.count != header.value_bytes;
     }
     if (!lacks_value) return false;
-    if (count < merge->rows_count || !merge_is_complete(merge)) narrow_range(scan, key);
+    if (count < merge->rows_count || !merge_is_complete(merge)) narrow_range(exchange, key);
     scan->omits_large_values = false;
     begin_pass(exchange, tablets);
     return true;

@@ -171,7 +171,7 @@ static bool take_key(struct parse *parse, const struct object *object, struct by
     if ((object->present & BIT(FIELD_KEY)) == 0) return refuse(parse, "key is missing");
     if (!take_bytes(parse, object, FIELD_KEY, FIELD_KEY_ENCODING, out_key)) return false;
     if (out_key->count == 0) return refuse(parse, "the key is empty");
-    if (out_key->count > KEY_BYTES_MAX) return refuse(parse, "the key is longer than 480 bytes");
+    if (out_key->count > KEY_BYTES_MAX) return refuse(parse, "the key is longer than 4096 bytes");
     return true;
 }
 

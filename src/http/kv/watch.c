@@ -22,7 +22,6 @@ struct watch {
     struct node_watch node_watch;
     struct watch_lines lines;
     struct scan_range range; /* the range against which the caller's rights are checked */
-    uint8_t bound[KEY_BYTES_MAX];
     bool has_since;
     uint32_t behind;     /* bit n is set if position n is below its group's revision */
     uint64_t sent_ns;    /* when the last piece was sent */
@@ -256,13 +255,13 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
 {
     struct watch *watch = exchange->watch;
     struct node_watch *node_watch = &watch->node_watch;
-    const struct failure *failure = kv_take_range(params, &watch->range);
+    const struct failure *failure = kv_take_range(exchange, params, &watch->range);
     if (failure != NULL) return failure;
     const struct scan_range *range = &watch->range;
     struct bytes key = params[PARAM_KEY].value;
     if (!params[PARAM_KEY].is_present) {
         event_filter_set_range(&node_watch->filter, range->prefix, range->start, range->end,
-                               watch->bound);
+                               exchange_alloc(exchange, range->prefix.count + 1));
         node_watch->first_group = NODE_DATA_GROUP;
         node_watch->groups_count = http_is_sharded(exchange->server) ? TABLETS_COUNT : 1;
         return NULL;
@@ -271,9 +270,10 @@ static const struct failure *take_keys(struct exchange *exchange, const struct q
         return exchange_wrong_param(exchange, "key", "given without prefix, start and end");
     }
     if (key.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
-    if (key.count > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
+    failure = exchange_check_key_bytes(exchange, key.count);
+    if (failure != NULL) return failure;
     watch->range.prefix = key; /* rights apply to prefixes, so check the key as a prefix */
-    event_filter_set_key(&node_watch->filter, key, watch->bound);
+    event_filter_set_key(&node_watch->filter, key, exchange_alloc(exchange, key.count + 1));
     node_watch->first_group = node_group_of_key(exchange->server->node, key);
     node_watch->groups_count = 1;
     exchange->group = node_watch->first_group;

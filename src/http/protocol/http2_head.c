@@ -142,12 +142,20 @@ static enum refusal add_regular(struct http2_head *head, h2o_mem_pool_t *pool,
     return REFUSAL_NONE;
 }
 
+/* Returns whether the head may grow to `bytes` with this field. */
+static bool fits(const struct http2_head *head, struct http_field field, size_t bytes)
+{
+    if (bytes <= HTTP2_FIELDS_BYTES_MAX) return true;
+    struct bytes path = text_is(field.name, ":path") ? field.value : head->request.target;
+    return bytes <= HTTP2_HEAD_BYTES_MAX && bytes - path.count <= HTTP2_FIELDS_BYTES_MAX;
+}
+
 void http2_head_add(struct http2_head *head, h2o_mem_pool_t *pool, struct http_field field)
 {
     if (head->failure != NULL) return;
     size_t bytes = head->bytes + field.name.count + field.value.count + HTTP2_FIELD_OVERHEAD_BYTES;
     enum refusal refusal = REFUSAL_FIELDS_LARGE;
-    if (bytes <= HTTP2_HEAD_BYTES_MAX) {
+    if (fits(head, field, bytes)) {
         head->bytes = bytes;
         if (field.name.count > 0 && field.name.data[0] == ':') {
             refusal = add_pseudo(head, pool, field) ? REFUSAL_NONE : REFUSAL_PSEUDO_FIELD;

@@ -11,7 +11,10 @@
 
 #include "../exchange/exchange.h"
 
-#define HTTP2_HEAD_BYTES_MAX (16u * 1024u)
+/* The limit of all fields, which allows for a path with four percent-encoded keys. */
+#define HTTP2_HEAD_BYTES_MAX (64u * 1024u)
+/* The limit of all fields without the path, and of all fields of a stranger. */
+#define HTTP2_FIELDS_BYTES_MAX (16u * 1024u)
 #define HTTP2_FIELD_OVERHEAD_BYTES 32u /* RFC 9113 6.5.2 adds this to the size of each field */
 
 /* The struct is all zeros before the first field. */

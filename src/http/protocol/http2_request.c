@@ -269,6 +269,10 @@ static bool end_head(struct http2_call *call, bool has_body)
     http2_head_end(head, !router_is_health_check(head->request.target));
     http2_call_count(call);
     identify_stranger(call);
+    /* The path precedes the token, so a stranger's long path can be refused only now. */
+    if (!session->connection->is_admitted && head->bytes > HTTP2_FIELDS_BYTES_MAX &&
+        head->failure == NULL)
+        head->failure = failure_of_refusal(REFUSAL_FIELDS_LARGE);
     if (!reserve(call, 0)) {
         if (session->overdrawn_count == OVERDRAWN_CALLS_MAX) {
             http2_call_reset(call, NGHTTP2_REFUSED_STREAM);
@@ -326,6 +330,8 @@ static int on_header(nghttp2_session *frames, const nghttp2_frame *frame, const 
     if (call == NULL || call->state != CALL_HEAD) return 0;
     const struct http_field field = {bytes_make(name, name_bytes), bytes_make(value, value_bytes)};
     http2_head_add(&call->head, &call->pool, field);
+    if (call->head.bytes > HTTP2_FIELDS_BYTES_MAX)
+        http2_call_count(call); /* the head may not end */
     return 0;
 }
 

@@ -79,7 +79,8 @@ struct failure {
     X(REFUSAL_HEAD_LENGTH, 400, "bad_request",                                                     \
       "a request must have at most one Content-Length or Transfer-Encoding header")                \
     X(REFUSAL_HEAD_LARGE, 400, "bad_request", "the request line and the headers exceed 64 KiB")    \
-    X(REFUSAL_FIELDS_LARGE, 400, "bad_request", "the header fields exceed 16 KiB")                 \
+    X(REFUSAL_FIELDS_LARGE, 400, "bad_request",                                                    \
+      "the header fields exceed 16 KiB, or 64 KiB with the path of an authenticated request")      \
     X(REFUSAL_FIELD, 400, "bad_request",                                                           \
       "a header field has a forbidden character, or is not allowed in HTTP/2")                     \
     X(REFUSAL_PSEUDO_FIELD, 400, "bad_request",                                                    \
@@ -93,7 +94,8 @@ struct failure {
     X(REFUSAL_ESCAPE, 400, "bad_request",                                                          \
       "the path has a % that is not followed by two hex digits")                                   \
     X(REFUSAL_KEY_EMPTY, 400, "bad_request", "the key is empty")                                   \
-    X(REFUSAL_KEY_LONG, 414, "key_too_long", "the key is longer than 480 bytes")                   \
+    X(REFUSAL_KEY_LONG, 414, "key_too_long", "the key is longer than 4096 bytes")                  \
+    X(REFUSAL_SHORT_KEY_LONG, 414, "key_too_long", "the key is longer than 480 bytes")             \
     X(REFUSAL_QUERY, 400, "bad_request",                                                           \
       "the query must have at most 100 parameters, each with a name")                              \
     X(REFUSAL_OP, 400, "bad_request",                                                              \

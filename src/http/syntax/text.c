@@ -212,3 +212,14 @@ void text_printf(struct text *text, const char *format, ...)
     va_end(args);
     text->count += (size_t)count;
 }
+
+struct bytes key_copy_set(struct key_copy *copy, h2o_mem_pool_t *pool, struct bytes key)
+{
+    if (key.count > copy->capacity) {
+        copy->capacity = TL_MAX(key.count, 2 * copy->capacity);
+        copy->data = h2o_mem_alloc_pool(pool, copy->capacity);
+    }
+    if (key.count > 0) memmove(copy->data, key.data, key.count);
+    copy->count = key.count;
+    return key_copy_bytes(copy);
+}

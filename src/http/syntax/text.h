@@ -63,4 +63,20 @@ static inline struct bytes text_bytes(const struct text *text)
     return bytes_make(text->data, text->count);
 }
 
+/* A copy of a key in a pool. All zeros is an empty key. */
+struct key_copy {
+    uint8_t *data;
+    size_t count;
+    size_t capacity;
+};
+
+/* Replaces the key, and returns the copy. The memory is reused or at least doubled, so all calls
+ * together take less than twice `capacity` from the pool. */
+struct bytes key_copy_set(struct key_copy *copy, h2o_mem_pool_t *pool, struct bytes key);
+
+static inline struct bytes key_copy_bytes(const struct key_copy *copy)
+{
+    return bytes_make(copy->data, copy->count);
+}
+
 #endif

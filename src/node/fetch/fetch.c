@@ -151,6 +151,7 @@ static void forget(struct node *node, struct node_fetch *fetch)
 {
     fetch_check(node, fetch);
     leave_state(node, fetch);
+    buf_release(TL_TAKE(&fetch->seen));
     past_read_end(node, fetch);
     node_end_request(node, fetch->fetch.group, 0);
 }
@@ -181,7 +182,7 @@ static void try_again(struct node *node, struct node_fetch *fetch)
     TL_ASSERT(!fetch->is_inbound); /* (2) a peer's read is never forwarded */
     leave_state(node, fetch);
     fetch->rows_count = 0;
-    fetch->seen_bytes = 0;
+    buf_release(TL_TAKE(&fetch->seen));
     fetch->proof.revision = 0;
     fetch->has_read_index = false;
     past_read_end(node, fetch);
@@ -227,7 +228,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->past = NULL;
     fetch->damaged_at = 0;
     fetch->rows_count = 0;
-    fetch->seen_bytes = 0;
+    fetch->seen = NULL;
     fetch->proof.revision = 0;
     fetch->read.context = node; /* for on_prefetched(), also if there is no read */
     schedule_check(node, fetch->deadline_ns);
@@ -400,6 +401,16 @@ static uint64_t take_slot(struct node *node, struct node_fetch *fetch)
     return request_id;
 }
 
+/* Returns the frame of a fetch for a peer, or NULL if the peer's version cannot execute the fetch.
+ * Even before long keys are enabled, the bound after a short key may be long. */
+static struct buf *encode_for(struct node *node, raft_id store, const struct fetch *fetch)
+{
+    const struct node_peer *peer = node_find_peer(node, store);
+    bool is_older =
+        peer != NULL && (peer->features[PEER_CLASS_FORWARD] & HELLO_FEATURE_FORMAT_6) == 0;
+    return is_older ? fetch_encode_short(fetch) : fetch_encode(fetch);
+}
+
 static void ask(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state == FETCH_SEEKING);
@@ -418,7 +429,8 @@ static void ask(struct node *node, struct node_fetch *fetch)
     fetch->fetch.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
     enter_state(node, fetch, FETCH_ASKED);
     schedule_check(node, silent_from_ns(node, store));
-    if (!node->io.send(node->io.context, store, PEER_CLASS_FORWARD, fetch_encode(&fetch->fetch))) {
+    struct buf *frame = encode_for(node, store, &fetch->fetch);
+    if (frame == NULL || !node->io.send(node->io.context, store, PEER_CLASS_FORWARD, frame)) {
         try_again(node, fetch); /* the message could not be sent */
         return;
     }

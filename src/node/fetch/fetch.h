@@ -77,4 +77,12 @@ void node_watches_step(struct node *node);
 uint64_t node_watches_deadline(const struct node *node);
 void node_watches_close(struct node *node);
 
+/* Records the key after which the next step of a fetch continues. An empty key means none. */
+static inline void node_fetch_set_seen(struct node_fetch *fetch, struct bytes key)
+{
+    struct buf *copy = key.count > 0 ? buf_copy(key) : NULL;
+    buf_release(fetch->seen);
+    fetch->seen = copy;
+}
+
 #endif

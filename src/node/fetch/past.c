@@ -18,8 +18,8 @@
 
 struct past_read {
     struct revision_scan scan;
-    uint8_t bound[KEY_BYTES_MAX];
     size_t undo_bytes; /* this read's share of fetches.undo_bytes */
+    uint8_t bound[];   /* the memory of scan.end */
 };
 
 struct step {
@@ -100,7 +100,8 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
 static struct past_read *past_read_create(const struct node *node, const struct fetch *asked)
 {
     static const uint8_t lowest_key[] = {0};
-    struct past_read *past = malloc(sizeof *past);
+    struct past_read *past =
+        malloc(sizeof *past + TL_MAX(asked->key.count + 1, asked->prefix.count));
     TL_ASSERT(past != NULL);
     bool is_single = asked->kind == FETCH_ROW;
     struct event_filter range;
@@ -130,8 +131,7 @@ static struct past_read *past_read_create(const struct node *node, const struct 
 static enum tl_err pause_read(struct node *node, struct node_fetch *fetch)
 {
     struct past_read *past = fetch->past;
-    memcpy(fetch->seen, past->scan.last, past->scan.last_bytes); /* for the next prefetch */
-    fetch->seen_bytes = (uint32_t)past->scan.last_bytes;
+    node_fetch_set_seen(fetch, past->scan.last); /* for the next prefetch */
     node->fetches.undo_bytes -= past->undo_bytes;
     past->undo_bytes = revision_scan_bytes(&past->scan);
     node->fetches.undo_bytes += past->undo_bytes;

@@ -106,14 +106,12 @@ static enum tl_err read_record(struct view_reader *reader, const struct node_fet
 
 static struct scan_range range_of(const struct node_fetch *fetch)
 {
-    TL_ASSERT(fetch->seen_bytes <= sizeof fetch->seen);
     const struct fetch *asked = &fetch->fetch;
-    bool has_seen = fetch->seen_bytes > 0;
     return (struct scan_range){
         .prefix = asked->prefix,
         .start = asked->start,
         .end = asked->end,
-        .after = has_seen ? bytes_make(fetch->seen, fetch->seen_bytes) : asked->after,
+        .after = fetch->seen != NULL ? buf_bytes(fetch->seen) : asked->after,
         .is_reverse = asked->is_reverse,
     };
 }
@@ -179,9 +177,7 @@ static enum tl_err read_range(struct view_reader *reader, struct node_fetch *fet
     if (*out_is_done) return TL_OK;
     /* Without a key to resume from, the scan would restart from the beginning. */
     TL_ASSERT(page->next_bytes > 0);
-    TL_ASSERT(page->next_bytes <= sizeof fetch->seen);
-    memcpy(fetch->seen, page->next, page->next_bytes);
-    fetch->seen_bytes = (uint32_t)page->next_bytes;
+    node_fetch_set_seen(fetch, bytes_make(page->next, page->next_bytes));
     return TL_OK;
 }
 

@@ -494,6 +494,16 @@ static bool is_cleanup(const struct command *command)
     return command->type >= COMMAND_FINISH && command->type != COMMAND_HOLD;
 }
 
+/* Returns whether the leader must apply another entry before it can propose the command. The clock
+ * for key expiry is up to date only after the first entry of the leader's term. A long key waits
+ * until the group has copied the mark of group 0 (peers/formats.c). */
+static bool awaits_entry(const struct node_group *group, const struct command *command)
+{
+    if (command->is_timed && !node_group_may_stamp(group)) return true;
+    return group->state.group.formats < FORMATS_LONG_KEYS &&
+           command_key_bytes_max(command) > SHORT_KEY_BYTES_MAX;
+}
+
 /* Proposes a write, or fails it. The write keeps its state if it has to wait for something else
  * than a lock. */
 static void propose_one(struct node_group *group, struct node_write *write,
@@ -507,8 +517,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
         return;
     }
     enum tl_err err = TL_OK;
-    /* The clock for key expiry is up to date only after the first entry of the leader's term. */
-    if (command->is_timed && !node_group_may_stamp(group)) {
+    if (awaits_entry(group, command)) {
         group->writes.awaits_entry = true;
         return;
     }

@@ -28,6 +28,7 @@
 #include <stdatomic.h>
 #include <stdlib.h>
 
+#include "../env/key_segments.h"
 #include "arena.h"
 #include "trilith/base/hash.h"
 #include "trilith/base/prng.h"
@@ -308,6 +309,14 @@ static void count_pages(struct memtable *memtable, const struct node *node,
 {
     TL_ASSERT(sign == 1 || sign == -1);
     uint64_t unit = sign > 0 ? 1 : UINT64_MAX; /* UINT64_MAX is -1 modulo 2^64 */
+    if (node->key_bytes > SEGMENT_FIRST_BYTES) {
+        /* Each segment after the first may be on a leaf of its own, and the value has the key. */
+        uint64_t bytes =
+            version->is_deletion ? 0 : (uint64_t)node->key_bytes + version->value_bytes;
+        memtable->overflow_pages +=
+            unit * (node->key_bytes / SEGMENT_LATER_BYTES + bytes / MEMTABLE_PAGE_BYTES + 1);
+        return;
+    }
     if (version->is_deletion) {
         return;
     }

@@ -18,19 +18,17 @@
  * (4) the table is open as long as a reader exists
  */
 
-#include "table_internal.h"
+#include "table_lmdb.h"
 
 #include <fcntl.h>
 #include <errno.h>
 #include <limits.h>
-#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
 #include "history_table.h"
-#include "../env/lmdb_crash.h"
 #include "../env/lmdb_env.h"
 #include "trilith/store/table_sums.h"
 
@@ -41,55 +39,9 @@
 #define FLUSH_CHECK_KEYS 8u /* keys between two checks whether a flush has waited for the disk */
 #define FLUSH_PREFETCH_KEYS 512u /* keys whose pages a flush then requests together */
 
-struct table {
-    /* Constant after open. */
-    char *dir;
-    raft_group group;
-    bool is_read_only;
-    MDB_env *env; /* NULL in the stand-in for a damaged table */
-    MDB_dbi dbi;
-    struct lmdb_map map;
-    size_t page_bytes;
-
-    /* Owned by the flusher thread during a flush, and otherwise by the thread that opened the
-     * table. */
-    struct group_state state;
-    mdb_filehandle_t fd; /* descriptor of the data file; owned by the env */
-    uint64_t leaf_pages;
-    _Atomic uint64_t data_bytes;
-    _Atomic uint64_t file_bytes;
-    _Atomic uint64_t root; /* the root page of the last commit */
-    enum tl_err latched;
-
-    /* Shared. */
-    atomic_uint readers_count;
-};
-
-struct table_reader {
-    struct table *table;
-    MDB_txn *txn;       /* NULL if the table is a stand-in */
-    MDB_cursor *cursor; /* cursor for lookups */
-    bool is_begun;
-    raft_index index; /* log index of the state that the transaction sees */
-    struct lmdb_tree tree;
-    bool reads_ahead;
-    size_t read_ahead_value_bytes_max;
-};
-
 static const uint8_t meta_key[] = {ENV_KEY_META};
 
-static MDB_val val_of(struct bytes bytes)
-{
-    return (MDB_val){.mv_size = bytes.count, .mv_data = (void *)(uintptr_t)bytes.data};
-}
-
-static struct bytes bytes_of_val(const MDB_val *val)
-{
-    return bytes_make(val->mv_data, val->mv_size);
-}
-
-static enum tl_err table_fail(const struct table *table, int rc, const char *call,
-                              struct tl_fault *fault)
+enum tl_err table_fail(const struct table *table, int rc, const char *call, struct tl_fault *fault)
 {
     TL_ASSERT(rc != MDB_SUCCESS);
     enum tl_err err = lmdb_env_fail(rc, call, table->dir, table->group, fault);
@@ -107,26 +59,6 @@ enum tl_err table_corrupt(const struct table *table, raft_index index, const cha
 
 /* ---- Checked lookups ----------------------------------------------------------------------- */
 
-/* These two wrappers, which all page reads use, attribute a crash inside LMDB to the table. Damaged
- * node flags make LMDB follow a null pointer, so the crash address alone does not identify the
- * table. */
-static int cursor_get(const struct table *table, MDB_cursor *cursor, MDB_val *key, MDB_val *value,
-                      MDB_cursor_op op)
-{
-    const struct lmdb_map *outer = lmdb_map_set_current(&table->map);
-    int rc = mdb_cursor_get(cursor, key, value, op);
-    (void)lmdb_map_set_current(outer);
-    return rc;
-}
-
-static int get(const struct table *table, MDB_txn *txn, MDB_val *key, MDB_val *value)
-{
-    const struct lmdb_map *outer = lmdb_map_set_current(&table->map);
-    int rc = mdb_get(txn, table->dbi, key, value);
-    (void)lmdb_map_set_current(outer);
-    return rc;
-}
-
 static enum tl_err item_corrupt(const struct table *table, const char *reason,
                                 struct tl_fault *fault)
 {
@@ -135,15 +67,30 @@ static enum tl_err item_corrupt(const struct table *table, const char *reason,
     return err;
 }
 
-static enum tl_err check_key(const struct table *table, const MDB_val *key, const MDB_val *value,
-                             struct tl_fault *fault)
+static enum tl_err key_corrupt(const struct table *table, struct bytes key, struct tl_fault *fault)
 {
-    if (env_key_is_valid(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
     char item[ITEM_TEXT_BYTES];
     char reason[sizeof fault->reason];
     (void)snprintf(reason, sizeof reason, "a key fails its checksum, or is of no known kind: %s",
-                   table_item_text(bytes_of_val(key), item));
+                   table_item_text(key, item));
     return item_corrupt(table, reason, fault);
+}
+
+enum tl_err table_check_key(const struct table *table, const MDB_val *key, const MDB_val *value,
+                            struct tl_fault *fault)
+{
+    if (stored_key_is_valid(bytes_of_val(key), bytes_of_val(value))) return TL_OK;
+    return key_corrupt(table, bytes_of_val(key), fault);
+}
+
+enum tl_err table_open_leaf_item(const struct table *table, struct bytes stored_value,
+                                 struct bytes *out_env_key, struct bytes *out_value,
+                                 struct tl_fault *fault)
+{
+    if (!leaf_item_decode(stored_value, out_env_key, out_value))
+        return item_corrupt(table, "the length of a long key is damaged", fault);
+    if (env_key_is_valid(*out_env_key, *out_value)) return TL_OK;
+    return key_corrupt(table, *out_env_key, fault);
 }
 
 /* Checks an item next to an absent key. A damaged key length shifts the row, so that its key
@@ -151,8 +98,9 @@ static enum tl_err check_key(const struct table *table, const MDB_val *key, cons
 static enum tl_err check_neighbour(const struct table *table, const MDB_val *key,
                                    const MDB_val *value, struct tl_fault *fault)
 {
-    enum tl_err err = check_key(table, key, value, fault);
+    enum tl_err err = table_check_key(table, key, value, fault);
     if (err != TL_OK || bytes_of_val(key).data[0] != ENV_KEY_ROW) return err;
+    if (stored_key_is_stub(bytes_of_val(key))) return TL_OK;
     struct row_header header;
     if (row_decode(bytes_of_val(value), true, &header) == TL_OK) return TL_OK;
     return item_corrupt(table, "the row next to an absent key has a damaged header", fault);
@@ -164,23 +112,23 @@ struct neighbours {
     MDB_val after;
 };
 
-/* Moves the cursor to `env_key` and returns its value. One damaged key can lead a binary search to
+/* Moves the cursor to `stored_key` and returns its value. One damaged key can lead a binary search to
  * the wrong place, but the search then ends next to that key, or between keys that do not enclose
- * `env_key`. So TL_ERR_NOT_FOUND is returned only after both neighbours were checked. */
-static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct bytes env_key,
+ * `stored_key`. So TL_ERR_NOT_FOUND is returned only after both neighbours were checked. */
+static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct bytes stored_key,
                         struct bytes *out_value, struct neighbours *out_neighbours,
                         struct tl_fault *fault)
 {
-    MDB_val key = val_of(env_key);
+    MDB_val key = val_of(stored_key);
     MDB_val value;
     *out_neighbours = (struct neighbours){0};
     int rc = cursor_get(table, cursor, &key, &value, MDB_SET_RANGE);
     if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) return table_fail(table, rc, "a lookup", fault);
     bool is_enclosed = true;
     if (rc == MDB_SUCCESS) {
-        int order = bytes_compare(env_key, bytes_of_val(&key));
+        int order = bytes_compare(stored_key, bytes_of_val(&key));
         *out_value = bytes_of_val(&value);
-        if (order == 0) return check_key(table, &key, &value, fault);
+        if (order == 0) return table_check_key(table, &key, &value, fault);
         enum tl_err err = check_neighbour(table, &key, &value, fault);
         if (err != TL_OK) return err;
         is_enclosed = order < 0;
@@ -191,7 +139,7 @@ static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct by
     if (rc == MDB_SUCCESS) {
         enum tl_err err = check_neighbour(table, &key, &value, fault);
         if (err != TL_OK) return err;
-        is_enclosed = is_enclosed && bytes_compare(bytes_of_val(&key), env_key) < 0;
+        is_enclosed = is_enclosed && bytes_compare(bytes_of_val(&key), stored_key) < 0;
         out_neighbours->before = key;
     }
     if (is_enclosed) return TL_ERR_NOT_FOUND;
@@ -214,12 +162,12 @@ static bool leads_to(struct table_reader *reader, MDB_val key, MDB_cursor_op ste
 /* Looks up a key like seek(). A damaged page number in a branch page can lead to the leaf of other
  * keys, so that the key seems to be absent between two leaves. That leaf has other neighbours when
  * it is reached through its own keys. */
-static enum tl_err reader_seek(struct table_reader *reader, struct bytes env_key,
-                               struct bytes *out_value, struct tl_fault *fault)
+enum tl_err table_reader_seek(struct table_reader *reader, struct bytes stored_key,
+                              struct bytes *out_value, struct tl_fault *fault)
 {
     const struct table *table = reader->table;
     struct neighbours found;
-    enum tl_err err = seek(table, reader->cursor, env_key, out_value, &found, fault);
+    enum tl_err err = seek(table, reader->cursor, stored_key, out_value, &found, fault);
     if (err != TL_ERR_NOT_FOUND) return err;
     uintptr_t distance = (uintptr_t)found.before.mv_data ^ (uintptr_t)found.after.mv_data;
     if (distance < table->page_bytes) return err; /* both are in the same leaf */
@@ -335,7 +283,7 @@ static enum tl_err read_state(const struct table *table, MDB_txn *txn,
 {
     MDB_val key = val_of(bytes_make(meta_key, sizeof meta_key));
     MDB_val value;
-    int rc = get(table, txn, &key, &value);
+    int rc = txn_get(table, txn, &key, &value);
     if (rc == MDB_NOTFOUND) {
         return table_corrupt(table, 0, "the state row is missing", out_fault);
     }
@@ -599,16 +547,33 @@ static long thread_faults_count(void)
 
 struct next_keys {
     struct lmdb_tree tree;
-    uint32_t count;
-    struct lmdb_search searches[FLUSH_PREFETCH_KEYS];
+    uint32_t keys_count;
+    uint32_t count; /* the number of searches; a segmented key has several */
+    struct lmdb_search searches[FLUSH_PREFETCH_KEYS + SEGMENTS_MAX];
+    uint32_t segmented_count;
+    struct key_segments *segmented[FLUSH_PREFETCH_KEYS]; /* owned */
 };
+
+static void add_search(struct next_keys *next, struct bytes stored_key)
+{
+    next->searches[next->count++] = (struct lmdb_search){.tree = &next->tree, .key = stored_key};
+}
 
 static bool add_next_key(void *context, struct bytes env_key,
                          const struct memtable_version *version)
 {
     (void)version;
     struct next_keys *next = context;
-    next->searches[next->count++] = (struct lmdb_search){.tree = &next->tree, .key = env_key};
+    if (env_key_is_segmented(env_key)) {
+        struct key_segments *segments = malloc(sizeof *segments);
+        TL_ASSERT(segments != NULL);
+        next->segmented[next->segmented_count++] = segments;
+        add_search(next, key_segments_init(segments, env_key));
+        for (uint32_t i = 0; i < segments->stubs_count; i++) add_search(next, segments->keys[i]);
+    } else {
+        add_search(next, env_key);
+    }
+    next->keys_count++;
     return next->count < FLUSH_PREFETCH_KEYS;
 }
 
@@ -620,11 +585,13 @@ static uint32_t flush_prefetch(const struct flush *flush, struct bytes env_key)
     struct next_keys *next = malloc(sizeof *next);
     TL_ASSERT(next != NULL);
     next->tree = tree_of(flush->table);
-    next->count = 0;
+    next->keys_count = next->count = next->segmented_count = 0;
     memtable_walk(flush->memtable, env_key, memtable_last(flush->memtable), add_next_key, next);
     lmdb_tree_prefetch(next->searches, next->count);
+    uint32_t keys_count = next->keys_count;
+    for (uint32_t i = 0; i < next->segmented_count; i++) free(next->segmented[i]);
     free(next);
-    return FLUSH_PREFETCH_KEYS;
+    return keys_count;
 }
 
 /* Writes an item, or deletes it if item.data is NULL; returns false after an error. Items are
@@ -634,19 +601,20 @@ static uint32_t flush_prefetch(const struct flush *flush, struct bytes env_key)
  * The place of each key is checked first. A key that was damaged after apply had read it would
  * otherwise make LMDB store a row in the wrong place, where its correct checksums would hide that.
  */
-static bool flush_item(void *context, struct bytes env_key, struct bytes item)
+static bool flush_item(void *context, struct bytes stored_key, struct bytes item)
 {
     struct flush *flush = context;
-    TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* only put_state() writes the state row */
-    TL_ASSERT(flush->err == TL_OK);             /* the first error ends the walk */
+    TL_ASSERT(stored_key.data[0] != ENV_KEY_META); /* only put_state() writes the state row */
+    TL_ASSERT(flush->err == TL_OK);                /* the first error ends the walk */
     struct bytes old;
     struct neighbours neighbours;
-    enum tl_err err = seek(flush->table, flush->cursor, env_key, &old, &neighbours, flush->fault);
+    enum tl_err err =
+        seek(flush->table, flush->cursor, stored_key, &old, &neighbours, flush->fault);
     if (err != TL_OK && err != TL_ERR_NOT_FOUND) {
         flush->err = err;
         return false;
     }
-    MDB_val key = val_of(env_key);
+    MDB_val key = val_of(stored_key);
     MDB_val value = val_of(item);
     int rc = MDB_SUCCESS;
     if (item.data != NULL) {
@@ -662,12 +630,57 @@ static bool flush_item(void *context, struct bytes env_key, struct bytes item)
     return flush->err == TL_OK;
 }
 
+/* Returns whether a stored key begins with the prefix. An error is stored in flush->err. */
+static bool flush_has_prefix(struct flush *flush, struct bytes prefix)
+{
+    struct bytes value;
+    struct neighbours neighbours;
+    enum tl_err err = seek(flush->table, flush->cursor, prefix, &value, &neighbours, flush->fault);
+    if (err == TL_ERR_NOT_FOUND) return bytes_have_prefix(bytes_of_val(&neighbours.after), prefix);
+    flush->err = err;
+    return err == TL_OK;
+}
+
+/* Writes a leaf item, and those of its stubs that are missing. */
+static void put_segmented(struct flush *flush, struct bytes env_key, struct bytes value)
+{
+    struct key_segments segments;
+    struct bytes leaf = key_segments_init(&segments, env_key);
+    struct buf *item = leaf_item_encode(leaf, env_key, value);
+    (void)flush_item(flush, leaf, buf_bytes(item));
+    buf_release(item);
+    for (uint32_t i = segments.stubs_count; i > 0 && flush->err == TL_OK; i--) {
+        struct bytes stub = segments.keys[i - 1];
+        if (flush_has_prefix(flush, stub) || flush->err != TL_OK) return;
+        uint8_t space[STUB_VALUE_BYTES];
+        (void)flush_item(flush, stub, stub_encode(stub, space));
+    }
+}
+
+/* Deletes a leaf item, and those of its stubs that lose their last child. */
+static void delete_segmented(struct flush *flush, struct bytes env_key)
+{
+    struct key_segments segments;
+    (void)key_segments_init(&segments, env_key);
+    for (uint32_t i = segments.stubs_count;; i--) {
+        if (!flush_item(flush, segments.keys[i], bytes_make(NULL, 0)) || i == 0) return;
+        struct bytes siblings = bytes_make(segments.keys[i].data, SEGMENT_PREFIX_BYTES);
+        if (flush_has_prefix(flush, siblings) || flush->err != TL_OK) return;
+    }
+}
+
 static bool flush_row(void *context, struct bytes env_key, const struct memtable_version *version)
 {
     struct flush *flush = context;
     if (flush->keys_ahead == 0) flush->keys_ahead = flush_prefetch(flush, env_key);
     flush->keys_ahead--;
-    return flush_item(flush, env_key, version->value);
+    if (!env_key_is_segmented(env_key)) return flush_item(flush, env_key, version->value);
+    if (version->value.data != NULL) {
+        put_segmented(flush, env_key, version->value);
+    } else {
+        delete_segmented(flush, env_key);
+    }
+    return flush->err == TL_OK;
 }
 
 /* Deletes the history items that exceed the size limit. Each key is checked before it is deleted,
@@ -691,7 +704,7 @@ static enum tl_err trim_history(const struct flush *flush, struct history_trim *
         key = val_of(bytes_make(&kind, 1));
         rc = cursor_get(table, flush->cursor, &key, &value, MDB_SET_RANGE);
         if (rc != MDB_SUCCESS || !history_trim_drops(trim, bytes_of_val(&key))) break;
-        enum tl_err err = check_key(table, &key, &value, flush->fault);
+        enum tl_err err = table_check_key(table, &key, &value, flush->fault);
         if (err != TL_OK) return err;
         rc = mdb_cursor_del(flush->cursor, 0);
     }
@@ -920,10 +933,8 @@ void table_reader_end(struct table_reader *reader)
     reader->is_begun = false;
 }
 
-/* Checks a row's header, and with is_whole its value. Accepts other items unchecked: read_state()
- * checks the state row, and the callers decode the rest. */
-static enum tl_err check_row(const struct table_reader *reader, struct bytes env_key,
-                             struct bytes value, bool is_whole, struct tl_fault *out_fault)
+enum tl_err table_check_row(const struct table_reader *reader, struct bytes env_key,
+                            struct bytes value, bool is_whole, struct tl_fault *out_fault)
 {
     if (env_key.data[0] != ENV_KEY_ROW) {
         return TL_OK;
@@ -941,6 +952,21 @@ static enum tl_err check_row(const struct table_reader *reader, struct bytes env
     return err;
 }
 
+/* Looks up a segmented key. This function is separate, so that other lookups keep a small stack. */
+__attribute__((noinline)) static enum tl_err get_segmented(struct table_reader *reader,
+                                                           struct bytes env_key,
+                                                           struct bytes *out_value,
+                                                           struct tl_fault *fault)
+{
+    struct key_segments segments;
+    struct bytes item = {.data = NULL}, found_key = {.data = NULL};
+    enum tl_err err =
+        table_reader_seek(reader, key_segments_init(&segments, env_key), &item, fault);
+    if (err == TL_OK) err = table_open_leaf_item(reader->table, item, &found_key, out_value, fault);
+    if (err != TL_OK || bytes_equal(found_key, env_key)) return err;
+    return key_corrupt(reader->table, env_key, fault);
+}
+
 static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key, bool is_whole,
                                struct bytes *out_value, struct tl_fault *out_fault)
 {
@@ -948,9 +974,11 @@ static enum tl_err get_checked(struct table_reader *reader, struct bytes env_key
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
     struct bytes value = {.data = NULL};
-    enum tl_err err = reader_seek(reader, env_key, &value, out_fault);
+    enum tl_err err = env_key_is_segmented(env_key)
+                          ? get_segmented(reader, env_key, &value, out_fault)
+                          : table_reader_seek(reader, env_key, &value, out_fault);
     if (err == TL_OK && is_whole) lmdb_request_value(value);
-    if (err == TL_OK) err = check_row(reader, env_key, value, is_whole, out_fault);
+    if (err == TL_OK) err = table_check_row(reader, env_key, value, is_whole, out_fault);
     if (err == TL_OK) *out_value = value;
     return err;
 }
@@ -965,109 +993,4 @@ enum tl_err table_get_whole(struct table_reader *reader, struct bytes env_key,
                             struct bytes *out_value, struct tl_fault *out_fault)
 {
     return get_checked(reader, env_key, true, out_value, out_fault);
-}
-
-/* ---- Walking ------------------------------------------------------------------------------- */
-
-/* Loads the whole page of a key into the CPU cache when the cursor enters it. LMDB stores the
- * rows of a page in any order, so the processor does not predict the next row, and would wait for
- * each. */
-static void load_into_cpu_cache(const void *key, const void *key_before)
-{
-    const uint8_t *page = (const uint8_t *)key - (uintptr_t)key % SMALLEST_PAGE_BYTES;
-    if ((uintptr_t)key_before - (uintptr_t)page < SMALLEST_PAGE_BYTES) return;
-    for (size_t at = 0; at < SMALLEST_PAGE_BYTES; at += CACHE_LINE_BYTES)
-        __builtin_prefetch(page + at);
-}
-
-static enum tl_err cursor_move(struct table_cursor *cursor, MDB_val key, MDB_cursor_op op,
-                               struct tl_fault *out_fault)
-{
-    TL_ASSERT(cursor->cursor != NULL);
-    TL_ASSERT(cursor->reader->is_begun); /* invariant 3 */
-    MDB_val value;
-    int rc = cursor_get(cursor->reader->table, cursor->cursor, &key, &value, op);
-    cursor->is_found = rc == MDB_SUCCESS;
-    if (rc == MDB_NOTFOUND) {
-        return TL_OK;
-    }
-    if (rc != MDB_SUCCESS) {
-        return table_fail(cursor->reader->table, rc, "mdb_cursor_get", out_fault);
-    }
-    load_into_cpu_cache(key.mv_data, cursor->env_key.data);
-    cursor->env_key = bytes_of_val(&key);
-    cursor->value = bytes_of_val(&value);
-    if (cursor->read_ahead.tree != NULL)
-        lmdb_read_ahead_step(&cursor->read_ahead, cursor->env_key, cursor->value);
-    if (cursor->is_unchecked && key.mv_size > 0) return TL_OK;
-    enum tl_err err = check_key(cursor->reader->table, &key, &value, out_fault);
-    if (err != TL_OK) return err;
-    return check_row(cursor->reader, cursor->env_key, cursor->value, false, out_fault);
-}
-
-/* Moves the cursor to the first key >= start, and returns the cursor operation that leads from
- * there to the last key < start. */
-static MDB_cursor_op op_before(struct table_cursor *cursor, struct bytes start)
-{
-    TL_ASSERT(start.count > 0); /* LMDB has no empty key */
-    MDB_val key = val_of(start);
-    MDB_val value;
-    int rc = cursor_get(cursor->reader->table, cursor->cursor, &key, &value, MDB_SET_RANGE);
-    return rc == MDB_NOTFOUND ? MDB_LAST : MDB_PREV; /* the next call reports any other error */
-}
-
-enum tl_err table_cursor_open(struct table_cursor *cursor, struct table_reader *reader,
-                              struct bytes start, bool is_reverse, struct tl_fault *out_fault)
-{
-    TL_ASSERT(reader->is_begun);
-    TL_ASSERT(!is_reverse || start.count > 0);
-    if (start.count > 0) { /* a damaged key next to `start` could make the cursor skip rows */
-        struct bytes value;
-        enum tl_err err = reader_seek(reader, start, &value, out_fault);
-        if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
-    }
-    *cursor = (struct table_cursor){.reader = reader, .is_reverse = is_reverse};
-    if (reader->reads_ahead) {
-        cursor->read_ahead =
-            (struct lmdb_read_ahead){.tree = &reader->tree,
-                                     .is_reverse = is_reverse,
-                                     .value_bytes_max = reader->read_ahead_value_bytes_max};
-    }
-    int rc = mdb_cursor_open(reader->txn, reader->table->dbi, &cursor->cursor);
-    if (rc != MDB_SUCCESS) {
-        return table_fail(reader->table, rc, "mdb_cursor_open", out_fault);
-    }
-    MDB_cursor_op op = start.count == 0 ? MDB_FIRST : MDB_SET_RANGE; /* no empty key in LMDB */
-    if (is_reverse) op = op_before(cursor, start);
-    enum tl_err err = cursor_move(cursor, val_of(start), op, out_fault);
-    if (err != TL_OK) table_cursor_close(cursor);
-    return err;
-}
-
-enum tl_err table_cursor_next(struct table_cursor *cursor, struct tl_fault *out_fault)
-{
-    TL_ASSERT(cursor->is_found);
-    MDB_cursor_op op = cursor->is_reverse ? MDB_PREV : MDB_NEXT;
-    return cursor_move(cursor, val_of(cursor->env_key), op, out_fault);
-}
-
-enum tl_err table_cursor_check_lookup(const struct table_cursor *cursor, struct tl_fault *out_fault)
-{
-    TL_ASSERT(cursor->is_found);
-    MDB_val key = val_of(cursor->env_key);
-    MDB_val value;
-    int rc = get(cursor->reader->table, cursor->reader->txn, &key, &value);
-    const struct table_reader *reader = cursor->reader;
-    if (rc == MDB_SUCCESS && value.mv_data == cursor->value.data) return TL_OK;
-    if (rc != MDB_SUCCESS && rc != MDB_NOTFOUND) {
-        return table_fail(reader->table, rc, "mdb_get", out_fault);
-    }
-    return table_corrupt(reader->table, reader->index, "a lookup does not find an item", out_fault);
-}
-
-void table_cursor_close(struct table_cursor *cursor)
-{
-    TL_ASSERT(cursor->cursor != NULL); /* the cursor must not be closed twice */
-    mdb_cursor_close(cursor->cursor);
-    cursor->cursor = NULL;
 }

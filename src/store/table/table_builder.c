@@ -18,6 +18,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "../env/key_segments.h"
 #include "../env/lmdb_env.h"
 #include "trilith/base/crash_point.h"
 
@@ -147,6 +148,35 @@ enum tl_err table_builder_begin(struct table_builder *builder, struct tl_fault *
     return rc == MDB_SUCCESS ? TL_OK : fail(builder, rc, "mdb_txn_begin", out_fault);
 }
 
+static int put_stored(struct table_builder *builder, struct bytes stored_key, struct bytes value,
+                      unsigned flags)
+{
+    MDB_val key = {.mv_size = stored_key.count, .mv_data = (void *)(uintptr_t)stored_key.data};
+    MDB_val val = {.mv_size = value.count, .mv_data = (void *)(uintptr_t)value.data};
+    builder->batch_bytes += stored_key.count + value.count;
+    return mdb_cursor_put(builder->cursor, &key, &val, flags);
+}
+
+/* Writes a new item, with the stubs that it lacks. `flags` applies only to the top level, because
+ * the children of different stubs do not arrive in their stored order. */
+static int put_item(struct table_builder *builder, struct bytes env_key, struct bytes value,
+                    unsigned flags)
+{
+    if (!env_key_is_segmented(env_key)) return put_stored(builder, env_key, value, flags);
+    struct key_segments segments;
+    struct bytes leaf = key_segments_init(&segments, env_key);
+    struct buf *item = leaf_item_encode(leaf, env_key, value);
+    int rc = put_stored(builder, leaf, buf_bytes(item), MDB_NOOVERWRITE);
+    buf_release(item);
+    for (uint32_t i = segments.stubs_count; i > 0 && rc == MDB_SUCCESS; i--) {
+        uint8_t space[STUB_VALUE_BYTES];
+        struct bytes stub = segments.keys[i - 1];
+        rc = put_stored(builder, stub, stub_encode(stub, space), i == 1 ? flags : MDB_NOOVERWRITE);
+        if (rc == MDB_KEYEXIST) return MDB_SUCCESS;
+    }
+    return rc;
+}
+
 enum tl_err table_builder_put(struct table_builder *builder, struct bytes env_key,
                               struct bytes value, struct tl_fault *out_fault)
 {
@@ -154,11 +184,8 @@ enum tl_err table_builder_put(struct table_builder *builder, struct bytes env_ke
     TL_ASSERT(env_key.count > 0);
     TL_ASSERT(env_key.count <= ENV_KEY_BYTES_MAX);
     TL_ASSERT(env_key.data[0] != ENV_KEY_META); /* only put_state() writes the state row */
-    MDB_val key = {.mv_size = env_key.count, .mv_data = (void *)(uintptr_t)env_key.data};
-    MDB_val val = {.mv_size = value.count, .mv_data = (void *)(uintptr_t)value.data};
     /* MDB_APPEND fills pages completely, and does not descend from the root. */
-    int rc = mdb_cursor_put(builder->cursor, &key, &val, MDB_APPEND);
-    builder->batch_bytes += env_key.count + value.count;
+    int rc = put_item(builder, env_key, value, MDB_APPEND);
     return rc == MDB_SUCCESS ? TL_OK : fail(builder, rc, "writing a table", out_fault);
 }
 
@@ -166,10 +193,7 @@ enum tl_err table_builder_insert(struct table_builder *builder, struct bytes env
                                  struct bytes value, bool *out_is_new, struct tl_fault *out_fault)
 {
     TL_ASSERT(builder->cursor != NULL); /* invariant 1 */
-    MDB_val key = {.mv_size = env_key.count, .mv_data = (void *)(uintptr_t)env_key.data};
-    MDB_val val = {.mv_size = value.count, .mv_data = (void *)(uintptr_t)value.data};
-    int rc = mdb_cursor_put(builder->cursor, &key, &val, MDB_NOOVERWRITE);
-    builder->batch_bytes += env_key.count + value.count;
+    int rc = put_item(builder, env_key, value, MDB_NOOVERWRITE);
     *out_is_new = rc != MDB_KEYEXIST;
     return rc == MDB_SUCCESS || rc == MDB_KEYEXIST
                ? TL_OK

@@ -8,6 +8,7 @@
 
 #include <lmdb.h>
 
+#include "../env/key_segments.h"
 #include "../env/lmdb_tree.h"
 #include "trilith/store/table.h"
 
@@ -33,7 +34,7 @@ void table_reader_set_read_ahead(struct table_reader *reader, bool is_enabled,
  */
 uint32_t table_readers_count(const struct table *table);
 
-/* Counts the items of the table, excluding the state row. The reader must be in a transaction. */
+/* Counts the items of the table, including stubs and excluding the state row. The reader must be in a transaction. */
 TL_MUST_CHECK enum tl_err table_items_count(struct table_reader *reader, uint64_t *out_count,
                                             struct tl_fault *out_fault);
 
@@ -54,7 +55,8 @@ TL_MUST_CHECK enum tl_err table_get_whole(struct table_reader *reader, struct by
 #define CACHE_LINE_BYTES 64u
 #define SMALLEST_PAGE_BYTES 4096u /* the smallest memory page size of any machine */
 
-/* An iterator over a table, valid during the reader's transaction. */
+/* An iterator over a table, valid during the reader's transaction. Its keys and values point into
+ * the map, and so stay valid when the cursor moves. */
 struct table_cursor {
     struct table_reader *reader;
     MDB_cursor *cursor;
@@ -63,7 +65,13 @@ struct table_cursor {
     bool is_found;     /* false after the last key, or before the first */
     struct bytes env_key;
     struct bytes value;
-    struct lmdb_read_ahead read_ahead; /* private; `tree` is NULL without read-ahead */
+    uint64_t stubs_count; /* the number of stubs that the cursor has entered */
+    /* These fields are private. */
+    struct lmdb_read_ahead read_ahead;    /* `tree` is NULL without read-ahead */
+    uint32_t depth;                       /* the number of `stubs` */
+    struct bytes stubs[SEGMENTS_MAX - 1]; /* the stored keys of the stubs above the item */
+    uint8_t prefix[SEGMENT_PREFIX_BYTES]; /* the prefix of the children of the last stub */
+    struct lmdb_read_ahead children_ahead;
 };
 
 /* Opens a cursor at the first key >= start, or with is_reverse at the last key < start, which must

@@ -9,13 +9,20 @@
  *
  * A damaged branch page hides the intact leaves below it. They are found by a search of the whole
  * file, whose result is used only if the digests prove it.
+ *
+ * The leaf item of a long key has the whole key, so it is copied without its stubs. If children of
+ * a stub may be lost, the whole range of the stub at the top level counts as a gap.
  */
 
+#include <stdlib.h>
+
+#include "../env/key_segments.h"
 #include "../env/lmdb_page.h"
 #include "../env/lmdb_walk.h"
 #include "table_builder.h"
 #include "trilith/store/salvage.h"
 #include "trilith/store/table_sums.h"
+#include "trilith/wire/event.h"
 #include "trilith/wire/formats.h"
 #include "trilith/wire/lease.h"
 
@@ -34,7 +41,7 @@ struct damage {
     uint64_t keys_count;      /* the number of damaged items whose keys are known */
 };
 
-enum { ROWS, RECORDS, LEASES, INTENTS, COMMITS, KINDS_COUNT };
+enum { ROWS, RECORDS, LEASES, INTENTS, COMMITS, SEGMENTS, KINDS_COUNT };
 
 struct copy {
     struct table_salvage *out;
@@ -50,6 +57,10 @@ struct copy {
     bool is_in_gap;            /* true if items after previous_key are lost */
     bool has_damage;           /* true if any item or page has failed a check */
     bool is_disordered;        /* true if intact keys were out of order */
+    /* The stubs below the top level that have not been compared with the lost segments yet. */
+    struct bytes *stubs; /* owned; the keys are in the map */
+    size_t stubs_count;
+    size_t stubs_capacity;
 };
 
 /* Returns false if the copy has the key already. */
@@ -145,6 +156,59 @@ static void pass_key(struct copy *copy, struct bytes key)
     copy->previous_key = key;
 }
 
+static bool may_lack_children(const struct copy *copy, struct bytes stub)
+{
+    const struct key_ranges *lost = &copy->damages[SEGMENTS].ranges;
+    if (lost->count == 0) return false;
+    uint8_t start_space[SEGMENT_PREFIX_BYTES], end_space[STORED_KEY_BYTES_MAX];
+    struct bytes start = stub_children_start(stub, start_space);
+    return key_ranges_overlap(lost, start, stub_children_end(start, end_space));
+}
+
+/* Counts each stub that may lack a descendant as a lost segment. A pass covers at least a level. */
+static void raise_segment_losses(struct copy *copy)
+{
+    for (uint32_t pass = 0; pass < SEGMENTS_MAX; pass++) {
+        size_t kept_count = 0;
+        for (size_t i = 0; i < copy->stubs_count; i++) {
+            if (may_lack_children(copy, copy->stubs[i])) {
+                key_ranges_add_key(&copy->damages[SEGMENTS].ranges, copy->stubs[i]);
+            } else {
+                copy->stubs[kept_count++] = copy->stubs[i];
+            }
+        }
+        if (kept_count == copy->stubs_count) break;
+        copy->stubs_count = kept_count;
+    }
+    copy->stubs_count = 0;
+}
+
+static void keep_inner_stub(struct copy *copy, struct bytes stub)
+{
+    if (copy->stubs_count == copy->stubs_capacity) {
+        copy->stubs_capacity = 2 * copy->stubs_capacity + 1;
+        copy->stubs = reallocarray(copy->stubs, copy->stubs_capacity, sizeof stub);
+        TL_ASSERT(copy->stubs != NULL);
+    }
+    copy->stubs[copy->stubs_count++] = stub;
+}
+
+/* Adds the range of a stub at the top level to the gaps if it may lack a descendant. All
+ * descendants precede the top level, so their damage is known. */
+static void check_top_stub(struct copy *copy, struct bytes stub)
+{
+    raise_segment_losses(copy);
+    if (!may_lack_children(copy, stub)) return;
+    uint8_t space[SEGMENT_FIRST_BYTES];
+    struct event_filter range;
+    event_filter_set_range(&range, bytes_make(stub.data, sizeof space), stub, no_bound, space);
+    for (struct damage *damage = copy->damages; damage < &copy->damages[SEGMENTS]; damage++) {
+        if (damage->kind != stub.data[0]) continue;
+        key_ranges_add(&damage->ranges, damage->kind, range.start, range.end);
+        damage->has_gap = true;
+    }
+}
+
 /* Returns whether an item has the intact key of a history item. No history is copied. */
 static bool is_history_item(const struct lmdb_item *item)
 {
@@ -152,11 +216,11 @@ static bool is_history_item(const struct lmdb_item *item)
            (item->key.data[0] == ENV_KEY_HISTORY || item->key.data[0] == ENV_KEY_DELETIONS);
 }
 
-static void take_damaged(struct copy *copy, const struct lmdb_item *item)
+static void take_damaged(struct copy *copy, struct bytes stored_key, const struct lmdb_item *item)
 {
     copy->has_damage = true;
     if (is_history_item(item)) {
-        pass_key(copy, item->key);
+        pass_key(copy, stored_key);
         return;
     }
     struct row_header header;
@@ -168,7 +232,7 @@ static void take_damaged(struct copy *copy, const struct lmdb_item *item)
         copy->is_in_gap = true;
         return;
     }
-    pass_key(copy, item->key);
+    pass_key(copy, stored_key);
     key_ranges_add_key(&copy->damages[ROWS].ranges, item->key);
     key_ranges_add_key(&copy->damages[ROWS].keys, item->key);
     copy->damages[ROWS].keys_count++;
@@ -191,16 +255,17 @@ static bool check_item(struct copy *copy, const struct lmdb_item *item)
     return table_sums_add(&sums, item->key, item->value, &ignored) == TL_OK;
 }
 
-static void take_item(struct copy *copy, const struct lmdb_item *item)
+/* Takes an item with its env key. stored_key is the key of its place in the tree. */
+static void take_item(struct copy *copy, struct bytes stored_key, const struct lmdb_item *item)
 {
     if (!check_item(copy, item)) {
-        take_damaged(copy, item);
+        take_damaged(copy, stored_key, item);
         return;
     }
     copy->has_damage |= item->defect != NULL;
     uint8_t kind = item->key.data[0];
     if (kind == ENV_KEY_QUEUE) return; /* Its key has no checksum, and cannot bound a gap. */
-    pass_key(copy, item->key);
+    pass_key(copy, stored_key);
     if (kind == ENV_KEY_ROW) {
         copy_row(copy, item->key, item->value);
     } else if (kind == ENV_KEY_RECORD) {
@@ -211,6 +276,25 @@ static void take_item(struct copy *copy, const struct lmdb_item *item)
         copy_lease(copy, item->key, item->value);
     } else if (kind == ENV_KEY_LEASE || kind == ENV_KEY_DEADLINE) {
         digest_remove(&copy->index_digest, hash_bytes(item->key));
+    }
+}
+
+static void take_stored(struct copy *copy, struct lmdb_item item)
+{
+    const struct bytes key = item.key;
+    if (stored_key_is_plain(key)) {
+        take_item(copy, key, &item);
+        return;
+    }
+    bool is_valid = item.value.data != NULL && segment_is_valid(key, item.value);
+    if (is_valid && stored_key_is_stub(key)) {
+        copy->has_damage |= item.defect != NULL;
+        pass_key(copy, key);
+        (stored_key_is_child(key) ? keep_inner_stub : check_top_stub)(copy, key);
+    } else if (is_valid && leaf_item_decode(item.value, &item.key, &item.value)) {
+        take_item(copy, key, &item);
+    } else {
+        copy->has_damage = copy->is_in_gap = true;
     }
 }
 
@@ -247,7 +331,7 @@ static void find_record_losses(struct copy *copy)
                                             [INTENTS] = state->intents_count,
                                             [COMMITS] = state->commits_count};
     bool has_all = memcmp(copied, expected, sizeof copied) == 0;
-    for (size_t i = RECORDS; i < KINDS_COUNT; i++) {
+    for (size_t i = RECORDS; i <= COMMITS; i++) {
         if (copied[i] != expected[i] || (has_all && (i == RECORDS || expected[i] > 0)))
             add_losses(copy, &copy->damages[i], copied[i], expected[i]);
     }
@@ -308,7 +392,7 @@ static void read_tree(struct copy *copy, const struct lmdb_version *version, str
 {
     struct lmdb_walk walk = {.tree = version->main, .seen = seen};
     struct lmdb_item item;
-    while (copy->err == TL_OK && lmdb_walk_next(&walk, &item)) take_item(copy, &item);
+    while (copy->err == TL_OK && lmdb_walk_next(&walk, &item)) take_stored(copy, item);
 }
 
 /* Adds the free pages and the pages of their list to a set. Each value of the list is a count,
@@ -348,9 +432,11 @@ static void copy_items(struct copy *copy, const struct lmdb_file *file, bool by_
     copy->damages[LEASES].kind = ENV_KEY_LEASE;
     copy->damages[INTENTS].kind = ENV_KEY_INTENT;
     copy->damages[COMMITS].kind = ENV_KEY_COMMIT;
+    copy->damages[SEGMENTS].kind = ENV_KEY_SEGMENT;
     struct lmdb_pages seen = lmdb_pages_create(file->version.main.pages_count);
     (by_leaves ? read_leaves : read_tree)(copy, &file->version, seen);
     lmdb_pages_destroy(&seen);
+    free(TL_TAKE(&copy->stubs));
     pass_key(copy, no_bound);
     if (copy->out->conf != NULL) {
         find_losses(copy);

@@ -65,6 +65,11 @@ static enum tl_err check_item(struct table_check *check, struct tl_fault *out_fa
     return table_cursor_check_lookup(cursor, out_fault);
 }
 
+static uint64_t stored_items_done(const struct table_check *check)
+{
+    return check->items_done + check->cursor.stubs_count;
+}
+
 enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max, bool *out_is_done,
                              struct tl_fault *out_fault)
 {
@@ -80,6 +85,9 @@ enum tl_err table_check_step(struct table_check *check, uint64_t bytes_max, bool
         if (err != TL_OK) return err;
     }
     const char *reason = table_sums_reason(&check->sums, &check->state);
+    /* A cursor does not reach the segments of a long key whose stub is missing. */
+    if (reason == NULL && stored_items_done(check) != check->items_count)
+        reason = "the number of reachable items differs from the number of stored items";
     if (reason != NULL) {
         return table_corrupt(table_reader_table(check->reader), check->state.index, reason,
                              out_fault);
@@ -98,7 +106,8 @@ enum tl_err table_verify(struct table_reader *reader,
     for (bool is_done = false; err == TL_OK && !is_done;) {
         err = table_check_step(check, UINT64_MAX, &is_done, out_fault);
         if (err != TL_OK || on_progress == NULL || check->items_done == 0) continue;
-        if (!on_progress(context, check->items_done, check->items_count)) err = TL_ERR_CANCELED;
+        if (!on_progress(context, stored_items_done(check), check->items_count))
+            err = TL_ERR_CANCELED;
     }
     if (err == TL_OK) {
         *out_totals = (struct table_totals){

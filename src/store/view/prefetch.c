@@ -36,8 +36,9 @@ struct task {
     struct view_reader *reader;
     uint32_t unit;
     struct prefetch_range range;
-    bool is_unlimited; /* true for a key whose value is read even if the unit is full */
-    uint8_t *keys;     /* owned; the bytes of range.start and range.end */
+    bool is_unlimited;    /* true for a key whose value is read even if the unit is full */
+    uint8_t *keys;        /* owned; the bytes of range.start and range.end */
+    struct buf *leaf_key; /* owned; the stored key of a segmented key, or NULL */
 };
 
 struct prefetch {
@@ -77,7 +78,10 @@ void prefetch_destroy(struct prefetch *prefetch)
     if (prefetch == NULL) return;
     for (uint32_t i = 0; i < prefetch->readers_count; i++)
         view_reader_destroy(prefetch->readers[i]);
-    for (uint32_t i = 0; i < prefetch->tasks_count; i++) free(prefetch->tasks[i].keys);
+    for (uint32_t i = 0; i < prefetch->tasks_count; i++) {
+        free(prefetch->tasks[i].keys);
+        buf_release(prefetch->tasks[i].leaf_key);
+    }
     free(prefetch->tasks);
     free(prefetch->units);
     free(prefetch);
@@ -312,8 +316,9 @@ static bool read_key(struct prefetch *prefetch, const struct task *task, bool de
     } else if (view_get_header(prefetch->reader, env_key, &header, NULL) != TL_OK) {
         return true;
     }
-    /* A value of this size is in the same page as its header. */
-    bool is_small = header.value_bytes <= SMALLEST_PAGE_BYTES / 2;
+    /* A value of this size is in the same page as its header, unless a long key precedes it. */
+    bool is_small =
+        header.value_bytes <= (env_key_is_segmented(env_key) ? 0 : SMALLEST_PAGE_BYTES / 2);
     bool needs_pages = !is_small && !task->range.has_no_values;
     if (needs_pages && defers_large) return false;
     bool is_allowed = task->is_unlimited || !is_unit_full(&prefetch->units[prefetch->unit]);
@@ -340,13 +345,23 @@ static void execute(struct prefetch *prefetch, struct task task, bool may_defer)
     }
 }
 
+/* Returns the stored key at which a task begins. A walk begins at the top level. */
+static struct bytes search_key_of(struct task *task)
+{
+    if (task->range.end.count > 0 || !env_key_is_segmented(task->range.start))
+        return task->range.start;
+    struct key_segments segments;
+    task->leaf_key = buf_copy(key_segments_init(&segments, task->range.start));
+    return buf_bytes(task->leaf_key);
+}
+
 /* Requests the pages of the tasks in [first, end), apart from keys that are in a memtable. */
-static void request_pages(const struct prefetch *prefetch, uint32_t first, uint32_t end)
+static void request_pages(struct prefetch *prefetch, uint32_t first, uint32_t end)
 {
     struct lmdb_search *searches = malloc((end - first) * sizeof *searches);
     TL_ASSERT(searches != NULL);
     uint32_t count = 0;
-    for (const struct task *task = &prefetch->tasks[first]; task < &prefetch->tasks[end]; task++) {
+    for (struct task *task = &prefetch->tasks[first]; task < &prefetch->tasks[end]; task++) {
         const struct prefetch_range *range = &task->range;
         struct memtable_version version;
         if (range->end.count == 0 && view_find(view_reader_view(task->reader), 0, range->start,
@@ -355,7 +370,7 @@ static void request_pages(const struct prefetch *prefetch, uint32_t first, uint3
         }
         searches[count++] = (struct lmdb_search){
             .tree = table_reader_tree(view_reader_table(task->reader)),
-            .key = range->start,
+            .key = search_key_of(task),
             .end = range->end,
             .is_reverse = range->is_reverse,
             .items_count = range->items_max,

@@ -25,11 +25,6 @@ struct slice {
     bool is_damaged;
 };
 
-static struct bytes last_of(const struct revision_scan *scan)
-{
-    return bytes_make(scan->last, scan->last_bytes);
-}
-
 static bool precedes(const struct revision_scan *scan, struct bytes key, struct bytes other)
 {
     int order = bytes_compare(key, other);
@@ -39,33 +34,35 @@ static bool precedes(const struct revision_scan *scan, struct bytes key, struct 
 /* Returns whether the key is in the rest of the window. */
 static bool is_ahead(const struct revision_scan *scan, struct bytes key)
 {
-    struct bytes limit = bytes_make(scan->limit, scan->limit_bytes);
     return bytes_are_within(key, scan->start, scan->end) &&
-           (scan->last_bytes == 0 || precedes(scan, last_of(scan), key)) &&
-           (limit.count == 0 || precedes(scan, key, limit));
+           (scan->last.count == 0 || precedes(scan, scan->last, key)) &&
+           (scan->limit == NULL || precedes(scan, key, buf_bytes(scan->limit)));
 }
 
 /* Returns the env key at which a walk over the rest of the range begins. */
 static struct bytes rest_start(const struct revision_scan *scan, uint8_t space[ENV_KEY_BYTES_MAX])
 {
     struct bytes bound = scan->is_reverse ? scan->end : scan->start;
-    if (scan->last_bytes > 0) bound = last_of(scan);
+    if (scan->last.count > 0) bound = scan->last;
     if (bound.count > 0) return env_key_make(ENV_KEY_ROW, bound, space);
     space[0] = ENV_KEY_ROW + 1;
     return bytes_make(space, 1);
 }
 
-static void set_last(struct revision_scan *scan, struct bytes key)
+/* Copies the last key, which points into the view or the undo set, for the next slice. */
+static void keep_last(struct revision_scan *scan)
 {
-    memcpy(scan->last, key.data, key.count);
-    scan->last_bytes = key.count;
+    struct buf *copy = buf_copy(scan->last);
+    buf_release(scan->last_copy);
+    scan->last_copy = copy;
+    scan->last = buf_bytes(copy);
 }
 
 void revision_scan_skip(struct revision_scan *scan, struct bytes key)
 {
     TL_ASSERT(key.count <= KEY_BYTES_MAX);
     struct bytes bound = scan->is_reverse ? scan->end : scan->start;
-    if (key.count > 0 && (bound.count == 0 || !precedes(scan, key, bound))) set_last(scan, key);
+    if (key.count > 0 && (bound.count == 0 || !precedes(scan, key, bound))) scan->last = key;
 }
 
 /* ---- the undo set, whose keys are env keys ---- */
@@ -79,8 +76,7 @@ static bool seek_undone(const struct revision_scan *scan, struct memtable_cursor
                                                     scan->is_reverse, memtable_last(scan->undo))) {
         return false;
     }
-    return !bytes_equal(bytes_skip(cursor->env_key, 1), last_of(scan)) ||
-           memtable_cursor_next(cursor);
+    return !bytes_equal(bytes_skip(cursor->env_key, 1), scan->last) || memtable_cursor_next(cursor);
 }
 
 static void add_undone(struct memtable *undo, struct bytes env_key, struct bytes row)
@@ -104,12 +100,18 @@ static void narrow_window(struct revision_scan *scan)
         is_found = memtable_cursor_next(&cursor);
     }
     if (is_found) {
-        scan->limit_bytes = cursor.env_key.count - 1;
-        memcpy(scan->limit, cursor.env_key.data + 1, scan->limit_bytes);
+        buf_release(scan->limit);
+        scan->limit = buf_copy(bytes_skip(cursor.env_key, 1));
     }
     memtable_destroy(scan->undo);
     scan->undo = kept;
     scan->kept_bytes = memtable_bytes(kept);
+}
+
+static void end_window(struct revision_scan *scan)
+{
+    memtable_destroy(TL_TAKE(&scan->undo));
+    buf_release(TL_TAKE(&scan->limit));
 }
 
 /* Gets the part of the event's previous row that the scan needs. Returns false unless that part is
@@ -195,7 +197,7 @@ static bool pass(struct slice *slice, struct bytes key, struct bytes row)
 {
     struct revision_scan *scan = slice->scan;
     slice->is_damaged = row.data != NULL && !scan->on_row(scan->context, key, row);
-    set_last(scan, key);
+    scan->last = key;
     slice->is_cut = scan->is_time_up(scan->context);
     return !slice->is_damaged && !slice->is_cut;
 }
@@ -220,9 +222,9 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     struct bytes key = bytes_skip(env_key, 1);
     slice->is_damaged = key.count == 0 || key.count > KEY_BYTES_MAX;
     if (slice->is_damaged) return false;
-    if (bytes_equal(key, last_of(scan))) return true;
+    if (bytes_equal(key, scan->last)) return true;
     if (!is_ahead(scan, key) || !pass_undone(slice, key)) return false;
-    return bytes_equal(key, last_of(scan)) || pass(slice, key, row);
+    return bytes_equal(key, scan->last) || pass(slice, key, row);
 }
 
 static enum tl_err read_single(struct slice *slice, struct view_reader *reader,
@@ -246,9 +248,10 @@ static enum tl_err read_rows(struct slice *slice, struct view_reader *reader,
     if (scan->is_single) return read_single(slice, reader, env_key, out_fault);
     enum tl_err err = view_walk(reader, env_key, scan->is_reverse, on_item, slice, out_fault);
     if (err != TL_OK || slice->is_cut || slice->is_damaged) return err;
-    if (pass_undone(slice, bytes_make(NULL, 0)) && scan->limit_bytes > 0) {
-        revision_scan_deinit(scan); /* the next slice begins the next window */
-        scan->undone_count = scan->kept_bytes = scan->limit_bytes = 0;
+    if (pass_undone(slice, bytes_make(NULL, 0)) && scan->limit != NULL) {
+        keep_last(scan);
+        end_window(scan); /* the next slice begins the next window */
+        scan->undone_count = scan->kept_bytes = 0;
         slice->is_cut = true;
     }
     return TL_OK;
@@ -278,6 +281,11 @@ enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *re
     enum tl_err err = needs_events ? undo_events(&slice, history, applied) : TL_OK;
     if (err == TL_OK && !slice.is_cut) err = read_rows(&slice, reader, out_fault);
     *out_is_done = !slice.is_cut;
+    if (slice.is_cut || slice.is_damaged || err != TL_OK) {
+        keep_last(scan);
+    } else {
+        scan->last = bytes_make(NULL, 0);
+    }
     if (!slice.is_damaged) return err;
     tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");
     tl_fault_confine(out_fault);
@@ -291,5 +299,7 @@ size_t revision_scan_bytes(const struct revision_scan *scan)
 
 void revision_scan_deinit(struct revision_scan *scan)
 {
-    memtable_destroy(TL_TAKE(&scan->undo));
+    end_window(scan);
+    buf_release(TL_TAKE(&scan->last_copy));
+    scan->last = bytes_make(NULL, 0);
 }

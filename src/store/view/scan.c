@@ -18,8 +18,12 @@ struct walk_state {
     uint64_t steps_count;
     bool was_large; /* true if the previous row was large */
     enum tl_err err;
-    uint8_t low_buffer[ENV_KEY_BYTES_MAX];
-    uint8_t high_buffer[ENV_KEY_BYTES_MAX];
+};
+
+/* The memory of a walk's bounds. It is too large to be zeroed with the walk_state. */
+struct bounds_space {
+    uint8_t low[ENV_KEY_BYTES_MAX];
+    uint8_t high[ENV_KEY_BYTES_MAX];
 };
 
 bool scan_range_is_all(const struct scan_range *range)
@@ -45,13 +49,14 @@ static struct bytes prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES
     return end;
 }
 
-static void set_bounds(struct walk_state *state, const struct scan_range *range)
+static void set_bounds(struct walk_state *state, const struct scan_range *range,
+                       struct bounds_space *space)
 {
     struct bytes first = larger(range->prefix, range->start);
     if (!range->is_reverse) first = larger(first, range->after);
-    state->low = env_key_make(ENV_KEY_ROW, first, state->low_buffer);
+    state->low = env_key_make(ENV_KEY_ROW, first, space->low);
 
-    state->high = prefix_end(range->prefix, state->high_buffer);
+    state->high = prefix_end(range->prefix, space->high);
     struct bytes last = range->end;
     if (range->is_reverse && range->after.count > 0 &&
         (last.count == 0 || bytes_compare(range->after, last) < 0)) {
@@ -61,7 +66,7 @@ static void set_bounds(struct walk_state *state, const struct scan_range *range)
     uint8_t buffer[ENV_KEY_BYTES_MAX];
     struct bytes end = env_key_make(ENV_KEY_ROW, last, buffer);
     if (bytes_compare(end, state->high) < 0) {
-        memcpy(state->high_buffer, buffer, end.count);
+        memcpy(space->high, buffer, end.count);
         state->high.count = end.count;
     }
 }
@@ -92,8 +97,7 @@ static bool is_time_up(const struct walk_state *state)
 static void set_next(struct scan_page *page, struct bytes key)
 {
     TL_ASSERT(key.count >= 1);
-    TL_ASSERT(key.count <= sizeof page->next);
-    memcpy(page->next, key.data, key.count);
+    page->next = key.data;
     page->next_bytes = key.count;
 }
 
@@ -124,7 +128,8 @@ static bool on_lease_item(void *context, struct bytes env_key, struct bytes valu
     struct bytes key;
     if (!lease_key_parse(env_key, &id, &key) || id != walk->id) return false;
     if (value.data == NULL || bytes_equal(key, walk->after)) return true;
-    if (walk->count++ == LEASE_PAGE_KEYS_MAX) {
+    if (walk->count++ == LEASE_PAGE_KEYS_MAX ||
+        walk->page->count + sizeof(uint32_t) + key.count > LEASE_PAGE_BYTES_MAX) {
         lease_page_set_more(walk->page);
         return false;
     }
@@ -202,7 +207,7 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
         return false;
     }
     state->steps_count++;
-    state->was_large = row.count >= LARGE_ROW_BYTES;
+    state->was_large = row.count + key_excess_bytes(key.count) >= LARGE_ROW_BYTES;
     set_next(page, key);
     if (!is_row) return true;
     if (page->on_row != NULL && !take_row(state, key, row)) return false;
@@ -213,7 +218,8 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
 void scan_prefetch(const struct scan_page *page, struct prefetch *prefetch)
 {
     struct walk_state state;
-    set_bounds(&state, &page->range);
+    struct bounds_space space;
+    set_bounds(&state, &page->range, &space);
     if (bytes_compare(state.low, state.high) >= 0) return;
     bool is_reverse = page->range.is_reverse;
     const struct prefetch_range range = {
@@ -237,7 +243,8 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     TL_ASSERT(page->range.end.count <= KEY_BYTES_MAX);
     TL_ASSERT(page->range.after.count <= KEY_BYTES_MAX);
     struct walk_state state = {.reader = reader, .page = page, .err = TL_OK};
-    set_bounds(&state, &page->range);
+    struct bounds_space space;
+    set_bounds(&state, &page->range, &space);
     TL_ASSERT(state.low.data[0] == ENV_KEY_ROW);
     TL_ASSERT(state.high.count > 0);
     page->rows_count = 0;

@@ -135,8 +135,9 @@ struct step {
     json_t *first; /* borrowed; the event of the first key */
     uint64_t keys_count;
     uint64_t newer_count; /* the keys that were written after the open deletion had begun */
-    size_t first_value_bytes;
-    size_t values_bytes;
+    /* The sizes that count against KV_DELETION_BYTES_MAX. */
+    size_t first_row_bytes;
+    size_t rows_bytes;
 };
 
 /* One or more steps in one tablet. */
@@ -213,22 +214,25 @@ static struct step measure_step(const json_t *events, const struct deletion *ope
         if (json_is_true(json_object_get(event, "expired"))) continue;
         const json_t *previous = json_object_get(event, "previous");
         struct cli_bytes value = cli_decode(previous, "value", "encoding");
+        struct cli_bytes key = cli_decode(event, "key", "key_encoding");
+        size_t bytes = value.count + key_excess_bytes(key.count);
+        free(key.data);
         if (step.keys_count++ == 0) {
             step.first = event;
-            step.first_value_bytes = value.count;
+            step.first_row_bytes = bytes;
         }
-        step.values_bytes += value.count;
+        step.rows_bytes += bytes;
         step.newer_count += cli_json_number(previous, "revision") > open->before;
         free(value.data);
     }
     return step;
 }
 
-/* Returns whether a range deletion would need another step for a further value of this size. */
-static bool is_full(const struct step *step, size_t value_bytes)
+/* Returns whether a range deletion would need another step for a further row of this size. */
+static bool is_full(const struct step *step, size_t bytes)
 {
     return step->keys_count == KV_DELETION_KEYS_MAX ||
-           step->values_bytes + value_bytes > KV_DELETION_BYTES_MAX;
+           step->rows_bytes + bytes > KV_DELETION_BYTES_MAX;
 }
 
 static void on_range_events(void *context, uint32_t part, const json_t *events)
@@ -237,18 +241,19 @@ static void on_range_events(void *context, uint32_t part, const json_t *events)
     struct tablet *tablet = &deletions->tablets[part];
     const struct step step = measure_step(events, &tablet->open);
     if (step.keys_count == 0) return;
-    if (tablet->open_first != NULL && is_full(&tablet->last, step.first_value_bytes) &&
+    size_t largest_bytes = VALUE_BYTES_MAX + key_excess_bytes(KEY_BYTES_MAX);
+    if (tablet->open_first != NULL && is_full(&tablet->last, step.first_row_bytes) &&
         step.newer_count < step.keys_count) {
         tablet->open.keys_count += step.keys_count;
         tablet->open.newer_count += step.newer_count;
         /* Another client may have deleted a single key between two steps. */
         if (step.keys_count > 1) tablet->last = step;
-        if (!is_full(&tablet->last, VALUE_BYTES_MAX)) close_deletion(deletions, part);
+        if (!is_full(&tablet->last, largest_bytes)) close_deletion(deletions, part);
         return;
     }
     const struct deletion deletion = {.before = deletions->reader.reached.revisions[part] - 1,
                                       .keys_count = step.keys_count};
-    if (!is_full(&step, VALUE_BYTES_MAX)) {
+    if (!is_full(&step, largest_bytes)) {
         list_deletion(deletions, part, &deletion, step.first);
         return;
     }

@@ -123,7 +123,7 @@ static enum import_kind parse_row(const json_t *object, struct import_row *row, 
         return damaged(reason, "its key is missing, empty or malformed");
     }
     if (row->value.data == NULL) return damaged(reason, "its value is missing or malformed");
-    if (row->key.count > KEY_BYTES_MAX) return damaged(reason, "the key is longer than 480 bytes");
+    if (row->key.count > KEY_BYTES_MAX) return damaged(reason, "the key is longer than 4096 bytes");
     if (row->value.count > VALUE_BYTES_MAX) {
         return damaged(reason, "the value is larger than 2 MiB");
     }

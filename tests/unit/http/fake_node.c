@@ -1034,7 +1034,7 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
         if (page->on_row != NULL) page->on_row(page->context, key, &header, key);
         buf_release(row);
         page->rows_count++;
-        memcpy(page->next, key.data, key.count);
+        page->next = key.data;
         page->next_bytes = key.count;
     }
     page->row = bytes_make(NULL, 0);

@@ -11,6 +11,20 @@
 #define ROWS_MAX 400u
 #define SEEDS_COUNT 300u
 
+static h2o_mem_pool_t pool;
+
+static void setup(void)
+{
+    h2o_mem_init_pool(&pool);
+}
+
+static void teardown(void)
+{
+    h2o_mem_clear_pool(&pool);
+}
+
+TestSuite(http_merge, .init = setup, .fini = teardown);
+
 struct model_row {
     char key[16];
     uint32_t source;
@@ -115,6 +129,7 @@ static void run(uint64_t seed)
     model.seed = seed;
     model_make(&model, &prng);
     struct merge merge = {
+        .pool = &pool,
         .is_reverse = model.is_reverse,
         .rows_max = 1 + (uint32_t)prng_below(&prng, 100),
         .bytes_max = prng_below(&prng, 2) == 0 ? 1000000 : 1 + prng_below(&prng, 1000),
@@ -157,7 +172,7 @@ Test(http_merge, nothing_follows_a_row_that_was_dropped)
 {
     static const struct model_row rows[] = {
         {.key = "a", .value_bytes = 40}, {.key = "b", .value_bytes = 40}, {.key = "c"}};
-    struct merge merge = {.rows_max = 10, .bytes_max = 41};
+    struct merge merge = {.pool = &pool, .rows_max = 10, .bytes_max = 41};
     struct buf *first = buf_create(1000);
     struct buf *second = buf_create(1000);
     write_row(first, &rows[0]);

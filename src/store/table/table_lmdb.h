@@ -1,0 +1,101 @@
+/* table_lmdb.h - the structs and checked lookups that table.c shares with table_cursor.c.
+ *
+ * Thread:     as in table.h.
+ */
+
+#ifndef TL_STORE_TABLE_LMDB_H
+#define TL_STORE_TABLE_LMDB_H
+
+#include <stdatomic.h>
+
+#include "../env/lmdb_crash.h"
+#include "table_internal.h"
+
+struct table {
+    /* Constant after open. */
+    char *dir;
+    raft_group group;
+    bool is_read_only;
+    MDB_env *env; /* NULL in the stand-in for a damaged table */
+    MDB_dbi dbi;
+    struct lmdb_map map;
+    size_t page_bytes;
+
+    /* Owned by the flusher thread during a flush, and otherwise by the thread that opened the
+     * table. */
+    struct group_state state;
+    mdb_filehandle_t fd; /* descriptor of the data file; owned by the env */
+    uint64_t leaf_pages;
+    _Atomic uint64_t data_bytes;
+    _Atomic uint64_t file_bytes;
+    _Atomic uint64_t root; /* the root page of the last commit */
+    enum tl_err latched;
+
+    /* Shared. */
+    atomic_uint readers_count;
+};
+
+struct table_reader {
+    struct table *table;
+    MDB_txn *txn;       /* NULL if the table is a stand-in */
+    MDB_cursor *cursor; /* cursor for lookups */
+    bool is_begun;
+    raft_index index; /* log index of the state that the transaction sees */
+    struct lmdb_tree tree;
+    bool reads_ahead;
+    size_t read_ahead_value_bytes_max;
+};
+
+static inline MDB_val val_of(struct bytes bytes)
+{
+    return (MDB_val){.mv_size = bytes.count, .mv_data = (void *)(uintptr_t)bytes.data};
+}
+
+static inline struct bytes bytes_of_val(const MDB_val *val)
+{
+    return bytes_make(val->mv_data, val->mv_size);
+}
+
+/* These two wrappers, which all page reads use, attribute a crash inside LMDB to the table. Damaged
+ * node flags make LMDB follow a null pointer, so the crash address alone does not identify the
+ * table. */
+static inline int cursor_get(const struct table *table, MDB_cursor *cursor, MDB_val *key,
+                             MDB_val *value, MDB_cursor_op op)
+{
+    const struct lmdb_map *outer = lmdb_map_set_current(&table->map);
+    int rc = mdb_cursor_get(cursor, key, value, op);
+    (void)lmdb_map_set_current(outer);
+    return rc;
+}
+
+static inline int txn_get(const struct table *table, MDB_txn *txn, MDB_val *key, MDB_val *value)
+{
+    const struct lmdb_map *outer = lmdb_map_set_current(&table->map);
+    int rc = mdb_get(txn, table->dbi, key, value);
+    (void)lmdb_map_set_current(outer);
+    return rc;
+}
+
+/* Translates an error of LMDB, and describes it in *fault. */
+enum tl_err table_fail(const struct table *table, int rc, const char *call, struct tl_fault *fault);
+
+/* Checks a stored key against the checksum in its value. */
+TL_MUST_CHECK enum tl_err table_check_key(const struct table *table, const MDB_val *key,
+                                          const MDB_val *value, struct tl_fault *fault);
+
+/* Finds the env key and the value of a leaf item, and checks the env key against its checksum. */
+TL_MUST_CHECK enum tl_err table_open_leaf_item(const struct table *table, struct bytes stored_value,
+                                               struct bytes *out_env_key, struct bytes *out_value,
+                                               struct tl_fault *fault);
+
+/* Checks a row's header, and with is_whole its value. Accepts other items unchecked: read_state()
+ * checks the state row, and the callers decode the rest. */
+TL_MUST_CHECK enum tl_err table_check_row(const struct table_reader *reader, struct bytes env_key,
+                                          struct bytes value, bool is_whole,
+                                          struct tl_fault *out_fault);
+
+/* Looks up a stored key. Returns TL_ERR_NOT_FOUND only if the items around its place are intact. */
+TL_MUST_CHECK enum tl_err table_reader_seek(struct table_reader *reader, struct bytes stored_key,
+                                            struct bytes *out_value, struct tl_fault *fault);
+
+#endif
