@@ -372,7 +372,7 @@ paths:
           description: >-
             The tag of the lease's keys, without its braces. A cluster with shards requires it, and returns 400 sharded for a key of
             another tablet.
-          schema: {type: string, pattern: '^[^}]+$', maxLength: 478}
+          schema: {type: string, pattern: '^[^}]+$', maxLength: 4094}
         - $ref: '#/components/parameters/IdempotencyKey'
         - $ref: '#/components/parameters/Sequence'
       responses:
@@ -2880,7 +2880,7 @@ components:
       in: path
       required: true
       description: |
-        The rest of the path, including slashes. It has 1 to 480 bytes after percent-decoding, and is not
+        The rest of the path, including slashes. It has 1 to 4,096 bytes (480 in /keys) after percent-decoding, and is not
         normalised.
       schema: {type: string, minLength: 1}
     At:

@@ -115,7 +115,7 @@ def operations(cluster, secured, isolated):
     they are reached and may return a request."""
     one, joining, unformed, small, full, slow, empty, sharded, _ = cluster.nodes
     js = "application/json"
-    long_key, large = "k" * 481, "x" * (VALUE_BYTES_MAX + 1)
+    long_key, large = "k" * 4097, "x" * (VALUE_BYTES_MAX + 1)
 
     def unable(path, body=None, **headers):
         """Returns requests that make a write fail with 409, 429, 503, 504 and 507."""
@@ -554,7 +554,7 @@ def faults(one, unformed, small):
             *(ask(200, "/v1/debug/" + name, at=small) for names in c_table("admin/faults.c", "views") for name in names[:2]),
             ask(400, "/v1/debug/bc?limit=0", at=small), ask(403, "/v1/debug/bc", at=one),
             ask(404, "/v1/debug/nothing", at=small), ask(410, "/v1/debug/bc?from=1", at=small),
-            ask(414, "/v1/debug/kv?prefix=" + "k" * 481, at=small),
+            ask(414, "/v1/debug/kv?prefix=" + "k" * 4097, at=small),
             ask(415, "/v1/debug/kv", at=small, Content_Encoding="gzip"),
             ask(503, "/v1/debug/bc", at=unformed)],
     }

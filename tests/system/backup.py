@@ -143,7 +143,7 @@ def test_shapes(rows):
     to one node."""
     with filled_cluster(3, rows, *LARGE_VALUES) as old:
         node, path = old.nodes[0], os.path.join(old.dir, "backup")
-        for key, value, headers in ((b"\x00\xff\r\n", b"\xfe\x00", {}), (b"k" * 480, os.urandom(VALUE_BYTES_MAX), {}),
+        for key, value, headers in ((b"\x00\xff\r\n", b"\xfe\x00", {}), (b"k" * 4096, os.urandom(VALUE_BYTES_MAX), {}),
                                     (b"empty", b"", {"Content-Type": "text/plain", "Idempotency-Key": "record"}),
                                     (b"large", b"x" * 300000, {"Content-Type": "text/" + "x" * 250})):
             assert node.put(quote(key, safe=""), value, headers).status == 201

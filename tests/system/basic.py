@@ -167,7 +167,7 @@ def scans(cluster):
     assert r.status == 200 and int(r.headers["Trilith-Applied"]) > 0, r
     for query in ("limit=0", "limit=1001", "limit=x", "reverse=2", "size=1", "after=%zz"):
         assert a.request("GET", "/v1/kv?" + query).status == 400, query
-    assert a.request("GET", "/v1/kv?prefix=" + "k" * 481).status == 414
+    assert a.request("GET", "/v1/kv?prefix=" + "k" * 4097).status == 414
     assert a.request("HEAD", "/v1/kv").status == 405
 
 
@@ -241,7 +241,7 @@ def bad_input(cluster):
             ("PUT", "/v1/kv/", "x", {}, 400),
             ("PUT", "/v1/kv/a%2", "x", {}, 400),
             ("PUT", "/v1/kv/a%zz", "x", {}, 400),
-            ("PUT", "/v1/kv/" + "k" * 481, "x", {}, 414),
+            ("PUT", "/v1/kv/" + "k" * 4097, "x", {}, 414),
             ("PUT", "/v1/kv/j", "{", {"Content-Type": "application/json"}, 400),
             ("PUT", "/v1/kv/c", "x", {"If-Match": "abc"}, 400),
             ("PUT", "/v1/kv/c", "x", {"If-None-Match": '"1"'}, 400),
@@ -260,7 +260,7 @@ def bad_input(cluster):
         assert r.status == expected, (method, path, r)
         if path.startswith("/v1"):
             assert set(r.json()["error"]) >= {"code", "message"}, r
-    assert a.put("k" * 480, "x").status == 201
+    assert a.put("k" * 4096, "x").status == 201
     assert a.put("largest", b"x" * (1 << 20)).status == 201
     assert len(cluster.nodes[1].get("largest").body) == 1 << 20
     try:

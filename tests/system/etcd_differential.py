@@ -20,9 +20,9 @@ from lib.etcd_server import running_etcd
 from lib.secured import stop
 
 KEYS = sorted([b"\0", b"\0\0", b"a", b"a\0", b"a/", b"a/1", b"a/2", b"a/3", b"a0", b"ab", b"b", b"b/{x}", b"c", b"c\xff", b"d d",
-               b"k" * 479, b"k" * 480, b"\xc3\xa4", b"\xff", b"\xff\xff", b"\xff" * 480])
+               b"k" * 480, b"k" * 4095, b"k" * 4096, b"\xc3\xa4", b"\xff", b"\xff\xff", b"\xff" * 4096])
 # These keys are too long to be stored, but are valid as bounds of a range.
-LONG_KEYS = [b"k" * 480 + b"\0", b"k" * 600, b"j" * 481, b"\xff" * 481]
+LONG_KEYS = [b"k" * 4096 + b"\0", b"k" * 5000, b"j" * 4097, b"\xff" * 4097]
 VALUES = [b"", b"\0", b"1", b"2", b"10", b"x", b"xy", b"\xff\xfe", b'"\\\n', b"v" * 5000]
 LEASES = [1, 2, 3, 2**63 - 1, -5]
 TTL_S = 10000                           # This TTL is long enough that no lease expires during the test.

@@ -52,13 +52,13 @@ def end(node):
 
 def check_limits(client):
     """Checks the size limits of etcd's API with well-formed requests at and above each limit."""
-    client.must("put", key=b"k" * 480, value=bytes(REQUEST_BYTES - 500))
-    assert len(client.must("range", key=b"k" * 480)["kvs"][0]["value"]) == REQUEST_BYTES - 500
-    assert client.must("txn", success=[{"request_put": {"key": b"k" * 480, "value": bytes(REQUEST_BYTES - 500), "prev_kv": True}}])
-    for request in ({"key": b"k" * 481}, {"key": b"k", "value": bytes(REQUEST_BYTES)}):
+    client.must("put", key=b"k" * 4096, value=bytes(REQUEST_BYTES - 4116))
+    assert len(client.must("range", key=b"k" * 4096)["kvs"][0]["value"]) == REQUEST_BYTES - 4116
+    assert client.must("txn", success=[{"request_put": {"key": b"k" * 4096, "value": bytes(REQUEST_BYTES - 4116), "prev_kv": True}}])
+    for request in ({"key": b"k" * 4097}, {"key": b"k", "value": bytes(REQUEST_BYTES)}):
         expect_error(client.call("put", **request), INVALID, "request is too large")
         expect_error(client.call("txn", failure=[{"request_put": request}]), INVALID, "request is too large")
-    assert "kvs" not in client.must("range", key=b"k" * MIB, range_end=b"\xff" * 1000)
+    assert "kvs" not in client.must("range", key=b"k" * MIB, range_end=b"\xff" * 5000)
     reversed_keys = {"key": b"z", "range_end": b"a"}
     assert list(client.must("range", **reversed_keys)) == list(client.must("delete", **reversed_keys)) == ["header"]
     assert client.open("watch", {"create_request": reversed_keys}).read()["cancel_reason"] == "mvcc: watcher range is empty"

@@ -160,9 +160,9 @@ def refuse_bad_calls(node, client):
         assert call.result() == error_of(UNKNOWN, "mutex: session is expired")
     expect_error(client.call("lock", name=b"m", lease=lease), NOT_FOUND)
     client.must("grant", TTL=1000, ID=-2**63)
-    assert client.must("lock", name=b"n" * 462, lease=-2**63)["key"] == b"n" * 462 + b"/-8000000000000000"
-    for name, request in (("lock", {"name": b"n" * 463}), ("observe", {"name": b"n" * 463}), ("unlock", {}),
-                          ("unlock", {"key": b"n" * 481}), ("resign", {"leader": {}})):
+    assert client.must("lock", name=b"n" * 4078, lease=-2**63)["key"] == b"n" * 4078 + b"/-8000000000000000"
+    for name, request in (("lock", {"name": b"n" * 4079}), ("observe", {"name": b"n" * 4079}), ("unlock", {}),
+                          ("unlock", {"key": b"n" * 4097}), ("resign", {"leader": {}})):
         expect_error(client.call(name, **request), INVALID)
     large = bytes(1 << 20)
     client.must("campaign", name=b"large", value=large)

@@ -70,13 +70,13 @@ def values():
     return {
         **found,
         every_byte: ("application/octet-stream", every_byte),
-        b"\xff" * 480: (None, b""),
+        b"\xff" * 4096: (None, b""),
         b"keys": (None, b'{"keys":1}\n'),
         b"{cart}a": ("text/plain; charset=utf-8", "née\u2028\U0001f9f1".encode()),
         b"{cart}b": ("application/json", b' {"a" : [1.0, "\\u0000"]}\n'),
         b"\\\"\x7f\n": ("text/x; a=\"b\\\"\"", b"\\\"\x7f\n\r\t"),
         b"../.": (LONGEST_TYPE, b"\xed\xa0\x80"),
-        b"\0" * 480: (LONGEST_TYPE, b"\0" * 1024 * 1024),
+        b"\0" * 4096: (LONGEST_TYPE, b"\0" * 1024 * 1024),
         b"deepest": ("application/json", DEEPEST.encode()),
         b"large/bytes": (None, os.urandom(1024 * 1024)),
         b"large/nul": ("text/plain", b"\0" * 1024 * 1024),
@@ -170,7 +170,7 @@ def refused_lines(cluster):
         ("}", "it is not a JSON object"),
         ('{"key":"bad","value":"v","content_type":"none"}', "content_type must be"),
         ('{"key":"bad","value":"{","content_type":"application/json"}', "content_type is application/json, but"),
-        ('{"key":"%s","value":"v"}' % ("k" * 481), "the key is longer than 480 bytes"),
+        ('{"key":"%s","value":"v"}' % ("k" * 4097), "the key is longer than 4096 bytes"),
         ('{"key":"bad","value":"%s"}' % ("v" * (VALUE_BYTES_MAX + 1)), "the value is larger than --max-value-size"),
         ('{"key":"bad","value":"%s"}' % ("v" * (5 << 20)), "the value is larger than 2 MiB"),
         ("x" * (17 << 20), "it is longer than any key with its value"),
@@ -433,11 +433,11 @@ def other_stores(cluster):
     assert b"3 created" in done.stdout and b"backup --etcd" in done.stderr, done
     keys_only = json.dumps({"header": {}, "kvs": [{"key": encode(key)} for key in rows], "count": 3}).encode()
     assert trilith(cluster.nodes, "import", "-", text=keys_only, code=1).stderr.count(b"--keys-only") == 2
-    consul = {b"consul/": b"", b"k" * 481: b"v", "consul/é".encode(): bytes(range(256))}
+    consul = {b"consul/": b"", b"k" * 4097: b"v", "consul/é".encode(): bytes(range(256))}
     entries = [{"key": key.decode(), "flags": len(value), "value": encode(value)} for key, value in consul.items()]
     done = trilith(cluster.nodes, "import", "-", text=json.dumps(entries, indent="\t").encode(), code=1)
     assert b"entry 2: the key is longer" in done.stderr and b"flags are not imported: 1" in done.stderr, done
-    del consul[b"k" * 481]
+    del consul[b"k" * 4097]
     for key, value in {**rows, **consul}.items():
         response = cluster.nodes[0].get(quote(key))
         assert (response.status, response.body) == (200, value), key

@@ -47,7 +47,7 @@ system: $(system_test_needs) libtrilith.so.1
 
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
-LONG_TESTS = backup clocks crash disk_damage failover handover hostile large_restart links log_verify loop_latency members \
+LONG_TESTS = backup clocks crash disk_damage failover handover hostile large_restart links log_verify long_keys loop_latency members \
     power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
 long-backup: OPTIONS = --rows 1000000 --only shapes
 long-client_javascript: OPTIONS = --only long faults --rounds 20
@@ -61,6 +61,7 @@ long-hostile: OPTIONS = --seconds 10
 long-large_restart: OPTIONS = --rows 1000000
 long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd
 long-log_verify: OPTIONS = --entries 1000000 --log-retain 1GiB
+long-long_keys: OPTIONS = --only memory --watches 100000
 long-loop_latency: OPTIONS = --seconds 20
 long-members: OPTIONS = --rounds 5
 long-power_cut: OPTIONS = --cuts 300

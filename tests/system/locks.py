@@ -194,7 +194,7 @@ def check_bad_input(c):
     for since in ("x", "1.2", "-1"):
         c.run("watch", "--since", since, code=1, message="HTTP 400")
     c.run("watch", "--since", "999999999", code=1, message="position_ahead")
-    c.run("lock", "k" * 500, "--", "true", code=1, message="HTTP 4")
+    c.run("lock", "k" * 5000, "--", "true", code=1, message="HTTP 4")
     c.run("watch", "-e", "127.0.0.1:1", "--timeout", "1", code=5)
     c.run("lock", "k", "-e", "127.0.0.1:1", "--timeout", "1", "--", "true", code=5)
 
@@ -485,7 +485,7 @@ def test_queue(_):
 def test_queue_departures(_):
     with Setting(1) as c:
         check_departures(c)
-        check_without_queue(c, "k" * 480)
+        check_without_queue(c, "k" * 4096)
 
 
 # ---- watches and locks during node failures ----

@@ -194,7 +194,7 @@ def test_responses(cluster):
     responses, _ = shell(cluster, [f"put 'large' '{large}'", "get 'large'"])
     assert responses == ["success", f"'{large}'"]
     responses, messages = shell(cluster, [f"put 'large' '{large}+'", f"put 'large' '{large * 3}'",
-                                        f"put '{'k' * 481}' 1", "get 'k'"], expect=2)
+                                        f"put '{'k' * 4097}' 1", "get 'k'"], expect=2)
     assert responses == ["3"] and "value_too_large" in messages and messages.count("more than") == 2, messages
     shell(cluster, ["get 'k'", "exit", "get 'absent'"])
 

@@ -87,7 +87,7 @@ def check_backup(cluster):
         expect(2, text, [], "export", "--backup", path, other.name)
         expect(2, text, nodes, "export", other.name)
         assert read(other.name) == content
-    expect(2, "at most 480", [], "export", "--backup", path, "--prefix", "k" * 481)
+    expect(2, "at most 4096", [], "export", "--backup", path, "--prefix", "k" * 4097)
     expect(2, "excludes --at", [], "export", "--backup", path, "--at", "1")
     expect(2, "too many arguments", nodes, "export", path, output)
 

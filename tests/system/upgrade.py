@@ -9,6 +9,7 @@ of 1 MiB. Every increment must count once, and leaders must not be passed back a
 
 Then the upgrade is finished, which is refused while a member is old or down. Afterwards the old version refuses the data
 directories, and an old node is not admitted. Finally, a backup that the old programs have made is restored into a new cluster.
+Keys of more than 480 bytes are refused until the upgrade is finished.
 
 The part `tokens` shows that the tokens of a secured cluster work with both versions. In the part `directories`, the new version
 opens the directories of an old node that waits to join, and of an old node that was killed before its first flush.
@@ -30,13 +31,16 @@ from concurrent.futures import ThreadPoolExecutor
 
 from lib import cluster
 from lib.cluster import Cluster, run_trilith, wait_for
+from lib.etcd_api import Gateway
 from lib.limits import at_most
 from lib.old_version import REVISION, build_old, expect, groups_of, replace, run, steps_of, terms_of, wait_equal
 from lib.secured import add_token, ask, bearer
+from lib.watches import Watch
 
 OLD_FORMAT, NEW_FORMAT = 5, 6
 KINDS = {"single": (3, []), "sharded": (6, ["--shards", "2"])}
 LARGE = 1024 * 1024 - 64
+SHORT_KEY, LONG_KEY = "k" * 480, "k" * 481
 OUTAGE_S = 5                    # the longest time that a write may take while nodes are restarted
 # The seconds for which old and new versions run together. This exceeds the 10 s after which a restarted node leads
 # again.
@@ -139,6 +143,7 @@ def check_mixed(c, upgraded):
         check_equal_increments([node], f"mixed/{node.port}")
         check_old_record(node)
         check_attempts(node)
+    check_short_keys_only(new, is_sharded=len(c.nodes) == KINDS["sharded"][0])
     expect(1, "runs an older one (old_version", [new], "upgrade", "finish")
     time.sleep(max(0, end - time.monotonic()))
     changes = {group: term - before[group] for group, term in terms_of(c.nodes).items()}
@@ -151,6 +156,39 @@ def check_attempts(node):
     txn = json.dumps({"then": [{"op": "put", "key": key, "value": "1"} for key in ("a", "stone")]})
     expect(0, "", [node], "checkpoint")
     expect(0, "", [node], "txn", txn)
+
+
+def long_key_errors(node):
+    """Sends requests with a long key or bound, and returns the set of their error codes."""
+    txn = json.dumps({"then": [{"op": "put", "key": key, "value": "1"} for key in ("a", "stone", LONG_KEY)]})
+    requests = [("PUT", f"/v1/kv/{LONG_KEY}", "1"), ("GET", f"/v1/kv/{LONG_KEY}"), ("POST", "/v1/txn", txn),
+                ("GET", f"/v1/kv?keys_only&after={LONG_KEY}"), ("DELETE", f"/v1/kv?start={SHORT_KEY}&end={LONG_KEY}")]
+    responses = [node.request(*request, repeats=False) for request in requests]
+    with Watch(node, f"key={LONG_KEY}") as watch:
+        return {watch.error, *(response.json()["error"]["code"] if response.status >= 300 else None for response in responses)}
+
+
+def check_short_keys_only(node, is_sharded):
+    """Checks that a new node refuses long keys, and serves the longest short keys, whose ranges have long bounds."""
+    assert long_key_errors(node) == {"not_enabled"}
+    keys = [SHORT_KEY[:-1] + digit for digit in "01234567"]
+    for key in keys:
+        with Watch(node, f"key={key}") as watch:
+            assert node.put(key, "v" * 2000).status == 201 and watch.events()[0]["key"] == key
+    assert [item["key"] for item in node.request("GET", "/v1/kv?prefix=kk&limit=7").json()["items"]] == keys[:7]
+    if is_sharded:
+        return
+    etcd = Gateway(node)
+    for name, request in (("put", {"key": LONG_KEY.encode()}), ("lock", {"name": SHORT_KEY.encode()})):
+        assert "upgrade finish" in str(etcd.call(name, **request))
+    assert "kvs" not in etcd.must("range", key=LONG_KEY.encode())
+    assert [etcd.must("delete", key=keys[0].encode()).get("deleted") for _ in range(2)] == [1, None]
+    ops = [{"request_delete_range": {"key": key.encode(), "prev_kv": True}} for key in keys[:2]]
+    absent, present = (each["response_delete_range"] for each in etcd.must("txn", success=ops)["responses"])
+    assert "deleted" not in absent and present["deleted"] == len(present["prev_kvs"]) == 1
+    etcd.close()
+    assert node.request("PUT", f"/v1/kv/{SHORT_KEY}?ttl=2", "holder").status == 201
+    expect(0, "", [node], "lock", SHORT_KEY, "--", "true")     # waits without an entry in the lock's queue
 
 
 def check_unfinished(c, versions):
@@ -168,7 +206,11 @@ def check_unfinished(c, versions):
 
 def check_finished(c, versions):
     wait_for(lambda: all(map(is_connected, c.nodes)), 10, "the connections of all members")
-    expect(0, "The upgrade is finished", c.nodes, "upgrade", "finish")
+    assert long_key_errors(c.nodes[0]) == {"not_enabled"}
+    with Watch(c.nodes[0], f"key={SHORT_KEY}") as watch:    # must not see the longer keys that begin with its key
+        expect(0, "The upgrade is finished", c.nodes, "upgrade", "finish")
+        wait_for(lambda: long_key_errors(c.nodes[0]) == {None}, 10, "long keys to be accepted")
+        assert c.nodes[0].put(SHORT_KEY, "1").status == 201 and watch.events()[0]["key"] == SHORT_KEY
     expect(0, '"changed": false', c.nodes[1:], "-o", "json", "upgrade", "finish")
     wait_for(lambda: formats_of(c.nodes) == {NEW_FORMAT}, 10, "the mark in every group")
     assert "upgrade" not in status_text(c.nodes)

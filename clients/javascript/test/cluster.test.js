@@ -13,7 +13,7 @@ const BINARY = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
 describe("a cluster", { concurrency: true }, () => {
   test("keys and values stay the same bytes", async (t) => {
     const db = await open(t);
-    for (const key of [...cases.escapes.map(({ bytes }) => Buffer.from(bytes)), BINARY]) {
+    for (const key of [...cases.escapes.map(({ bytes }) => Buffer.from(bytes)), BINARY, Buffer.alloc(4096, 0xfe)]) {
       for (const value of [BINARY, "", '{"value":1,"by":"2"}\\"revision":3'].map((each) => Buffer.from(each))) {
         await db.put(key, value);
         const [item] = await collect(db.scan({ start: key, limit: 1 }));

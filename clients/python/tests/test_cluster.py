@@ -17,7 +17,8 @@ from unittest import mock
 import trilith
 from trilith import _store, txn
 
-ODD_KEYS = sorted([b".", b"..", b"a/../b", b"a//b", b"/", b"%2e", b"a+b c", b"?#&", b"\0\xff", "größe".encode()])
+ODD_KEYS = sorted([b".", b"..", b"a/../b", b"a//b", b"/", b"%2e", b"a+b c", b"?#&", b"\0\xff", "größe".encode(),
+                   b"\xfe" * 4096])
 ALL_BYTES = bytes(range(256))
 # Without this variable the tests fail, so that they cannot empty the cluster in a developer's TRILITH_ENDPOINTS.
 ENDPOINTS = os.environ["TRILITH_TEST_ENDPOINTS"]

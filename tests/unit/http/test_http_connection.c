@@ -339,7 +339,7 @@ Test(http_connection, one_that_is_aborted_while_its_response_leaves_ends_once)
 
 Test(http_connection, a_page_needs_memory_for_what_it_has)
 {
-    char key[KEY_BYTES_MAX];
+    char key[SHORT_KEY_BYTES_MAX];
     memset(key, '"', sizeof key); /* Quotes double the key's size when escaped as JSON. */
     const uint32_t keys_max = TL_COUNT_OF(fake.scan_keys);
     for (uint32_t i = 0; i < keys_max; i++) fake.scan_keys[i] = bytes_make(key, sizeof key);
@@ -436,9 +436,9 @@ Test(http_connection, a_transaction_that_has_written_loses_its_results_and_is_no
 
 Test(http_connection, a_page_of_the_log_reserves_its_encoded_size)
 {
-    struct buf *entries[CONTROL_BYTES / KEY_BYTES_MAX];
+    struct buf *entries[CONTROL_BYTES / SHORT_KEY_BYTES_MAX];
     const struct command command = {.type = COMMAND_DELETE,
-                                    .key = bytes_make(control_bytes().data, KEY_BYTES_MAX)};
+                                    .key = bytes_make(control_bytes().data, SHORT_KEY_BYTES_MAX)};
     for (uint32_t i = 0; i < TL_COUNT_OF(entries); i++) {
         entries[i] = command_encode(&command);
         struct entry_header entry = {.group = 1, .index = i + 1, .term = 1};

@@ -605,12 +605,12 @@ Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
     cr_assert_eq(fake.writes_count + fake.reads_count, 0);
 }
 
-Test(http_kv, key_has_480_bytes_at_most)
+Test(http_kv, key_has_4096_bytes_at_most)
 {
-    char target[600] = "/v1/kv/";
-    memset(target + 7, 'k', 480);
+    char target[4200] = "/v1/kv/";
+    memset(target + 7, 'k', 4096);
     cr_assert_eq(request("PUT", target, "", "v")->status, 201);
-    target[7 + 480] = 'k';
+    target[7 + 4096] = 'k';
     assert_failure(request("PUT", target, "", "v"), 414, "key_too_long", "not_executed");
 }
 

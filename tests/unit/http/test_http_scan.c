@@ -212,7 +212,7 @@ Test(http_scan, what_is_asked_wrongly_is_refused)
         (void)snprintf(target, sizeof target, "/v1/kv?%s", bad[i]);
         cr_assert_eq(get(target)->status, 400, "%s", bad[i]);
     }
-    char target[600] = "/v1/kv?after=";
+    char target[KEY_BYTES_MAX + 20] = "/v1/kv?after=";
     memset(target + 13, 'k', KEY_BYTES_MAX + 1);
     cr_assert_eq(get(target)->status, 414);
     target[13 + KEY_BYTES_MAX] = 0;
