@@ -418,6 +418,7 @@ def check_hostile_keys(browser, node):
     hostile = [(MARKUP.encode(), MARKUP.encode(), MARKUP),
                (b"'$(exit 1)`x`{a,b}", b"@'; exit 1; '$x\\", "'$(exit 1)`x`{a,b}"),
                ("\u202etxt\n".encode(), b"-%s\\n\x1b[2J\r\nend\r\n", r"\xe2\x80\xaetxt\x0a"),
+               (b"k" * (4096 - len("hostile/../3/")), b"longest", "k" * 4000),
                (b"\xff\0", b"\xff\0", r"\xff\x00")]
     for number, (key, value, name) in enumerate(hostile):
         path = quote(b"hostile/../%d/%s" % (number, key), safe="")

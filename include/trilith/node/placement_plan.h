@@ -38,8 +38,8 @@
 
 #include "trilith/wire/placement.h"
 
-/* The size of a table relative to its snapshot, at most. The table is larger because its pages are
- * not full. */
+/* The size of a table relative to its snapshot, at most, unless it has many long keys. The table is
+ * larger because its pages are not full. */
 #define SNAPSHOT_SPACE_FACTOR 2u
 
 /* What the planning node knows of the other members and of the tablets. */

@@ -44,7 +44,8 @@ struct revision_scan {
     struct buf *last_copy; /* the memory of `last` between two slices, or NULL */
 };
 
-/* Makes a new scan begin after `key`, in its direction. The key is borrowed like the bounds. An empty key has no effect. */
+/* Makes a new scan begin after `key`, in its direction. The key is borrowed like the bounds. An
+ * empty key has no effect. */
 void revision_scan_skip(struct revision_scan *scan, struct bytes key);
 
 /* Runs a slice, between view_begin() and view_end(). `applied` is the revision of the view and of

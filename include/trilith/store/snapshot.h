@@ -68,6 +68,9 @@ TL_MUST_CHECK enum tl_err snapshot_read(struct snapshot *snapshot, uint32_t numb
                                         size_t head_bytes, struct buf **out_chunk,
                                         struct tl_fault *out_fault);
 
+/* The largest ratio of a table's size to that of its snapshot. Only long keys come close to it. */
+#define SNAPSHOT_EXPANSION_MAX 5u
+
 struct snapshot_stage;
 
 struct snapshot_stage_options {

@@ -22,7 +22,8 @@
 #define TXN_ITEMS_MAX 4096u /* limit of the conditions and operations of all levels and branches */
 #define TXN_DEPTH_MAX 4u    /* limit of the nesting depth, including the outermost transaction */
 /* Limit of the bytes that the operations write and return: values, and key_excess_bytes() of each
- * written key. An append to a large value writes far more bytes than the request has, and one entry must not fill a memtable. */
+ * written key. An append to a large value writes far more bytes than the request has, and one entry
+ * must not fill a memtable. */
 #define TXN_EFFECT_BYTES_MAX (4u * 1024u * 1024u)
 /* Limits of what the conditions of a compound command examine: the ranges, the rows in these
  * ranges, and the values of all rows. The number of ranges has a limit because a walk also passes

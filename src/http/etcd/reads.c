@@ -140,7 +140,7 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
         view_request_value(row);
         if (!row_value_is_valid(row, &header)) return false;
     }
-    reads->slice_bytes += message.value.len;
+    reads->slice_bytes += message.value.len + key_excess_bytes(message.key.len);
     if (reads->sorter.rows_max > 0) {
         sorter_add(&reads->sorter, &message);
     } else {

@@ -177,7 +177,10 @@ static uint64_t estimate_table_bytes(const struct node_group *group,
     uint64_t own_bytes = table_data_bytes(group->storage.table);
     if (group->repair.is_damaged && own_bytes >= info->bytes) bytes = TL_MIN(bytes, own_bytes);
     uint64_t raised = bytes + bytes / OVERRUN_SHARE * group->snapshot.overruns_count;
-    return TL_MAX(bytes, TL_MIN(raised, SNAPSHOT_SPACE_FACTOR * info->bytes));
+    /* After this many overruns, even the usual maximum has been too low. */
+    bool is_unusual = group->snapshot.overruns_count > OVERRUN_SHARE;
+    uint64_t factor = is_unusual ? SNAPSHOT_EXPANSION_MAX : SNAPSHOT_SPACE_FACTOR;
+    return TL_MAX(bytes, TL_MIN(raised, factor * info->bytes));
 }
 
 /* ---- completed jobs ---- */

@@ -112,9 +112,9 @@ struct neighbours {
     MDB_val after;
 };
 
-/* Moves the cursor to `stored_key` and returns its value. One damaged key can lead a binary search to
- * the wrong place, but the search then ends next to that key, or between keys that do not enclose
- * `stored_key`. So TL_ERR_NOT_FOUND is returned only after both neighbours were checked. */
+/* Moves the cursor to `stored_key` and returns its value. One damaged key can lead a binary search
+ * to the wrong place, but the search then ends next to that key, or between keys that do not
+ * enclose `stored_key`. So TL_ERR_NOT_FOUND is returned only after both neighbours were checked. */
 static enum tl_err seek(const struct table *table, MDB_cursor *cursor, struct bytes stored_key,
                         struct bytes *out_value, struct neighbours *out_neighbours,
                         struct tl_fault *fault)

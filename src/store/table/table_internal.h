@@ -34,7 +34,8 @@ void table_reader_set_read_ahead(struct table_reader *reader, bool is_enabled,
  */
 uint32_t table_readers_count(const struct table *table);
 
-/* Counts the items of the table, including stubs and excluding the state row. The reader must be in a transaction. */
+/* Counts the items of the table, including stubs and excluding the state row. The reader must be in
+ * a transaction. */
 TL_MUST_CHECK enum tl_err table_items_count(struct table_reader *reader, uint64_t *out_count,
                                             struct tl_fault *out_fault);
 

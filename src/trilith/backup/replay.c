@@ -23,7 +23,6 @@
 #define READ_MAP_BYTES ((size_t)1 << 30) /* LMDB enlarges the map to the size of the file. */
 /* The address space for the growth of a copy while the log is applied. */
 #define COPY_HEADROOM_BYTES ((size_t)16 << 30)
-#define COPY_EXPANSION 3u /* the maximum ratio of a table's size to its snapshot's size */
 #define READERS_MAX 8u
 #define CHUNK_LIMIT (1024u * 1024u)
 #define TABLES_MAX 1024u
@@ -156,10 +155,10 @@ static enum tl_err stage_chunks(const struct replay *replay, struct snapshot *sn
                                 const char *copy_dir)
 {
     const struct snapshot_info *info = snapshot_get_info(snapshot);
-    const struct snapshot_stage_options options = {.dir = copy_dir,
-                                                   .group = replay->group,
-                                                   .map_bytes = COPY_EXPANSION * info->bytes +
-                                                                COPY_HEADROOM_BYTES};
+    const struct snapshot_stage_options options = {
+        .dir = copy_dir,
+        .group = replay->group,
+        .map_bytes = SNAPSHOT_EXPANSION_MAX * info->bytes + COPY_HEADROOM_BYTES};
     struct progress progress = progress_begin(0, "table %" PRIu32, replay->group);
     struct snapshot_stage *stage = NULL;
     enum tl_err err = TL_OK;
