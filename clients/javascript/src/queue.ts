@@ -12,7 +12,7 @@ import type { LockOptions } from "./types.js";
 import { SILENCE_MS, Watch } from "./watch.js";
 
 const PAUSE_MS = 200; // The pause after a failure.
-const PREFIX_BYTES_MAX = 460; // The longest key without the 20 digits of a lease.
+const PREFIX_BYTES_MAX = 4076; // The longest key without the 20 digits of a lease.
 const TAGS_COUNT = 1000; // The numbers that are tried as a tag; one in 24 fits.
 const TTL_MIN = 3;
 const TTL_MAX = 60; // The longest time for which a dead waiter delays the others.
@@ -127,7 +127,7 @@ export class Waiter {
 
   /** Continues without order if the cluster does not support this queue, and throws any other error. */
   readonly #onRefusal = (error: unknown): undefined => {
-    if (!hasCode(error, "sharded", "no_group", "not_enabled")) throw error;
+    if (!hasCode(error, "sharded", "no_group", "not_enabled", "key_too_long")) throw error;
     this.transport.forgetShards();
     this.#prefix = undefined;
   };

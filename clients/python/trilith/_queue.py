@@ -14,7 +14,7 @@ from ._transport import Transport
 from ._watches import Watch
 
 PAUSE_SECONDS = 0.2                     # the pause after a failure
-_PREFIX_BYTES_MAX = 460                 # the longest key without the 20 digits of a lease
+_PREFIX_BYTES_MAX = 4076                # the longest key without the 20 digits of a lease
 _TAGS_COUNT = 1000                      # the numbers that are tried as a tag; one in 24 fits
 _TTL_MIN, _TTL_MAX = 3, 60              # the bounds of the time for which a dead waiter delays the others
 _LEAVE_SECONDS = 2.0                    # the time for which a caller waits for the removal of its entry
@@ -82,7 +82,7 @@ class Waiter:
 
     def _handle_refusal(self, error: TrilithError) -> None:
         """Continues without order if the cluster does not support this queue, and raises any other error."""
-        if not self._prefix or error.code not in ("sharded", "no_group", "not_enabled"):
+        if not self._prefix or error.code not in ("sharded", "no_group", "not_enabled", "key_too_long"):
             raise error
         self._transport.forget_shards()
         self._prefix = None
