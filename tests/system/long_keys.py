@@ -77,12 +77,12 @@ def check_http2(node):
         client.read_until(lambda: watch.status != 0)
         assert client.request("PUT", f"/v1/kv/{quote(key)}?ttl=1", b"v").status == 201
         client.read_until(lambda: b'"expired":true' in watch.body)
-        assert [client.request("GET", "/v1/kv/" + quote(each)).status for each in (key, key + b"k", key * 6)] == [404, 414, 400]
+        assert [client.request("GET", "/v1/kv/" + quote(each)).status for each in (key, key + b"k", b"k" * 65500)] == [404, 414, 400]
 
 
 def check_lease(cluster):
     """Lists a lease whose keys exceed the size of a page."""
-    lease = write(cluster, "POST", "/v1/leases?ttl=600&tag=t")["id"]
+    lease = write(cluster, "POST", "/v1/leases?ttl=600&tag=t")["lease"]
     keys = [(b"{t}%03d" % i).ljust(KEY_BYTES, b"k") for i in range(128)]
     put_together(cluster, keys, lease=lease)
     for node in cluster.nodes:
@@ -129,7 +129,7 @@ def check_large_deletion(cluster):
             assert node.request("DELETE", "/v1/kv?prefix=d", None, {"Idempotency-Key": "d"}).json() == {"deleted": len(keys)}
         first = keys_of(watch.events())
         assert len(first) == (4 << 20) // (1000 + KEY_BYTES - 480) and first + keys_of(watch.events()) == keys
-    expect(0, "1000", cluster.nodes, "-o", "json", "history")
+    expect(0, "1000", cluster.nodes, "-o", "json", "history", "--prefix", "d")
 
 
 def check_effect(node):
