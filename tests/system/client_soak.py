@@ -152,7 +152,8 @@ def main():
         npm.install_library(project)
         npm.copy_files(npm.LIBRARY / "test", project, "service.mjs")
         # V8 would enlarge its young generation and compile code for longer than the test lasts.
-        commands = {"javascript": ["node", "--expose-gc", "--max-semi-space-size=1", "--no-opt", project / "service.mjs"],
+        commands = {"javascript": ["node", "--expose-gc", "--max-semi-space-size=1", "--no-opt", "--liftoff-only",
+                                   project / "service.mjs"],
                     "python": [sys.executable, f"{ROOT}/clients/python/tests/service.py"],
                     "c": [program("tests/system/client_service")]}
         with NamedCluster(3, options) as cluster:

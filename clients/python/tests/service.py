@@ -1,6 +1,7 @@
 """The service that tests/system/client_soak.py describes."""
 
 import contextlib
+import gc
 import os
 import random
 import sys
@@ -26,6 +27,7 @@ def lead():
                     break
                 report(f"held {lock.fence} {moment}")
                 time.sleep(0.2)
+        gc.collect()                    # Garbage must not count as growth.
 
 
 def move(t):
@@ -48,6 +50,7 @@ def fail(arguments):
     os._exit(1)
 
 
+gc.freeze()                             # Collections are cheap without the imported modules.
 threading.excepthook = fail
 mirror = db.mirror(prefix="bank/")
 for function in (lead, transfer):
