@@ -343,17 +343,27 @@ enum tl_err command_decode(struct bytes payload, struct command *out_command)
     return TL_OK;
 }
 
-size_t command_key_bytes_max(const struct command *command)
+/* Returns the length of the longest key or bound in a command without a transaction. */
+static size_t command_key_bytes_max(const struct command *command)
 {
     if (command->type == COMMAND_DELETE_RANGE)
         return TL_MAX(command->key.count, command->value.count);
     struct load_traits traits;
     if (command->type == COMMAND_LOAD && load_check_items(command->value, &traits) == NULL)
         return traits.key_bytes_max;
+    return command->key.count;
+}
+
+bool command_is_enabled(const struct command *command, uint64_t formats)
+{
+    if (formats >= FORMATS_NEWEST) return true;
     struct txn *txn = txn_of_command(command);
-    size_t bytes = txn != NULL ? txn_traits(txn).key_bytes_max : command->key.count;
+    const struct txn_traits traits =
+        txn != NULL ? txn_traits(txn)
+                    : (struct txn_traits){.key_bytes_max = command_key_bytes_max(command)};
     txn_destroy(txn);
-    return bytes;
+    return (formats >= FORMATS_LONG_KEYS || traits.key_bytes_max <= SHORT_KEY_BYTES_MAX) &&
+           (formats >= FORMATS_DEEP_TXNS || traits.depth <= TXN_SHALLOW_DEPTH_MAX);
 }
 
 /* Reads the format version without decoding the payload, because the node calls this function for

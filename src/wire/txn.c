@@ -470,8 +470,9 @@ static void add_key(struct txn_traits *traits, struct bytes key)
 }
 
 /* Adds the traits of a transaction except steps_max, which it returns. */
-static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
+static uint32_t add_traits(const struct txn *txn, uint32_t depth, struct txn_traits *traits)
 {
+    traits->depth = TL_MAX(traits->depth, depth);
     add_list(traits, txn->conditions_count);
     traits->conditions_count += txn->conditions_count;
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
@@ -500,7 +501,7 @@ static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
             traits->has_ranges |= op->type == COMMAND_DELETE_RANGE;
             add_key(traits, op->key);
             if (op->type == COMMAND_DELETE_RANGE) add_key(traits, op->value);
-            if (op->type == COMMAND_TXN) steps_count += add_traits(op->nested, traits);
+            if (op->type == COMMAND_TXN) steps_count += add_traits(op->nested, depth + 1, traits);
         }
         steps_max = TL_MAX(steps_max, steps_count);
     }
@@ -510,7 +511,7 @@ static uint32_t add_traits(const struct txn *txn, struct txn_traits *traits)
 struct txn_traits txn_traits(const struct txn *txn)
 {
     struct txn_traits traits = {.is_timed = false};
-    traits.steps_max = add_traits(txn, &traits);
+    traits.steps_max = add_traits(txn, 1, &traits);
     traits.is_extended |= traits.is_compound;
     return traits;
 }

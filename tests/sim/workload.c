@@ -429,7 +429,7 @@ static struct txn_op draw_extended_op(const struct extended *draw, uint32_t dept
 {
     uint32_t key = (uint32_t)prng_below(draw->prng, draw->sim->swarm.keys_count);
     uint64_t dice = prng_below(draw->prng, 100);
-    if (dice < 25 && depth < TXN_DEPTH_MAX)
+    if (dice < 25 && depth < TXN_SHALLOW_DEPTH_MAX)
         return (struct txn_op){.type = COMMAND_TXN, .nested = draw_level(draw, depth + 1)};
     struct txn_op op = {.type = COMMAND_DELETE_RANGE, .key = draw->keys[key]};
     if (dice < 45) {

@@ -93,7 +93,7 @@ def bad_protobuf():
             whole = message_of("txn", TXN)
             for data in (*(whole[:count] for count in range(len(whole))), whole + b"\0", whole * 2):
                 expect_error(client.start("txn", data).result(), INVALID, "one gRPC message")
-            for depth, code in ((4, UNIMPLEMENTED), (50, UNIMPLEMENTED), (500, INVALID), (5000, INVALID), (100000, INVALID)):
+            for depth, code in ((16, UNIMPLEMENTED), (50, UNIMPLEMENTED), (500, INVALID), (5000, INVALID), (100000, INVALID)):
                 expect_error(client.start("txn", framed(nested_protobuf(depth))).result(), code)
             # A message with very many fields is refused, because each field costs the decoder memory.
             for unknown in (varint(99 << 3) + b"\0", delimited(1, b"k")):
@@ -140,7 +140,7 @@ def bad_json():
                 expect_error(client.post("range", json.dumps({"key": "YQ==", **member})), INVALID, "one JSON object")
             for body in (b'{"success":{}}', b'{"success":[1]}', b'{"success":[null]}', b'{"success":[{"request_put":[]}]}'):
                 expect_error(client.post("txn", body), INVALID, "one JSON object")
-            for depth, code in ((4, UNIMPLEMENTED), (100, INVALID), (50000, INVALID)):
+            for depth, code in ((16, UNIMPLEMENTED), (100, INVALID), (50000, INVALID)):
                 expect_error(client.post("txn", b'{"success":[{"request_txn":' * depth + b"{}" + b"}]}" * depth), code)
             expect_error(client.post("range", b"{" + b'"key":"YQ==",' * 100000 + b'"limit":1}'), INVALID, "too large")
             assert "header" in client.post("txn", b'{"success":[{"request_put":{"key":"YQ=="},"request_range":{"key":"YQ=="}}]}')

@@ -10,7 +10,7 @@ import concurrent.futures
 import threading
 
 from lib.cluster import Cluster, wait_for
-from lib.etcd_api import INVALID, UNAVAILABLE, EtcdGateway, Gateway, Grpc, expect_error, framed, nested_protobuf, prefix, put_all
+from lib.etcd_api import INVALID, UNAVAILABLE, EtcdGateway, Gateway, Grpc, expect_error, framed, nested_protobuf, nested_txn, prefix, put_all
 from lib.etcd_server import running_etcd
 from lib.secured import MIB, run, stop
 
@@ -93,6 +93,18 @@ def reads_without_quorum():
         expect_error(client.call_once("txn", {**request, "failure": [get(b"a")]}), UNAVAILABLE)
 
 
+def nesting():
+    with Cluster(1) as cluster, running_etcd(cluster) as etcd:
+        for transport, node in ((Grpc, etcd), (Grpc, cluster.nodes[0]), (Gateway, cluster.nodes[0])):
+            value = transport.__name__.encode()
+            with transport(node) as client:
+                for ops in ([put(b"deep", value), get(b"deep")], [get(b"deep")]):
+                    response = client.must("txn", **nested_txn(16, *ops))
+                    for _ in range(15):
+                        response = response["responses"][0]["response_txn"]
+                    assert response["responses"][-1]["response_range"]["kvs"][0]["value"] == value, response
+
+
 def check_raised_limits(client):
     keys = [b"k%d" % i for i in range(1024)]
     request = {"compare": [{"key": key} for key in keys], "success": [put(key, b"1") for key in keys],
@@ -127,7 +139,7 @@ def options():
 
 
 def main():
-    run("etcd_txns", __doc__, (reads, reads_without_quorum, options))
+    run("etcd_txns", __doc__, (reads, reads_without_quorum, nesting, options))
 
 
 if __name__ == "__main__":

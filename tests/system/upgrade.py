@@ -9,7 +9,7 @@ of 1 MiB. Every increment must count once, and leaders must not be passed back a
 
 Then the upgrade is finished, which is refused while a member is old or down. Afterwards the old version refuses the data
 directories, and an old node is not admitted. Finally, a backup that the old programs have made is restored into a new cluster.
-Keys of more than 480 bytes are refused until the upgrade is finished.
+Keys of more than 480 bytes and transactions of more than four levels are refused until the upgrade is finished.
 
 The part `tokens` shows that the tokens of a secured cluster work with both versions. In the part `directories`, the new version
 opens the directories of an old node that waits to join, and of an old node that was killed before its first flush.
@@ -31,7 +31,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from lib import cluster
 from lib.cluster import Cluster, run_trilith, wait_for
-from lib.etcd_api import Gateway
+from lib.etcd_api import Gateway, nested_txn
 from lib.limits import at_most
 from lib.old_version import REVISION, build_old, expect, groups_of, replace, run, steps_of, terms_of, wait_equal
 from lib.secured import add_token, ask, bearer
@@ -144,6 +144,8 @@ def check_mixed(c, upgraded):
         check_old_record(node)
         check_attempts(node)
     check_short_keys_only(new, is_sharded=len(c.nodes) == KINDS["sharded"][0])
+    if len(c.nodes) == KINDS["single"][0]:
+        check_shallow_txns_only(new)
     expect(1, "runs an older one (old_version", [new], "upgrade", "finish")
     time.sleep(max(0, end - time.monotonic()))
     changes = {group: term - before[group] for group, term in terms_of(c.nodes).items()}
@@ -189,6 +191,15 @@ def check_short_keys_only(node, is_sharded):
     etcd.close()
     assert node.request("PUT", f"/v1/kv/{SHORT_KEY}?ttl=2", "holder").status == 201
     expect(0, "", [node], "lock", SHORT_KEY, "--", "true")     # waits without an entry in the lock's queue
+
+
+def check_shallow_txns_only(node):
+    """Checks that a new node refuses a nested transaction that the old version cannot decode."""
+    put = {"request_put": {"key": b"nested"}}
+    with Gateway(node) as etcd:
+        assert "upgrade finish" in str(etcd.call("txn", **nested_txn(5, put)))
+        etcd.must("txn", **nested_txn(4, put))
+        assert etcd.must("delete", key=b"nested")["deleted"] == 1
 
 
 def check_unfinished(c, versions):

@@ -151,9 +151,9 @@ static inline uint64_t renew_lease(const struct command *command, uint32_t i)
 /* Decodes a command from untrusted bytes. Returns TL_OK or TL_ERR_INVALID. */
 TL_MUST_CHECK enum tl_err command_decode(struct bytes payload, struct command *out_command);
 
-/* Returns the length of the longest key or bound in a valid command. This decodes the command's
- * transaction or items. */
-size_t command_key_bytes_max(const struct command *command);
+/* Returns whether a group with this format version may have a valid command in its log. Below the
+ * newest version, this decodes the command's transaction or items. */
+bool command_is_enabled(const struct command *command, uint64_t formats);
 
 /* Implements entry_formats() for the payload of a command. */
 uint32_t command_formats(struct bytes payload);

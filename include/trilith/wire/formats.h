@@ -19,6 +19,7 @@
 
 #define FORMATS_REPLACED 6u  /* the first version with placement_member.is_replaced */
 #define FORMATS_LONG_KEYS 6u /* the first version with keys above SHORT_KEY_BYTES_MAX */
+#define FORMATS_DEEP_TXNS 6u /* the first version with nesting beyond TXN_SHALLOW_DEPTH_MAX */
 
 /* Returns whether data with this format version is too old for this program. */
 static inline bool formats_is_too_old(uint64_t formats)

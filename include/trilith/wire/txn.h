@@ -20,7 +20,8 @@
  * including nested transactions and their operations. */
 #define TXN_COMPOUND_LIST_MAX 1024u
 #define TXN_ITEMS_MAX 4096u /* limit of the conditions and operations of all levels and branches */
-#define TXN_DEPTH_MAX 4u    /* limit of the nesting depth, including the outermost transaction */
+#define TXN_DEPTH_MAX 16u   /* limit of the nesting depth, including the outermost transaction */
+#define TXN_SHALLOW_DEPTH_MAX 4u /* the limit of the depth below FORMATS_DEEP_TXNS */
 /* Limit of the bytes that the operations write and return: values, and key_excess_bytes() of each
  * written key. An append to a large value writes far more bytes than the request has, and one entry
  * must not fill a memtable. */
@@ -127,6 +128,7 @@ struct txn_traits {
     uint32_t conditions_count;
     uint32_t items_count; /* the number of conditions and operations */
     uint32_t steps_max;   /* the most operations that can be executed, nested ones included */
+    uint32_t depth;       /* the number of levels, including the outermost transaction */
     size_t key_bytes_max; /* the length of the longest key or bound */
 };
 struct txn_traits txn_traits(const struct txn *txn);

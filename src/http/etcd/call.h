@@ -97,7 +97,7 @@ struct etcd_error {
     X(ETCD_SHARDED, GRPC_UNIMPLEMENTED, "a cluster with shards does not have etcd's API")          \
     X(ETCD_COMPARED_LARGE, GRPC_INVALID_ARGUMENT,                                                  \
       "a transaction with writes may compare at most 32 ranges, 1024 keys in them, and 4 MiB")     \
-    X(ETCD_NESTED_TXN, GRPC_UNIMPLEMENTED, "transactions may be nested at most 4 levels deep")
+    X(ETCD_NESTED_TXN, GRPC_UNIMPLEMENTED, "transactions may be nested at most 16 levels deep")
 
 enum etcd_status {
 #define ETCD_ERROR_ENUM(name, code, text) name,

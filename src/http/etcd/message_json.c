@@ -9,7 +9,8 @@
 #include "../syntax/json_reader.h"
 #include "message.h"
 
-#define DEPTH_MAX 32u /* the nesting limit of messages; a valid transaction needs fewer than 10 */
+/* The nesting limit of messages. A transaction needs two for each level. */
+#define DEPTH_MAX (4u * TXN_DEPTH_MAX)
 
 static size_t value_bytes(const ProtobufCFieldDescriptor *field)
 {

@@ -760,6 +760,8 @@ bool exchange_take_flags(struct exchange *exchange, const char *const *names, bo
 bool exchange_take_dry_run(struct exchange *exchange, bool *out_is_dry_run);
 /* Returns whether the cluster's format version allows keys above SHORT_KEY_BYTES_MAX. */
 bool exchange_has_long_keys(const struct exchange *exchange);
+/* Returns the failure of a request that needs a higher format version than the node's. */
+const struct failure *exchange_not_enabled(const struct exchange *exchange);
 /* Returns why the cluster does not accept a key or bound of this length, or NULL. */
 const struct failure *exchange_check_key_bytes(const struct exchange *exchange, size_t key_bytes);
 /* Decodes and checks the key that follows `prefix` in the path. */

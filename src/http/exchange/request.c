@@ -93,6 +93,12 @@ bool exchange_take_get(struct exchange *exchange, struct query_param *params, si
     return exchange_take_query(exchange, params, params_count);
 }
 
+const struct failure *exchange_not_enabled(const struct exchange *exchange)
+{
+    return http_has_cluster(exchange->server) ? failure_of_refusal(REFUSAL_NOT_ENABLED)
+                                              : failure_of_err(TL_ERR_STARTING);
+}
+
 bool exchange_has_long_keys(const struct exchange *exchange)
 {
     return node_formats(exchange->server->node) >= FORMATS_LONG_KEYS;
@@ -102,8 +108,7 @@ const struct failure *exchange_check_key_bytes(const struct exchange *exchange, 
 {
     if (key_bytes > KEY_BYTES_MAX) return failure_of_refusal(REFUSAL_KEY_LONG);
     if (key_bytes <= SHORT_KEY_BYTES_MAX || exchange_has_long_keys(exchange)) return NULL;
-    return http_has_cluster(exchange->server) ? failure_of_refusal(REFUSAL_NOT_ENABLED)
-                                              : failure_of_err(TL_ERR_STARTING);
+    return exchange_not_enabled(exchange);
 }
 
 static const struct failure *take_key(struct exchange *exchange, const char *prefix, bool is_short)

@@ -34,12 +34,8 @@ static bool may_be_tentative(const struct exchange *exchange)
 static void start_write(struct exchange *exchange, const struct command *command,
                         bool may_be_repeated, exchange_on_written on_written)
 {
-    const struct failure *failure =
-        exchange_has_long_keys(exchange)
-            ? NULL
-            : exchange_check_key_bytes(exchange, command_key_bytes_max(command));
-    if (failure != NULL) {
-        respond_failure(exchange, failure);
+    if (!command_is_enabled(command, node_formats(exchange->server->node))) {
+        respond_failure(exchange, exchange_not_enabled(exchange));
         return;
     }
     TL_ASSERT(exchange->is_authorized);

@@ -495,13 +495,12 @@ static bool is_cleanup(const struct command *command)
 }
 
 /* Returns whether the leader must apply another entry before it can propose the command. The clock
- * for key expiry is up to date only after the first entry of the leader's term. A long key waits
- * until the group has copied the mark of group 0 (peers/formats.c). */
+ * for key expiry is up to date only after the first entry of the leader's term. A command of a
+ * new format waits until the group has copied the mark of group 0 (peers/formats.c). */
 static bool awaits_entry(const struct node_group *group, const struct command *command)
 {
     if (command->is_timed && !node_group_may_stamp(group)) return true;
-    return group->state.group.formats < FORMATS_LONG_KEYS &&
-           command_key_bytes_max(command) > SHORT_KEY_BYTES_MAX;
+    return !command_is_enabled(command, group->state.group.formats);
 }
 
 /* Proposes a write, or fails it. The write keeps its state if it has to wait for something else

@@ -341,6 +341,11 @@ def put_all(client, keys, value=b""):
         client.must("txn", success=[{"request_put": {"key": key, "value": value}} for key in keys[at:at + step]])
 
 
+def nested_txn(depth, *ops):
+    """Returns a transaction with `depth` levels, whose innermost level executes the operations."""
+    return {"success": list(ops) if depth == 1 else [{"request_txn": nested_txn(depth - 1, *ops)}]}
+
+
 def nested_protobuf(depth):
     """Returns the protobuf encoding of transactions that are nested `depth` levels deep."""
     heads, size = [], 0
