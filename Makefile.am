@@ -121,6 +121,7 @@ check-sim: check-sim-first check-sim-second
 check-sim-first: trilith-sim
 	./trilith-sim --seed 1 --seeds 120
 	./trilith-sim --seed 1 --seeds 8 --profile transactions
+	./trilith-sim --seed 1 --seeds 6 --profile contention
 	./trilith-sim --seed 1 --seeds 3 --profile zones
 check-sim-second: trilith-sim
 	./trilith-sim --seed 121 --seeds 100
@@ -133,6 +134,7 @@ check-sim-second: trilith-sim
 check-sim-long: trilith-sim
 	./trilith-sim --seed 1 --seeds 2000
 	./trilith-sim --seed 1 --seeds 200 --profile lasting
+	./trilith-sim --seed 1 --seeds 200 --profile contention
 # Three seeds have every kind of outage, and the fourth has random faults too.
 check-sim-large: trilith-sim
 	./trilith-sim --seed 1 --seeds 4 --profile zones --nodes 128

@@ -10,37 +10,87 @@
 struct lock {
     struct bytes key; /* points to `data`; the first field, so that a key can stand for a lock */
     uint32_t uses_count;
-    uint32_t exclusive_count; /* the uses that are exclusive */
-    raft_index index;         /* the holder of the last exclusive use */
+    raft_index index; /* the holder of the last use */
     uint8_t data[];
 };
+
+struct range_lock {
+    struct buf *start;
+    struct buf *end;
+    struct range_lock *next;
+};
+
+enum { SHARED = false, EXCLUSIVE = true }; /* the indexes of lock_set.trees */
 
 static int compare_keys(const void *a, const void *b)
 {
     return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
 }
 
-static struct lock *find_lock(const struct lock_set *set, struct bytes key)
+static struct lock *find_lock(const struct lock_set *set, bool is_exclusive, struct bytes key)
 {
-    struct lock **found = tfind(&key, &set->tree, compare_keys);
+    struct lock **found = tfind(&key, &set->trees[is_exclusive], compare_keys);
     return found != NULL ? *found : NULL;
+}
+
+struct lower_bound {
+    struct bytes start;
+    struct bytes after;
+    const struct lock **found;
+};
+
+/* Leads tfind() to the first lock that satisfies the bound, and records that lock. */
+static int compare_bound(const void *a, const void *b)
+{
+    const struct lower_bound *bound = a;
+    const struct lock *lock = b;
+    if (bytes_compare(lock->key, bound->start) < 0 || bytes_compare(lock->key, bound->after) <= 0)
+        return 1;
+    *bound->found = lock;
+    return -1;
+}
+
+/* Returns the first lock in [start, end) whose key is greater than `after`, or NULL. */
+static const struct lock *find_first(const struct lock_set *set, bool is_exclusive,
+                                     struct bytes start, struct bytes end, struct bytes after)
+{
+    const struct lock *lock = NULL;
+    (void)tfind(&(struct lower_bound){start, after, &lock}, &set->trees[is_exclusive],
+                compare_bound);
+    return lock != NULL && bytes_are_within(lock->key, start, end) ? lock : NULL;
 }
 
 void lock_set_clear(struct lock_set *set)
 {
-    tdestroy(set->tree, free);
-    set->tree = NULL;
+    tdestroy(set->trees[SHARED], free);
+    tdestroy(set->trees[EXCLUSIVE], free);
+    for (struct range_lock *range = set->ranges, *next; range != NULL; range = next) {
+        next = range->next;
+        buf_release(range->start);
+        buf_release(range->end);
+        free(range);
+    }
+    *set = (struct lock_set){.ranges = NULL};
 }
 
 bool lock_set_has(const struct lock_set *set, struct bytes key)
 {
-    return find_lock(set, key) != NULL;
+    return find_lock(set, EXCLUSIVE, key) != NULL || find_lock(set, SHARED, key) != NULL;
 }
 
 raft_index lock_set_writer(const struct lock_set *set, struct bytes key)
 {
-    const struct lock *lock = find_lock(set, key);
-    return lock != NULL && lock->exclusive_count > 0 ? lock->index : 0;
+    const struct lock *lock = find_lock(set, EXCLUSIVE, key);
+    return lock != NULL ? lock->index : 0;
+}
+
+struct bytes lock_set_find_written(const struct lock_set *set, struct bytes start, struct bytes end,
+                                   struct bytes after, raft_index index_max)
+{
+    const struct lock *lock = find_first(set, EXCLUSIVE, start, end, after);
+    while (lock != NULL && lock->index > index_max)
+        lock = find_first(set, EXCLUSIVE, start, end, lock->key);
+    return lock != NULL ? lock->key : bytes_make(NULL, 0);
 }
 
 /* ---- the keys of a command ---- */
@@ -103,17 +153,16 @@ static void add_use(void *context, const struct use *use)
 {
     const struct change *change = context;
     if (use->is_range) return;
-    struct lock *lock = find_lock(change->set, use->key);
+    struct lock *lock = find_lock(change->set, use->is_exclusive, use->key);
     if (lock == NULL) {
         lock = calloc(1, sizeof *lock + use->key.count);
         TL_ASSERT(lock != NULL);
         lock->key = bytes_make(memcpy(lock->data, use->key.data, use->key.count), use->key.count);
-        void *inserted = tsearch(lock, &change->set->tree, compare_keys);
+        void *inserted = tsearch(lock, &change->set->trees[use->is_exclusive], compare_keys);
         TL_ASSERT(inserted != NULL);
     }
     lock->uses_count++;
-    lock->exclusive_count += use->is_exclusive;
-    if (use->is_exclusive) lock->index = change->index;
+    lock->index = change->index;
 }
 
 void lock_set_add(struct lock_set *set, const struct command *command, raft_index index)
@@ -121,15 +170,22 @@ void lock_set_add(struct lock_set *set, const struct command *command, raft_inde
     visit_command(command, add_use, &(struct change){set, index});
 }
 
+void lock_set_add_range(struct lock_set *set, struct bytes start, struct bytes end)
+{
+    struct range_lock *range = malloc(sizeof *range);
+    TL_ASSERT(range != NULL);
+    *range = (struct range_lock){buf_copy(start), buf_copy(end), set->ranges};
+    set->ranges = range;
+}
+
 static void remove_use(void *context, const struct use *use)
 {
     struct lock_set *set = context;
     if (use->is_range) return;
-    struct lock *lock = find_lock(set, use->key);
-    TL_ASSERT(lock != NULL && lock->exclusive_count >= use->is_exclusive);
-    lock->exclusive_count -= use->is_exclusive;
+    struct lock *lock = find_lock(set, use->is_exclusive, use->key);
+    TL_ASSERT(lock != NULL);
     if (--lock->uses_count > 0) return;
-    (void)tdelete(lock, &set->tree, compare_keys);
+    (void)tdelete(lock, &set->trees[use->is_exclusive], compare_keys);
     free(lock);
 }
 
@@ -142,39 +198,34 @@ void lock_set_remove(struct lock_set *set, const struct command *command)
 
 struct search {
     const struct lock_set *set;
-    const struct use *use;
     bool has_conflict;
 };
 
-static bool conflicts(const struct lock *lock, const struct use *use)
+static bool has_lock(const struct lock_set *set, bool is_exclusive, const struct use *use)
 {
-    return lock != NULL && (use->is_exclusive || lock->exclusive_count > 0);
+    if (!use->is_range) return find_lock(set, is_exclusive, use->key) != NULL;
+    return find_first(set, is_exclusive, use->key, use->end, bytes_make(NULL, 0)) != NULL;
 }
 
-static void check_lock(const void *node, VISIT order, void *context)
+static bool conflicts(const struct lock_set *set, const struct use *use)
 {
-    struct search *search = context;
-    const struct lock *lock = *(const struct lock *const *)node;
-    if (search->has_conflict || (order != postorder && order != leaf)) return;
-    search->has_conflict = bytes_are_within(lock->key, search->use->key, search->use->end) &&
-                           conflicts(lock, search->use);
+    for (const struct range_lock *range = set->ranges; range != NULL && !use->is_range;
+         range = range->next) {
+        if (bytes_are_within(use->key, buf_bytes(range->start), buf_bytes(range->end))) return true;
+    }
+    return has_lock(set, EXCLUSIVE, use) || (use->is_exclusive && has_lock(set, SHARED, use));
 }
 
 static void check_use(void *context, const struct use *use)
 {
     struct search *search = context;
-    if (search->has_conflict) return;
-    if (use->is_range) {
-        search->use = use;
-        twalk_r(search->set->tree, check_lock, search);
-    } else {
-        search->has_conflict = conflicts(find_lock(search->set, use->key), use);
-    }
+    search->has_conflict = search->has_conflict || conflicts(search->set, use);
 }
 
 bool lock_set_conflicts(const struct lock_set *set, const struct command *command)
 {
     struct search search = {.set = set};
-    if (set->tree != NULL) visit_command(command, check_use, &search);
+    if (set->trees[SHARED] != NULL || set->trees[EXCLUSIVE] != NULL || set->ranges != NULL)
+        visit_command(command, check_use, &search);
     return search.has_conflict;
 }

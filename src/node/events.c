@@ -28,6 +28,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
                   spent_us);
     histogram_add(&node->metrics.log_batch_entries, batch->entries_count);
     node_send_record_commit(node, spent_us);
+    moving_average_add(&node->health.log_commit_ns, spent_us * 1000);
     for (uint32_t i = 0; i < batch->log.ops_count; i++) {
         const struct log_op *op = &batch->log.ops[i];
         if (batch->is_genesis) continue;
@@ -406,6 +407,7 @@ void node_on_peer_down(struct node *node, raft_id id, enum peer_class class, boo
     peer->is_refusing = peer->is_refusing || is_refused;
     peer_check(node, peer);
     node_member_wake(node);
+    if (class == PEER_CLASS_FORWARD) peer->forward_lost_ns = node->now_ns;
     if (class == PEER_CLASS_FORWARD) node_writes_link_lost(node, id);
     if (class == PEER_CLASS_FORWARD) node_fetches_link_lost(node, id);
     if (class == PEER_CLASS_BULK) node_send_link_lost(node, id);

@@ -3,7 +3,8 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/cluster/change.c src/node/cluster/follow.c src/node/cluster/joiner.c \
     src/node/cluster/members.c src/node/cluster/readiness.c src/node/cluster/replicas.c \
     src/node/cluster/replace.c \
-    src/node/cluster/spare.c src/node/events.c src/node/fetch/fetch.c src/node/fetch/past.c \
+    src/node/cluster/spare.c src/node/events.c src/node/fetch/fetch.c src/node/fetch/locks.c \
+    src/node/fetch/past.c \
     src/node/fetch/view.c src/node/fetch/watch.c src/node/host/core.c \
     src/node/host/host.c src/node/host/log_batch.c \
     src/node/host/prefetch.c src/node/leadership/leader.c src/node/leadership/transfer.c \
@@ -26,6 +27,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     include/trilith/node/placement_change.h include/trilith/node/placement_plan.h \
     include/trilith/node/requests.h include/trilith/node/status.h src/node/cluster/cluster.h \
     src/node/fetch/fetch.h src/node/host/host.h src/node/host/list.h src/node/host/report_state.h \
+    src/node/host/request_state.h \
     src/node/host/health_state.h src/node/host/state.h include/trilith/node/placement_heal.h \
     src/node/leadership/leadership.h src/node/outbox/outbox.h src/node/peers/peers.h \
     src/node/replica/replica.h src/node/requests/requests.h src/node/rules/interval_tree.h \

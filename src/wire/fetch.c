@@ -118,7 +118,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     write_u32(frame, fetch->timeout_ms);
     write_u8(frame, (uint8_t)fetch->kind);
     write_u8(frame, flags);
-    write_u16(frame, 0);
+    write_u16(frame, fetch->tenant);
     write_u32(frame, is_page ? fetch->rows_max : 0);
     if (is_events) {
         write_key(frame, fetch->start);
@@ -201,9 +201,9 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
     fetch.timeout_ms = read_u32(&reader);
     uint8_t kind = read_u8(&reader);
     uint8_t flags = read_u8(&reader);
-    uint16_t zero_18 = read_u16(&reader);
+    fetch.tenant = read_u16(&reader);
     fetch.rows_max = read_u32(&reader);
-    if (reader.failed || kind < FETCH_ROW || kind > FETCH_LEASE || zero_18 != 0) {
+    if (reader.failed || kind < FETCH_ROW || kind > FETCH_LEASE || fetch.tenant >= TENANTS_COUNT) {
         return TL_ERR_INVALID;
     }
     fetch.kind = (enum fetch_kind)kind;

@@ -173,7 +173,8 @@ struct buf *forward_encode(const struct forward *forward)
 {
     struct buf *frame = frame_begin(FORWARD_HEAD_BYTES + forward->command.count);
     write_u64(frame, forward->request_id);
-    write_u32(frame, forward->group);
+    write_u16(frame, (uint16_t)forward->group);
+    write_u16(frame, forward->tenant);
     write_u32(frame, forward->timeout_ms);
     write_bytes(frame, forward->command);
     frame_seal(frame, forward->is_relay ? FRAME_RELAY : FRAME_FORWARD);
@@ -184,12 +185,14 @@ enum tl_err forward_decode(struct bytes payload, struct forward *out_forward)
 {
     struct reader reader = reader_make(payload);
     struct forward forward = {.request_id = read_u64(&reader)};
-    forward.group = read_u32(&reader);
+    forward.group = read_u16(&reader);
+    forward.tenant = read_u16(&reader);
     forward.timeout_ms = read_u32(&reader);
     forward.command = read_bytes(&reader, reader_left(&reader));
     /* A command that does not decode must never get into a log: apply would stop every node. */
     struct command command;
-    if (reader.failed || command_decode(forward.command, &command) != TL_OK) {
+    if (reader.failed || forward.tenant >= TENANTS_COUNT ||
+        command_decode(forward.command, &command) != TL_OK) {
         return TL_ERR_INVALID;
     }
     *out_forward = forward;
@@ -414,15 +417,17 @@ static void write_report_group(struct buf *frame, const struct report_group *gro
 static void write_report_health(struct buf *frame, const struct report_health *health)
 {
     write_u64(frame, health->reserve_bytes);
-    write_u32(frame, (health->has_slow_disk ? HEALTH_FLAG_SLOW_DISK : 0) |
-                         (health->is_diverged ? HEALTH_FLAG_DIVERGED : 0) |
-                         (health->is_copying ? HEALTH_FLAG_COPYING : 0));
+    write_u16(frame, (uint16_t)((health->has_slow_disk ? HEALTH_FLAG_SLOW_DISK : 0) |
+                                (health->is_diverged ? HEALTH_FLAG_DIVERGED : 0) |
+                                (health->is_copying ? HEALTH_FLAG_COPYING : 0)));
+    write_u16(frame, health->commit_ms);
 }
 
 static bool read_report_health(struct reader *reader, struct report_health *out_health)
 {
     out_health->reserve_bytes = read_u64(reader);
-    uint32_t flags = read_u32(reader);
+    uint32_t flags = read_u16(reader);
+    out_health->commit_ms = read_u16(reader);
     out_health->has_slow_disk = (flags & HEALTH_FLAG_SLOW_DISK) != 0;
     out_health->is_diverged = (flags & HEALTH_FLAG_DIVERGED) != 0;
     out_health->is_copying = (flags & HEALTH_FLAG_COPYING) != 0;

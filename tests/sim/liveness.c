@@ -14,6 +14,7 @@
  *   LASTING  Replaces the other stages in the profile `lasting` (lasting.c).
  */
 
+#include "contention.h"
 #include "lasting.h"
 
 #include <inttypes.h>
@@ -59,6 +60,7 @@ static void enter(struct sim *sim, enum stage stage)
 void liveness_begin(struct sim *sim)
 {
     struct swarm *swarm = &sim->swarm;
+    if (swarm->is_contended) contention_check(sim);
     sim->is_calm = true;
     swarm->delay_min_ns = 100 * SIM_US;
     swarm->delay_mean_ns = 200 * SIM_US;

@@ -329,7 +329,9 @@ raft_index serial_read_floor(struct sim *sim, const struct judgement *judgement)
     raft_index floor = judgement->floor;
     uint32_t count = judgement->scan.is_scan ? SIM_KEYS_MAX : judgement->keys_count;
     for (uint32_t i = 0; i < count; i++) {
-        size_t number = judgement->pending[judgement->scan.is_scan ? i : judgement->keys[i]];
+        const struct sim_scan *scan = &judgement->scan;
+        if ((scan->has_start && i < scan->start) || (scan->has_end && i >= scan->end)) continue;
+        size_t number = judgement->pending[scan->is_scan ? i : judgement->keys[i]];
         if (number == 0 || sim->serial.changes[number - 1].group != judgement->group) continue;
         sim->result->counters.reads_of_pending++;
         floor = TL_MAX(floor, sim->serial.changes[number - 1].index);

@@ -169,6 +169,7 @@ struct swarm {
     /* The chance of a fault after each step of a two-phase commit or checkpoint. */
     uint32_t step_fault_ppm;
     bool is_undisturbed;  /* true if the run has no faults, so no transaction may need recovery */
+    bool is_contended;    /* true if all clients have the roles of contention.c */
     uint32_t zones_count; /* the number of availability zones; 0 for none */
     uint64_t replace_after_ns; /* the downtime after which a member is replaced; 0 for never */
     /* The number of planned outages after which the fault phase ends; 0 if it ends at storm_ns. */

@@ -763,6 +763,28 @@ static void profile_transactions(struct swarm *swarm)
     }
 }
 
+/* Configures a run without faults, with round trips of 60 ms and the clients of contention.c. A
+ * quarter of the seeds each have checkpoints, or a timeout that is shorter than the queue. */
+static void profile_contention(struct swarm *swarm)
+{
+    uint32_t variant = swarm->clients_count % 4;
+    swarm->has_snapshots = swarm->is_datagram = false;
+    profile_shards(swarm);
+    make_responsive(swarm);
+    make_undisturbed(swarm);
+    swarm->shards_count = 0;
+    swarm->replicas_count = 3;
+    swarm->is_contended = true;
+    swarm->is_undisturbed = variant > 1;
+    swarm->cross_ppm = 1000000;
+    swarm->watchers_count = 0;
+    swarm->storm_ns = 20 * SIM_S;
+    swarm->delay_min_ns = 30 * SIM_MS;
+    swarm->think_mean_ns = SIM_MS;
+    swarm->request_timeout_ns = variant == 0 ? 1500 * SIM_MS : 8 * SIM_S;
+    swarm->checkpoint_mean_ns = variant == 1 ? SIM_S : 0;
+}
+
 /* Configures an unsharded run in which non-voting members form the cluster, join and leave. */
 static void profile_learners(struct swarm *swarm)
 {
@@ -910,8 +932,8 @@ static const struct profile {
     {"reshards", profile_reshards},     {"transactions", profile_transactions},
     {"learners", profile_learners},     {"zones", profile_zones},
     {"lasting", profile_lasting},       {"keys", profile_keys},
-    {"watches", profile_watches},       {"expiry", profile_expiry},
-    {"restarts", profile_restarts},
+    {"contention", profile_contention}, {"watches", profile_watches},
+    {"expiry", profile_expiry},         {"restarts", profile_restarts},
 };
 
 static const struct profile *find_profile(const char *name)
@@ -961,8 +983,8 @@ static void maybe_mirror(struct swarm *swarm, uint64_t seed)
     prng_init(&draw.prng, seed ^ 0x6d6972726f72);
     /* Real LMDB logs for a large cluster would need too much memory and too many files. */
     if (swarm->nodes_count > SIM_SMALL_NODES_MAX) return;
-    /* Runs with permanent faults are too long to add real LMDB logs. */
-    if (swarm->has_lasting_faults) return;
+    /* Runs with permanent faults or contention are too long to add real LMDB logs. */
+    if (swarm->has_lasting_faults || swarm->is_contended) return;
     if (!has_tablets || changes_disks || !prng_chance(&draw.prng, MIRROR_PPM)) return;
     swarm->mirror_tail_bytes = PICK(&draw, 8192, 16384, 65536, 1048576);
     if (swarm->crash_at_point_ppm > 0) {

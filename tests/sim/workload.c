@@ -3,7 +3,7 @@
  * client and node does the same as the HTTP layer: it encodes the command, calls node_write() or
  * node_read(), reads through a view_reader, and responds. */
 
-#include "sim_internal.h"
+#include "contention.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -568,6 +568,16 @@ static void draw_read(struct sim *sim, struct client *client)
     }
 }
 
+static void draw_contended(struct sim *sim, struct client *client)
+{
+    uint8_t keys[SIM_KEYS_MAX][KEY_BYTES_MAX];
+    struct txn *txn = contention_draw(sim, client, keys);
+    client->is_read = txn == NULL;
+    client->command = (struct command){.value_bytes_max = SIM_VALUE_BYTES_MAX};
+    buf_release(TL_TAKE(&client->txn));
+    if (txn != NULL) set_txn(sim, client, txn);
+}
+
 /* ---- sending client requests ---- */
 
 static uint64_t attempt_begin(struct sim *sim, bool may_resend)
@@ -635,7 +645,7 @@ static void send_request(struct sim *sim, struct client *client, uint32_t node)
     uint64_t delay = sim_exponential(&sim->work_random, CLIENT_DELAY_NS);
     sim_push(sim, sim->now_ns + delay, &event);
     uint64_t patience = sim->swarm.request_timeout_ns * 3 / 2 + 50 * SIM_MS;
-    if (prng_chance(&sim->work_random, 100000)) patience /= 8;
+    if (prng_chance(&sim->work_random, 100000) && !sim->swarm.is_contended) patience /= 8;
     push_client(sim, patience, EVENT_CLIENT_GIVE_UP, client, client->attempt);
 }
 
@@ -645,7 +655,9 @@ static void begin_operation(struct sim *sim, struct client *client, bool is_read
     client->is_read = is_read;
     client->attempts_count = 0;
     client->ops_count++;
-    if (is_read) {
+    if (sim->swarm.is_contended && !sim->is_calm) {
+        draw_contended(sim, client);
+    } else if (is_read) {
         draw_read(sim, client);
     } else {
         draw_write(sim, client);
@@ -897,6 +909,7 @@ static void fetch_done(struct node_fetch *fetch, enum tl_err err, const struct f
 static bool is_fetched(struct sim *sim, const struct sim_node *node, const struct request *request)
 {
     if (!sim_is_sharded(sim)) return false;
+    if (sim->swarm.is_contended) return true;
     return !host_has(node, request->judgement.group) || prng_chance(&sim->work_random, 300000);
 }
 

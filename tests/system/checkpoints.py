@@ -107,10 +107,11 @@ def check_reads(cluster, take_position):
 
 def check_large_values(cluster, take_position):
     """Tests reads at a past position when the later changes exceed first the memory limit of a read, and then the
-    retained history."""
+    retained history. An unchanged range stays readable."""
     keys = [f"{{large}}{number}" for number in range(5)]
     for key in keys:
         write(cluster, "PUT", f"/v1/kv/{key}", key[-1] * 400000)
+    write(cluster, "PUT", "/v1/kv/quiet/{large}", "same")
     position = take_position()
     write(cluster, "DELETE", "/v1/kv?prefix={large}")
     for node in cluster.nodes:
@@ -119,8 +120,13 @@ def check_large_values(cluster, take_position):
         write(cluster, "PUT", "/v1/kv/{large}", "x" * MIB)
     for node in cluster.nodes:
         get(node, "/v1/kv/{large}")
-    for node, path in itertools.product(cluster.nodes, (f"/v1/kv/{keys[0]}?", "/v1/kv?", "/v1/kv?count_only&")):
+    for node, path in itertools.product(cluster.nodes, (f"/v1/kv/{keys[0]}?", "/v1/kv?reverse&", "/v1/kv?count_only&")):
         assert error_of(node, f"{path}at={position}") == (410, "compacted"), path
+    for node in cluster.nodes:
+        assert scan(node, f"prefix=quiet/&at={position}") == [("quiet/{large}", "same")]
+        assert node.request("GET", f"/v1/kv?prefix=quiet/&count_only&at={position}").json()["count"] == 1
+    done = run_trilith(cluster.nodes, "export", "--prefix", "quiet/", "--at", position, "-")
+    assert done.returncode == 0 and b"same" in done.stdout, done
 
 
 def checkpoint(cluster):

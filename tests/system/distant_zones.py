@@ -7,10 +7,12 @@ Each zone is a network namespace. Packets between the zones pass through TUN dev
 kernel has netem. Clients reach every node without a delay, like a client in that node's zone.
 
 The test counts the elections under load, and measures the latency of puts, gets and transactions in round trips (limits.py).
+Beside eight clients that transfer, a transaction that reads all 100 accounts must always succeed.
 """
 
 import argparse
 import fcntl
+import json
 import multiprocessing
 import os
 import select
@@ -27,7 +29,7 @@ from lib.limits import at_most
 from lib.namespaces import Network, enter, run
 from lib.old_version import terms_of
 from lib.scale import ZONES, check_spread, count_elections, light_load, wait_leaders, zone_of
-from lib.transactions import increments, keys_on_two_nodes
+from lib.transactions import Transferrer, Workers, increments, keys_on_two_nodes
 
 TUN = "/dev/net/tun"
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454ca, 0x0001, 0x1000      # These constants are from linux/if_tun.h.
@@ -118,6 +120,22 @@ def measure_load(cluster, args):
     at_most("distant zones: a put under load", ms / args.round_trip, 1.5, " round trips")
 
 
+def read_beside_transfers(cluster):
+    body = json.dumps({"then": [{"op": "get", "key": key} for key in Transferrer.KEYS]})
+    times = []
+    with Workers([Transferrer(cluster, number, 1) for number in range(8)]) as workers:
+        for number in range(12):
+            workers.wait_progress(1)
+            node, began = cluster.nodes[number % len(cluster.nodes)], time.monotonic()
+            response = node.request_once("POST", "/v1/txn", body, None, 30)
+            times.append(time.monotonic() - began)
+            assert response.status == 200, response
+            assert sum(int(result.get("value") or 0) for result in response.json()["results"]) == 0, response
+            assert node.request_once("GET", "/v1/kv?prefix=pair/", None, None, 30).status == 200
+        assert node.request("POST", "/v1/checkpoints").status == 201
+    print(f"distant_zones: 12 reads of 100 accounts beside 8 writers: {min(times):.1f} to {max(times):.1f} s", flush=True)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--round-trip", type=int, default=40)
@@ -134,6 +152,8 @@ def main():
         check_spread(cluster, wait_leaders(cluster))
         measure_latency(cluster, args.round_trip)
         measure_load(cluster, args)
+        if args.round_trip <= 40:       # The read takes two round trips for each tablet.
+            read_beside_transfers(cluster)
     router.kill()
     router.join()
     network.close()

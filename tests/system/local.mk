@@ -94,6 +94,7 @@ check-scale: $(system_test_needs)
 	$(run_scale) scale --only zones --shards 24 --spares 0 --idle 30 --replace-after 10
 	$(run_scale) scale --only growth,upgrade
 	$(run_system) healing-all
+	$(run_scale) contention-all
 	$(run_scale) distant_zones
 	$(run_scale) scale_cost
 .PHONY: check-scale

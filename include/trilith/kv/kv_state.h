@@ -40,10 +40,21 @@ static inline uint64_t records_plain_max(uint64_t records_max)
     return records_max - records_max / 8;
 }
 
+/* What the leader that has proposed a COMMAND_PREPARE knows about its request. */
+struct intent_source {
+    raft_term term; /* the term of the proposal; 0 on other replicas, and after a restart */
+    raft_id sender; /* the member that has sent the command */
+    uint64_t arrived_ns;
+    uint64_t deadline_ns;
+    uint16_t tenant;
+    size_t bytes; /* the size of the command's entry */
+};
+
 /* An intent or a commit record in memory. */
 struct kv_attempt {
     struct attempt_item item; /* without the part */
-    /* Two times for the caller's recovery of abandoned attempts; initially 0. */
+    /* The next three fields belong to the caller, which recovers abandoned attempts; initially 0. */
+    struct intent_source source;
     uint64_t seen_ns;
     uint64_t recovery_ns;
     struct kv_attempt *next;

@@ -3,6 +3,7 @@
  * Thread:     the loop thread.
  * Ownership:  a request is in the caller's memory until its callback is called or it is cancelled.
  * Limits:     NODE_REQUESTS_MAX and NODE_REQUEST_BYTES_MAX. Further requests fail with TL_ERR_FULL.
+ *             While several tenants (frame.h) are active, each gets only a part of these limits.
  */
 
 #ifndef TL_NODE_REQUESTS_H
@@ -39,6 +40,7 @@
 struct node_write {
     /* Set by the caller. */
     raft_group group;
+    uint16_t tenant;
     /* from command_encode(); owned by the node once node_write() returns TL_OK */
     struct buf *entry;
     uint64_t deadline_ns;     /* the request's deadline (--request-timeout) */
@@ -69,11 +71,13 @@ struct node_write {
     /* True if the write ends with TL_ERR_UNKNOWN when the leader that it was forwarded to is
      * replaced, because that node may not reply for a long time. */
     bool ends_with_leader;
-    bool is_served;   /* true if the running checkpoint is for this request */
-    raft_group share; /* the group whose limit of waiting requests applies */
-    bool was_locked;  /* true if the write has waited for a lock or a hold */
-    bool is_inbound;  /* true if a peer forwarded the write */
-    bool is_relayed;  /* true if a peer has asked this node to pass the write on to the leader */
+    bool is_served;            /* true if the running checkpoint is for this request */
+    raft_group share;          /* the group whose limit of waiting requests applies */
+    bool was_locked;           /* true if the write has waited for a lock or a hold */
+    uint64_t lock_deadline_ns; /* the time at which that wait fails */
+    bool is_prepare;           /* true for a COMMAND_PREPARE */
+    bool is_inbound;           /* true if a peer forwarded the write */
+    bool is_relayed; /* true if a peer has asked this node to pass the write on to the leader */
     bool has_renewal_slot;
     bool may_be_executed; /* true if the write was sent to a leader and the connection was lost */
     int32_t outcome;      /* the enum tl_err for on_done; set when the request ends */
@@ -123,9 +127,19 @@ void node_write_cancel(struct node *node, struct node_write *write);
  * its results. No outcome has a lasting effect.
  *
  * `id` is CHECKPOINT_ANY, or else a number above that which no other checkpoint has. With such an
- * id, the request ends with TL_ERR_LOCKED if its one attempt fails. Any request ends with
- * TL_ERR_NO_SPACE if a tablet has no free space for the checkpoint's log entries. */
+ * id, the request has only one attempt, which fails with TL_ERR_LOCKED if a transaction does not
+ * end in time, and otherwise with TL_ERR_TIMEOUT. Any request ends with TL_ERR_BUSY if the pause
+ * after the previous checkpoint leaves too little time, and with TL_ERR_NO_SPACE if a tablet has no
+ * free space for the checkpoint's log entries. */
 TL_MUST_CHECK enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_t id);
+
+/* The time for which a checkpoint may hold the tablets, and the measurement that it depends on. */
+struct hold_limit {
+    uint64_t ns;
+    const char *slowest; /* the address of the slowest member; borrowed until the next turn */
+    uint32_t commit_ms;  /* the recent time that this member needs to commit an entry */
+};
+struct hold_limit node_hold_limit(const struct node *node);
 
 enum node_consistency { NODE_LINEARIZABLE = 0, NODE_CAUSAL = 1, NODE_LOCAL = 2 };
 
@@ -134,6 +148,7 @@ enum node_consistency { NODE_LINEARIZABLE = 0, NODE_CAUSAL = 1, NODE_LOCAL = 2 }
  * node_read_is_valid(). Lifetime and cancellation are as for node_write. */
 struct node_read {
     raft_group group;
+    uint16_t tenant;
     enum node_consistency consistency;
     uint64_t causal_token_us; /* the log time that a causal read waits for, or 0 */
     uint64_t deadline_ns;
@@ -291,8 +306,9 @@ struct node_fetch {
     uint64_t retry_ns;
     uint32_t compacted_count; /* number of peers whose history lacks the requested events */
     bool is_compacted_here;
-    bool was_locked;     /* true if a replica has ended the read with TL_ERR_LOCKED */
-    bool has_read_index; /* true if `read` has succeeded since the fetch last chose a node */
+    bool was_locked;        /* true if the fetch has waited for a lock on some replica */
+    struct buf *locked_key; /* the key of a range or lease whose lock the fetch awaits, or NULL */
+    bool has_read_index;    /* true if `read` has succeeded since the fetch last chose a node */
     /* the members whose damaged replicas could not serve the fetch, as bits of their positions */
     uint32_t damaged_at;
     struct node_read read; /* the local read, while this node executes the fetch */
@@ -318,8 +334,8 @@ struct node_fetch {
  * on_done is never called before this function returns.
  *
  * A fetch with is_at needs no quorum if a replica has applied its revision. It ends with
- * TL_ERR_AHEAD if the group has not reached that revision, with TL_ERR_COMPACTED if no reachable
- * replica has the later events, and with TL_ERR_FULL if NODE_UNDO_BYTES_MAX is exceeded. */
+ * TL_ERR_AHEAD if the group has not reached that revision, with TL_ERR_COMPACTED if the keys have
+ * changed and no reachable replica has the later events, and with TL_ERR_FULL if NODE_UNDO_BYTES_MAX is exceeded. */
 TL_MUST_CHECK enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
 void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
 

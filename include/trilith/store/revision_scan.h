@@ -5,6 +5,9 @@
  *             newer than its revision. The previous row of a key's first such event goes into the
  *             undo set, which overrides the view. If the undo set has a limit, the range is read in
  *             windows, and the events are read again for each window.
+ *
+ *             With a history of deletions, the scan needs no events up to the first key that has
+ *             changed, because the last change of a key is either its row or a deletion.
  * Thread:     the loop thread, so that the view and the history have the same revision.
  * Ownership:  the bounds are borrowed until revision_scan_deinit().
  */
@@ -36,6 +39,7 @@ struct revision_scan {
     bool (*is_time_up)(void *context);
     void *context;
     /* These fields are private. */
+    bool needs_events;     /* true once the scan cannot prove that its next key is unchanged */
     uint64_t undone_count; /* number of revisions after `revision` whose events have been read */
     struct memtable *undo;
     size_t kept_bytes;     /* the size of the undo set after the window was last narrowed */
@@ -49,13 +53,15 @@ struct revision_scan {
 void revision_scan_skip(struct revision_scan *scan, struct bytes key);
 
 /* Runs a slice, between view_begin() and view_end(). `applied` is the revision of the view and of
- * the history, and is never lower than before or than scan->revision.
+ * the histories, and is never lower than before or than scan->revision. `deletions` may be NULL, and
+ * must be if events_count is set.
  *
- * Returns TL_ERR_COMPACTED if the history lacks an event, or its previous row. Other errors are
+ * Returns TL_ERR_COMPACTED if the history lacks a needed event, or its previous row. Other errors are
  * those of view_walk(). */
 TL_MUST_CHECK enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *reader,
-                                            struct history *history, uint64_t applied,
-                                            bool *out_is_done, struct tl_fault *out_fault);
+                                            struct history *history, struct history *deletions,
+                                            uint64_t applied, bool *out_is_done,
+                                            struct tl_fault *out_fault);
 size_t revision_scan_bytes(const struct revision_scan *scan); /* memory used by the undo set */
 void revision_scan_deinit(struct revision_scan *scan);        /* may be called repeatedly */
 

@@ -30,6 +30,7 @@ struct fetch {
     uint64_t request_id;
     raft_group group;
     uint32_t timeout_ms;
+    uint16_t tenant; /* the token that the request counts against (frame.h) */
     enum fetch_kind kind;
     struct bytes key;    /* non-empty key (FETCH_ROW), or idempotency key hash (FETCH_RECORD) */
     struct bytes prefix; /* first of the four bounds of FETCH_PAGE and FETCH_COUNT */

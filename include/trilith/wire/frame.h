@@ -103,11 +103,17 @@ void raft_batch_head_encode(const struct raft_batch_head *head, uint8_t *at);
 TL_MUST_CHECK enum tl_err raft_batch_head_decode(struct reader *reader,
                                                  struct raft_batch_head *out_head);
 
+/* A tenant is a number below TENANTS_COUNT that stands for a token in the limits of waiting
+ * requests. It is 0 for a request without a token, and for a receiver without
+ * HELLO_FEATURE_FORMAT_6. */
+#define TENANTS_COUNT 4096u
+
 /* A write that another node forwards to the leader, directly or through one relay. */
 struct forward {
     bool is_relay;       /* true for a FRAME_RELAY; not set by forward_decode() */
     uint64_t request_id; /* chosen by the sender, and echoed in the reply */
     raft_group group;
+    uint16_t tenant;
     uint32_t timeout_ms;  /* time left until the client's deadline */
     struct bytes command; /* payload of the ENTRY_COMMAND */
 };
@@ -192,6 +198,7 @@ struct request_rate {
 /* The health of a member, as far as the member itself can tell. */
 struct report_health {
     uint64_t reserve_bytes; /* the free space that automatic moves must leave on the member */
+    uint16_t commit_ms;     /* the recent time that the member needs to commit an entry */
     bool has_slow_disk;     /* true if a log commit has recently stalled */
     bool is_diverged;       /* true if the member's state differs from the other replicas' */
     bool is_copying;        /* true if a copy to the member has recently made progress */

@@ -125,13 +125,9 @@ static void serve_chunk(struct exchange *exchange, uint64_t id, struct bytes res
 static void on_checkpoint(struct exchange *exchange, enum tl_err err,
                           const struct kv_result *result)
 {
-    static const struct failure failed = {
-        503, "timeout", "the checkpoint has failed, because a tablet has not responded in time",
-        false};
     struct checkpoint checkpoint;
     if (err != TL_OK || !checkpoint_decode(result->results, &checkpoint)) {
-        bool is_late = err == TL_OK || err == TL_ERR_UNKNOWN || err == TL_ERR_LOCKED;
-        respond_failure(exchange, is_late ? &failed : failure_of_err(err));
+        respond_checkpoint_failure(exchange, err);
         return;
     }
     json_t *root = json_object(), *indexes = json_array();

@@ -276,8 +276,8 @@ static enum etcd_status continue_read(struct reads *reads, struct view_reader *r
         struct history *history = node_history(exchange->server->node, NODE_DATA_GROUP);
         struct tl_fault fault;
         bool is_done;
-        enum tl_err err =
-            revision_scan_run(&reads->scan, reader, history, exchange->revision, &is_done, &fault);
+        enum tl_err err = revision_scan_run(&reads->scan, reader, history, NULL, exchange->revision,
+                                            &is_done, &fault);
         if (err == TL_ERR_COMPACTED) return ETCD_COMPACTED;
         if (err != TL_OK) {
             (void)exchange_view_failed(exchange, err, &fault);

@@ -211,6 +211,12 @@ struct bytes exchange_caller_name(const struct exchange *exchange)
     return exchange->caller != NULL ? bytes_of(exchange->caller->name) : bytes_make(NULL, 0);
 }
 
+uint16_t exchange_tenant(const struct exchange *exchange)
+{
+    return exchange->caller != NULL && !http_is_open(exchange->server) ? exchange->caller->tenant
+                                                                       : 0;
+}
+
 bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn)
 {
     return conclude(exchange, token_allows_txn(rights_of(exchange), txn), REFUSAL_TXN_RIGHT);

@@ -134,6 +134,7 @@ struct http_traffic {
 struct stored_token {
     uint32_t refs_count;
     char name[TOKEN_NAME_BYTES_MAX + 1];
+    uint16_t tenant;    /* a hash of the name; not 0 */
     struct token token; /* decoded from `value`, into which it points */
     uint64_t revision;  /* the revision of the token's row */
     size_t value_bytes;
@@ -577,6 +578,8 @@ bool exchange_authorize_txn(struct exchange *exchange, const struct txn *txn);
 enum refusal exchange_check_again(struct exchange *exchange, const struct scan_range *range);
 /* Returns the name of the caller's token, which is empty for an anonymous caller. */
 struct bytes exchange_caller_name(const struct exchange *exchange);
+/* Returns the tenant (frame.h) of the caller's requests, which is 0 in an open cluster. */
+uint16_t exchange_tenant(const struct exchange *exchange);
 /* Returns the hash of an Idempotency-Key, which is different for each token. */
 struct hash128 exchange_hash_idempotency_key(const struct exchange *exchange, struct bytes key);
 
@@ -802,6 +805,8 @@ void exchange_write_group_once(struct exchange *exchange, raft_group group, stru
 /* Requests a checkpoint of a sharded cluster (node_checkpoint()), and calls on_written now or
  * later. */
 void exchange_checkpoint(struct exchange *exchange, uint64_t id, exchange_on_written on_written);
+/* Responds with the reason why exchange_checkpoint() has delivered no checkpoint. */
+void respond_checkpoint_failure(struct exchange *exchange, enum tl_err err);
 
 /* Reports that the view of exchange->group could not be read, and returns TL_ERR_DAMAGED. */
 enum tl_err exchange_view_failed(struct exchange *exchange, enum tl_err err,

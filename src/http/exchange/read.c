@@ -189,6 +189,7 @@ void exchange_view(struct exchange *exchange, exchange_on_view on_view)
     exchange->on_view = on_view;
     exchange->read = (struct node_read){
         .group = exchange->group,
+        .tenant = exchange_tenant(exchange),
         .consistency = exchange->options.consistency,
         .causal_token_us = exchange->options.causal_token_us,
         .accepts_rollback = exchange->options.accepts_rollback,
@@ -255,6 +256,7 @@ void exchange_fetch(struct exchange *exchange, const struct fetch *fetches, uint
             .on_done = on_fetch_done,
             .context = exchange,
         };
+        fetching->all[i].fetch.tenant = exchange_tenant(exchange);
         if (exchange->options.at != NULL) {
             fetching->all[i].fetch.is_at = true;
             fetching->all[i].fetch.position = exchange->options.at[fetches[i].group - 1];
@@ -420,7 +422,7 @@ static void fetch_row(struct exchange *exchange)
     const struct fetch header = {
         .kind = FETCH_PAGE,
         .group = exchange->group,
-        .start = exchange->key,
+        .prefix = exchange->key,
         .rows_max = 1,
         .has_no_values = true,
     };

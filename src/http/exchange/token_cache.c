@@ -23,6 +23,7 @@ static struct stored_token *create_token(struct bytes name, struct bytes value)
     struct stored_token *stored = calloc(1, sizeof *stored + value.count);
     TL_ASSERT(stored != NULL);
     stored->refs_count = 1;
+    stored->tenant = (uint16_t)(1 + hash_checksum(name) % (TENANTS_COUNT - 1));
     stored->value_bytes = value.count;
     memcpy(stored->name, name.data, name.count);
     if (value.count > 0) memcpy(stored->value, value.data, value.count);

@@ -43,6 +43,7 @@ static void start_write(struct exchange *exchange, const struct command *command
     exchange->write = (struct node_write){
         .group = exchange->txn != NULL && exchange->group == GROUP_NONE ? NODE_ACROSS_TABLETS
                                                                         : exchange->group,
+        .tenant = exchange_tenant(exchange),
         .entry = command_encode(command),
         .deadline_ns = exchange_deadline(exchange),
         .causal_token_us = command->causal_token_us,
@@ -110,7 +111,8 @@ void exchange_checkpoint(struct exchange *exchange, uint64_t id, exchange_on_wri
 {
     TL_ASSERT(exchange->is_authorized);
     exchange->on_written = on_written;
-    exchange->write = (struct node_write){.deadline_ns = exchange_deadline(exchange),
+    exchange->write = (struct node_write){.tenant = exchange_tenant(exchange),
+                                          .deadline_ns = exchange_deadline(exchange),
                                           .on_done = on_checkpoint_done,
                                           .context = exchange};
     enum tl_err err = node_checkpoint(exchange->server->node, &exchange->write, id);
@@ -119,6 +121,29 @@ void exchange_checkpoint(struct exchange *exchange, uint64_t id, exchange_on_wri
     } else {
         on_written(exchange, err, NULL);
     }
+}
+
+void respond_checkpoint_failure(struct exchange *exchange, enum tl_err err)
+{
+    /* A checkpoint has no lasting effect, so its outcome is never unknown. */
+    if (err == TL_OK || err == TL_ERR_UNKNOWN) err = TL_ERR_TIMEOUT;
+    struct failure failure = *failure_of_err(err);
+    char message[256 + ADDRESS_BYTES_MAX];
+    if (err == TL_ERR_BUSY) {
+        failure.message =
+            "the next checkpoint begins only after a pause, because checkpoints may delay "
+            "writes for at most 5 % of the time; retry later";
+    } else if (err == TL_ERR_LOCKED || err == TL_ERR_TIMEOUT) {
+        struct hold_limit limit = node_hold_limit(exchange->server->node);
+        (void)text_format(message, sizeof message,
+                          "the checkpoint has failed, because %s within %llu ms; the slowest "
+                          "member, %s, needs %u ms for a commit",
+                          err == TL_ERR_LOCKED ? "a transaction across tablets has not ended"
+                                               : "not all tablets have responded",
+                          (unsigned long long)(limit.ns / 1000000), limit.slowest, limit.commit_ms);
+        failure.message = message;
+    }
+    respond_failure(exchange, &failure);
 }
 
 void exchange_write_group(struct exchange *exchange, raft_group group, struct command *command,

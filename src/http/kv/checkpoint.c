@@ -41,9 +41,7 @@ static void on_checkpoint(struct exchange *exchange, enum tl_err err,
         respond_checkpoint(exchange, checkpoint.revisions, TABLETS_COUNT);
         return;
     }
-    /* A checkpoint has no lasting effect, so its outcome is never unknown. */
-    bool is_lost = err == TL_OK || err == TL_ERR_UNKNOWN;
-    respond_failure(exchange, failure_of_err(is_lost ? TL_ERR_TIMEOUT : err));
+    respond_checkpoint_failure(exchange, err);
 }
 
 static const struct failure *check_request(struct exchange *exchange)

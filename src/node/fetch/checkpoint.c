@@ -33,8 +33,8 @@ struct checkpoint_run {
     uint64_t id;
     uint64_t began_ns;
     bool is_releasing;
-    bool is_valid;
-    bool lacks_space;       /* true if a tablet has refused its HOLD for lack of free space */
+    uint64_t limit_ns;      /* the time for which the tablets may be held */
+    enum tl_err err;        /* the reason why the checkpoint has failed, or TL_OK */
     uint32_t pending_count; /* the commands and reads that are under way */
     struct checkpoint checkpoint;
     struct held_tablet tablets[TABLETS_COUNT];
@@ -42,23 +42,23 @@ struct checkpoint_run {
 
 /* ---- one checkpoint ---- */
 
-static void end_step(struct checkpoint_run *run, bool has_succeeded)
+static void end_step(struct checkpoint_run *run, enum tl_err err)
 {
-    run->is_valid &= has_succeeded;
+    if (run->err == TL_OK || err == TL_ERR_NO_SPACE) run->err = err;
     run->node->requests.has_new |= --run->pending_count == 0;
 }
 
 static void on_drained(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
 {
     (void)result;
-    end_step(TL_CONTAINER_OF(fetch, struct held_tablet, fetch)->run, err == TL_OK);
+    end_step(TL_CONTAINER_OF(fetch, struct held_tablet, fetch)->run,
+             err == TL_OK || err == TL_ERR_LOCKED ? err : TL_ERR_TIMEOUT);
 }
 
 static void on_held(struct node_write *write, enum tl_err err, const struct kv_result *result)
 {
     struct held_tablet *tablet = TL_CONTAINER_OF(write, struct held_tablet, write);
     tablet->may_be_held = err == TL_OK || err == TL_ERR_UNKNOWN;
-    tablet->run->lacks_space |= err == TL_ERR_NO_SPACE;
     if (err == TL_OK && result->number > 0) {
         tablet->fetch = (struct node_fetch){.fetch = {.kind = FETCH_COUNT, .group = write->group},
                                             .deadline_ns = write->deadline_ns,
@@ -66,7 +66,7 @@ static void on_held(struct node_write *write, enum tl_err err, const struct kv_r
         err = node_fetch(tablet->run->node, &tablet->fetch);
         if (err == TL_OK) return;
     }
-    end_step(tablet->run, err == TL_OK);
+    end_step(tablet->run, err == TL_OK || err == TL_ERR_NO_SPACE ? err : TL_ERR_TIMEOUT);
 }
 
 static void on_released(struct node_write *write, enum tl_err err, const struct kv_result *result)
@@ -77,7 +77,7 @@ static void on_released(struct node_write *write, enum tl_err err, const struct 
         run->checkpoint.revisions[write->group - 1] = result->group_revision;
         run->checkpoint.indexes[write->group - 1] = result->index;
     }
-    end_step(run, has_found_hold);
+    end_step(run, has_found_hold ? TL_OK : TL_ERR_TIMEOUT);
 }
 
 static void send_command(struct checkpoint_run *run, raft_group group, enum command_type type)
@@ -89,9 +89,8 @@ static void send_command(struct checkpoint_run *run, raft_group group, enum comm
     tablet->write = (struct node_write){
         .group = group,
         .entry = command_encode(&(struct command){.type = type, .by = (int64_t)run->id}),
-        /* After an election timeout the tablets' leaders end the holds by themselves. */
-        .deadline_ns =
-            node->now_ns + (is_hold ? node->options.election_timeout_ns : RELEASE_TIMEOUT_NS),
+        /* After the limit, the tablets' leaders end the holds by themselves. */
+        .deadline_ns = node->now_ns + TL_MAX(run->limit_ns, is_hold ? 0 : RELEASE_TIMEOUT_NS),
         .may_resend = !is_hold, /* P1 */
         .is_internal = true,
         .on_done = is_hold ? on_held : on_released,
@@ -99,7 +98,7 @@ static void send_command(struct checkpoint_run *run, raft_group group, enum comm
     run->pending_count++;
     if (node_write_submit(node, &tablet->write) == TL_OK) return;
     buf_release(TL_TAKE(&tablet->write.entry));
-    end_step(run, false);
+    end_step(run, TL_ERR_TIMEOUT);
 }
 
 /* ---- the requests ---- */
@@ -120,7 +119,7 @@ static void begin_run(struct node *node)
     run->node = node;
     run->id = CHECKPOINT_ANY;
     run->began_ns = node->now_ns;
-    run->is_valid = true;
+    run->limit_ns = node_hold_limit(node).ns;
     for (struct node_write *request = node->checkpoints.requests.first; request != NULL;
          request = request->next) {
         uint64_t id = id_of(request);
@@ -139,26 +138,44 @@ static void end_run(struct node *node)
 {
     struct checkpoint_run *run = TL_TAKE(&node->checkpoints.run);
     uint64_t held_ns = node->now_ns - run->began_ns;
-    node->checkpoints.next_ns =
-        node->now_ns + (HELD_SHARE - 1) * TL_MIN(held_ns, node->options.election_timeout_ns);
-    node->metrics.checkpoints_count += run->is_valid;
-    node->metrics.checkpoints_failed_count += !run->is_valid;
+    enum tl_err err = run->err;
+    node->checkpoints.held_ns = TL_MIN(held_ns, run->limit_ns);
+    node->checkpoints.next_ns = node->now_ns + (HELD_SHARE - 1) * node->checkpoints.held_ns;
+    node->metrics.checkpoints_count += err == TL_OK;
+    node->metrics.checkpoints_failed_count += err != TL_OK;
     node->metrics.checkpoints_held_ns += held_ns;
     uint8_t bytes[CHECKPOINT_BYTES];
     const struct kv_result result = {.status = KV_CREATED,
                                      .results = checkpoint_encode(&run->checkpoint, bytes)};
-    enum tl_err err = run->is_valid ? TL_OK : run->lacks_space ? TL_ERR_NO_SPACE : TL_ERR_LOCKED;
+    bool may_repeat = err != TL_OK && err != TL_ERR_NO_SPACE;
     for (struct node_write *request = node->checkpoints.requests.first; request != NULL;) {
         bool is_served = request->is_served;
         request->is_served = false;
-        if (!is_served || (err == TL_ERR_LOCKED && id_of(request) == CHECKPOINT_ANY)) {
+        if (!is_served || (may_repeat && id_of(request) == CHECKPOINT_ANY)) {
             request = request->next;
             continue;
         }
-        node_write_finish(node, request, err, run->is_valid ? &result : NULL);
+        node_write_finish(node, request, err, err == TL_OK ? &result : NULL);
         request = node->checkpoints.requests.first;
     }
     free(run);
+}
+
+/* Refuses the requests that would reach their deadlines during the pause, or during the checkpoint
+ * after the pause. Such a checkpoint would serve no request, and cause another pause. */
+static void refuse_during_pause(struct node *node)
+{
+    const struct node_checkpoints *checkpoints = &node->checkpoints;
+    for (struct node_write *request = checkpoints->requests.first, *next; request != NULL;
+         request = next) {
+        next = request->next;
+        uint64_t timeout_ns =
+            request->deadline_ns - TL_MIN(request->submitted_ns, request->deadline_ns);
+        uint64_t needed_ns = TL_MIN(2 * checkpoints->held_ns, timeout_ns / 2);
+        if (checkpoints->next_ns + needed_ns > request->deadline_ns)
+            node_write_finish_later(node, request, TL_ERR_BUSY);
+    }
+    node_deliver_writes(node);
 }
 
 static enum tl_err check_tablets(const struct node *node)
@@ -184,7 +201,8 @@ void node_checkpoints_step(struct node *node)
     enum tl_err err = check_tablets(node);
     while (err != TL_OK && checkpoints->requests.first != NULL)
         node_write_finish(node, checkpoints->requests.first, err, NULL);
-    if (err == TL_OK && node->now_ns >= checkpoints->next_ns) begin_run(node);
+    if (err == TL_OK)
+        (node->now_ns >= checkpoints->next_ns ? begin_run : refuse_during_pause)(node);
 }
 
 uint64_t node_checkpoints_deadline(const struct node *node)

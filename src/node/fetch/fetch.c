@@ -7,6 +7,8 @@
  *   SEEKING   Chooses a node. Next is READING if the local replica is up to date, otherwise ASKED.
  *   READING   Waits until the local replica has applied a Raft read index. Next is SCANNING for a
  *             key range, otherwise READY. Returns to SEEKING if no read index arrives in time.
+ *   LOCKED    Waits for transactions across tablets that may write its keys (locks.c), and keeps its
+ *             read index. Returns to SEEKING if the replica stops following its leader.
  *   READY     Is read from the local replica in one step.
  *   SCANNING  Is read from the local replica in several short steps.
  *   PREFETCH  Waits for a prefetch before a step of READY or SCANNING, if the cache is cold.
@@ -53,7 +55,8 @@ enum fetch_state {
     FETCH_SCANNING = 4,
     FETCH_PREFETCH = 5, /* waiting for another thread to read the rows of the next step */
     FETCH_ASKED = 6,    /* sent to a peer; waiting for the reply */
-    FETCH_ENDING = 7,   /* failed; the event loop has yet to report the error to the caller */
+    FETCH_LOCKED = 7,   /* waiting for the end of intents that precede the read index */
+    FETCH_ENDING = 8,   /* failed; the event loop has yet to report the error to the caller */
 };
 _Static_assert(FETCH_ENDING + 1 == NODE_FETCH_STATES_COUNT, "each state has its list");
 
@@ -87,7 +90,7 @@ static void schedule_check(struct node *node, uint64_t time_ns)
 static void take_place(struct node *node, const struct node_fetch *fetch)
 {
     /* The wait for a read index was counted as a request in place of this fetch, and has ended. */
-    node_continue_request(node, fetch->fetch.group);
+    node_continue_request(node, fetch->fetch.group, fetch->fetch.tenant);
 }
 
 static struct node_fetch **slot_of(struct node *node, uint64_t request_id)
@@ -119,6 +122,7 @@ static void fetch_check(struct node *node, const struct node_fetch *fetch)
     case FETCH_SEEKING:
     case FETCH_READING:
     case FETCH_PREFETCH:
+    case FETCH_LOCKED:
         break;
     case FETCH_IDLE:
         TL_ASSERT(false); /* a read request is idle only before submission and after its end */
@@ -153,7 +157,8 @@ static void forget(struct node *node, struct node_fetch *fetch)
     leave_state(node, fetch);
     buf_release(TL_TAKE(&fetch->seen));
     past_read_end(node, fetch);
-    node_end_request(node, fetch->fetch.group, 0);
+    buf_release(TL_TAKE(&fetch->locked_key));
+    node_end_request(node, fetch->fetch.group, fetch->fetch.tenant, 0);
 }
 
 /* Completes the read request by calling its on_done callback, which may free the request. */
@@ -186,6 +191,7 @@ static void try_again(struct node *node, struct node_fetch *fetch)
     fetch->proof.revision = 0;
     fetch->has_read_index = false;
     past_read_end(node, fetch);
+    buf_release(TL_TAKE(&fetch->locked_key));
     fetch->retry_ns = node->now_ns + NODE_FORWARD_RETRY_NS;
     schedule_check(node, fetch->retry_ns);
     enter_state(node, fetch, FETCH_SEEKING);
@@ -210,7 +216,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     enum tl_err err = node_admit_request(node);
     if (err != TL_OK) return err;
     TL_ASSERT(fetch->on_done != NULL);
-    if (!node_begin_request(node, fetch->fetch.group, 0)) return TL_ERR_FULL;
+    if (!node_begin_request(node, fetch->fetch.group, fetch->fetch.tenant, 0)) return TL_ERR_FULL;
     fetch->submitted_ns = node->now_ns;
     bool is_lease = fetch->fetch.kind == FETCH_LEASE; /* its keys are read without a time limit */
     fetch->prefetch = (struct node_prefetch){
@@ -226,6 +232,7 @@ static enum tl_err submit(struct node *node, struct node_fetch *fetch)
     fetch->was_locked = false;
     fetch->has_read_index = false;
     fetch->past = NULL;
+    fetch->locked_key = NULL;
     fetch->damaged_at = 0;
     fetch->rows_count = 0;
     fetch->seen = NULL;
@@ -429,7 +436,9 @@ static void ask(struct node *node, struct node_fetch *fetch)
     fetch->fetch.timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX);
     enter_state(node, fetch, FETCH_ASKED);
     schedule_check(node, silent_from_ns(node, store));
-    struct buf *frame = encode_for(node, store, &fetch->fetch);
+    struct fetch sent = fetch->fetch;
+    sent.tenant = node_tenant_for_peer(node, store, sent.tenant);
+    struct buf *frame = encode_for(node, store, &sent);
     if (frame == NULL || !node->io.send(node->io.context, store, PEER_CLASS_FORWARD, frame)) {
         try_again(node, fetch); /* the message could not be sent */
         return;
@@ -437,14 +446,46 @@ static void ask(struct node *node, struct node_fetch *fetch)
     node->metrics.frames_sent_count++;
 }
 
+/* Returns the time at which the fetch fails. A peer must learn of a lock before its own deadline. */
+static uint64_t deadline_of(const struct node *node, const struct node_fetch *fetch)
+{
+    if (fetch->state != FETCH_LOCKED || !fetch->is_inbound) return fetch->deadline_ns;
+    return node_lock_deadline_ns(node, fetch->submitted_ns, fetch->deadline_ns, 0);
+}
+
+static void wait_for_lock(struct node *node, struct node_fetch *fetch)
+{
+    fetch->was_locked = true;
+    leave_state(node, fetch);
+    enter_state(node, fetch, FETCH_LOCKED);
+    schedule_check(node, deadline_of(node, fetch));
+}
+
+/* Continues the fetches whose locks are gone, and those whose replica would not notice that. */
+static void check_locked(struct node *node)
+{
+    for (struct node_fetch *fetch = node->fetches.lists[FETCH_LOCKED].first, *next; fetch != NULL;
+         fetch = next) {
+        next = fetch->next;
+        const struct node_group *group = node_find_group(node, fetch->fetch.group);
+        if (node_read_is_valid(node, &fetch->read) && is_fresh(group)) {
+            if (!node_fetch_is_locked(group, fetch)) make_ready(node, fetch);
+        } else if (fetch->is_inbound) {
+            finish_later(node, fetch, TL_ERR_LOCKED);
+        } else {
+            try_again(node, fetch);
+        }
+    }
+}
+
 static void on_read_ready(struct node_read *read, enum tl_err err)
 {
     struct node_fetch *fetch = TL_CONTAINER_OF(read, struct node_fetch, read);
     struct node *node = read->context;
-    fetch->was_locked |= err == TL_ERR_LOCKED;
     if (err == TL_OK) {
+        const struct node_group *group = node_find_group(node, read->group);
         fetch->has_read_index = true;
-        make_ready(node, fetch);
+        (node_fetch_is_locked(group, fetch) ? wait_for_lock : make_ready)(node, fetch);
     } else if (fetch->is_inbound || err == TL_ERR_STOPPING || err == TL_ERR_DIVERGED) {
         finish_later(node, fetch, err);
     } else {
@@ -464,15 +505,13 @@ static void read_here(struct node *node, struct node_fetch *fetch)
         .deadline_ns = TL_MIN(fetch->deadline_ns, node->now_ns + node->options.election_timeout_ns),
         .awaits_leader = true,
         .accepts_damage = true,
-        .reads_rows =
-            fetch->fetch.kind != FETCH_RECORD && !fetch->fetch.is_probe && !fetch->fetch.is_at,
-        .key = fetch->fetch.key,
+        .tenant = fetch->fetch.tenant,
         .on_ready = on_read_ready,
         .context = node,
     };
     bool is_ready = false;
     /* node_read() counts the request as waiting again, so avoid counting it twice. */
-    node_end_request(node, fetch->fetch.group, 0);
+    node_end_request(node, fetch->fetch.group, fetch->fetch.tenant, 0);
     enum tl_err err = node_read(node, &fetch->read, &is_ready);
     TL_ASSERT(err != TL_OK || !is_ready); /* a linearizable read always needs a Raft read round */
     enter_state(node, fetch, FETCH_READING);
@@ -712,6 +751,10 @@ static void execute_one(struct node *node, struct node_fetch *fetch, uint64_t li
         take_compacted(node, fetch);
         return;
     }
+    if (err == TL_OK && result.has_lease && node_fetch_lease_is_locked(group, fetch, result.rows)) {
+        wait_for_lock(node, fetch);
+        return;
+    }
     if (err != TL_OK || is_done) {
         take_result(node, fetch, err, &result);
         return;
@@ -749,11 +792,11 @@ static void execute_all(struct node *node, enum fetch_state state)
 static void expire_one(struct node *node, struct node_fetch *fetch)
 {
     TL_ASSERT(fetch->state != FETCH_ENDING);
-    if (node->now_ns >= fetch->deadline_ns) {
+    if (node->now_ns >= deadline_of(node, fetch)) {
         finish_later(node, fetch, fetch->was_locked ? TL_ERR_LOCKED : TL_ERR_TIMEOUT);
         return;
     }
-    schedule_check(node, fetch->deadline_ns);
+    schedule_check(node, deadline_of(node, fetch));
     if (fetch->state == FETCH_ASKED) {
         if (is_responsive(node, fetch->asked)) {
             schedule_check(node, silent_from_ns(node, fetch->asked));
@@ -787,6 +830,7 @@ static void expire(struct node *node)
 
 void node_fetches_step(struct node *node)
 {
+    check_locked(node);
     execute_all(node, FETCH_READY);
     if (!node->is_failed) execute_all(node, FETCH_SCANNING);
     expire(node);

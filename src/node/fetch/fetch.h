@@ -23,6 +23,14 @@ TL_MUST_CHECK enum tl_err node_on_fetch_reply(struct node *node, raft_id peer,
 void node_fetches_link_lost(struct node *node, raft_id peer);
 void node_fetches_close(struct node *node);
 
+/* ---- locks.c ---- */
+/* Returns whether a fetch whose read index is applied must wait for an intent. */
+bool node_fetch_is_locked(const struct node_group *group, struct node_fetch *fetch);
+/* Returns whether the page that a fetch of a lease has read lists a locked key. The fetch must then
+ * wait while node_fetch_is_locked(), and read the page again. */
+bool node_fetch_lease_is_locked(const struct node_group *group, struct node_fetch *fetch,
+                                struct bytes encoded);
+
 /* ---- past.c ---- */
 /* Returns whether the group, which may be NULL, can execute the next step of a fetch with is_at:
  * its replica is healthy, and has applied all revisions that the fetch has seen. */
@@ -43,6 +51,9 @@ static inline bool node_fetch_is_scan(const struct node_fetch *fetch)
 {
     return fetch_has_range(&fetch->fetch) || fetch->proof.revision != 0 || fetch->past != NULL;
 }
+/* Returns whether the fetch counts all present rows. That needs no scan, because the replica
+ * maintains the total. */
+bool node_fetch_counts_all(const struct node_fetch *fetch);
 /* Adds what the next node_group_fetch() will read to a prefetch. `request` belongs to a fetch. */
 void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetch);
 /* Reads the rows for a read request until node_monotonic_ns() reaches limit_ns. If *out_is_done is

@@ -1,6 +1,6 @@
 /* past.c - reads a row, a page or a count as of a past revision, from this node's replica.
  *
- * The first steps usually read the events since that revision (revision_scan.h). The rows of a page
+ * If the range has changed, some steps only read the events since that revision (revision_scan.h). The rows of a page
  * are all read in one step, because the buffer for results is shared.
  */
 
@@ -148,8 +148,9 @@ enum tl_err past_read_step(struct node_group *group, struct node_fetch *fetch,
         .node = node, .fetch = fetch, .reader = reader, .rows = rows, .limit_ns = limit_ns};
     if (fetch->past == NULL) fetch->past = past_read_create(node, &fetch->fetch);
     fetch->past->scan.context = &step;
-    enum tl_err err = revision_scan_run(&fetch->past->scan, reader, group->state.history,
-                                        group->state.group.revision, out_is_last, out_fault);
+    enum tl_err err =
+        revision_scan_run(&fetch->past->scan, reader, group->state.history, group->state.deletions,
+                          group->state.group.revision, out_is_last, out_fault);
     fetch->rows_count += step.rows_count;
     *out_is_done = *out_is_last || (kind == FETCH_PAGE && step.rows_count > 0);
     if (err == TL_OK && !*out_is_done) err = pause_read(node, fetch);

@@ -133,9 +133,7 @@ static void page_init(struct scan_page *page, const struct node_fetch *fetch)
     };
 }
 
-/* Returns whether the fetch counts all present rows. That needs no scan, because the replica
- * maintains the total. */
-static bool is_count_of_all(const struct node_fetch *fetch)
+bool node_fetch_counts_all(const struct node_fetch *fetch)
 {
     const struct scan_range range = range_of(fetch);
     return fetch->fetch.kind == FETCH_COUNT && !fetch->fetch.is_at && scan_range_is_all(&range);
@@ -151,7 +149,7 @@ void node_fetch_describe(struct node_prefetch *request, struct prefetch *prefetc
         uint8_t buffer[ENV_KEY_BYTES_MAX];
         enum env_key_kind kind = fetch->fetch.kind == FETCH_ROW ? ENV_KEY_ROW : ENV_KEY_RECORD;
         prefetch_add_key(prefetch, env_key_make(kind, fetch->fetch.key, buffer));
-    } else if (!is_count_of_all(fetch)) {
+    } else if (!node_fetch_counts_all(fetch)) {
         struct scan_page page;
         page_init(&page, fetch);
         scan_prefetch(&page, prefetch);
@@ -229,7 +227,7 @@ enum tl_err node_group_fetch(struct node_group *group, struct node_fetch *fetch,
     struct tl_fault fault = {.reason = "a row does not decode", .group = group->id};
     enum tl_err err = TL_OK;
     *out_is_done = true;
-    if (is_count_of_all(fetch)) {
+    if (node_fetch_counts_all(fetch)) {
         fetch->rows_count = state->rows_count;
     } else {
         err = read_view(group, fetch, &slice, out_is_done, &fault);

@@ -24,8 +24,10 @@ struct peer_leadership {
 
 /* The recent events from which a node reports its own health (peers/faults.c). */
 struct node_health {
-    uint64_t stalled_ns; /* the time at which a log commit was last found stalled, or 0 */
-    uint64_t copied_ns;  /* when a replica was last created or a new chunk was stored, or 0 */
+    uint64_t stalled_ns;    /* the time at which a log commit was last found stalled, or 0 */
+    uint64_t copied_ns;     /* when a replica was last created or a new chunk was stored, or 0 */
+    uint64_t log_commit_ns; /* the moving average of the time of a log commit */
+    uint64_t proposal_ns;   /* the moving average of the time from a proposal to its result */
 };
 
 /* The changes of the placement that this node makes by itself (cluster/replace.c). */

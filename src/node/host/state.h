@@ -27,6 +27,7 @@
 
 #include "health_state.h"
 #include "report_state.h"
+#include "request_state.h"
 #include "../rules/interval_tree.h"
 #include "../rules/lease_clock.h"
 #include "../rules/log_time.h"
@@ -51,17 +52,6 @@
 #define SNAPSHOT_SENDING_MAX 2u
 #define SNAPSHOT_RECEIVING_MAX 2u
 
-/* The number and size of waiting requests. */
-struct node_load {
-    uint32_t count;
-    size_t bytes; /* total size of the waiting writes' entries */
-};
-
-struct write_list {
-    struct node_write *first;
-    struct node_write *last;
-};
-
 /* The progress of sending one tentative write (a write accepted without a quorum) to its leader.
  * Such writes wait in the outbox, an on-disk queue, and are sent one at a time
  * (outbox/outbox.c). */
@@ -76,11 +66,6 @@ enum outbox_stage {
     OUTBOX_RECORDING, /* recording on disk that the queued write is about to be sent */
     OUTBOX_SENT,      /* the queued write has been submitted, and its result is awaited */
     OUTBOX_DECIDED,   /* the write's result is known, but not yet applied on this node */
-};
-
-struct read_list {
-    struct node_read *first;
-    struct node_read *last;
 };
 
 /* The outbox: an on-disk queue of tentative writes, which this node accepted without a quorum and
@@ -146,7 +131,7 @@ struct node_inbound {
     struct node_inbound *next_free;
 };
 
-#define NODE_FETCH_STATES_COUNT 8u
+#define NODE_FETCH_STATES_COUNT 9u
 
 struct prefetch_list {
     struct node_prefetch *first;
@@ -509,8 +494,9 @@ struct node_peer {
     struct peer_pace pace;
     /* when the connection for Raft messages to the peer came up; 0 while it is down */
     uint64_t up_since_ns;
-    bool is_refusing; /* true if the peer refuses connections, so its process has ended */
-    bool is_gone;     /* true if the peer was last logged as down */
+    uint64_t forward_lost_ns; /* when the connection for forwarded requests last broke, or 0 */
+    bool is_refusing;         /* true if the peer refuses connections, so its process has ended */
+    bool is_gone;             /* true if the peer was last logged as down */
     /* the version of the cluster layout that the peer has applied, as last reported */
     uint64_t placement_epoch;
     /* The revision of the metadata group (group 0) that the peer last reported as applied; unused
@@ -714,27 +700,6 @@ struct group_log {
     struct node_log_query start_check;
 };
 
-/* The group's waiting writes (requests/write.c). */
-struct group_writes {
-    struct write_list queued;
-    struct write_list proposed; /* proposed writes, ordered by term, then index */
-    struct write_list forwarded;
-    /* the writes that wait for a lock or a hold, in the order of arrival */
-    struct write_list locked;
-    uint32_t locked_count;
-    struct lock_set claims; /* the locks that these writes need, unless recheck_ns has passed */
-    uint64_t claims_all_ns; /* the time until which a waiting write claims all keys */
-    uint64_t recheck_ns;    /* when to check next which of them can be proposed */
-    uint64_t turn_bytes; /* bytes of writes proposed or forwarded in this turn of the event loop */
-    /* true if writes remain queued, but the limit for one turn of the event loop is reached */
-    bool has_more;
-    bool awaits_entry; /* true if a queued write must wait until another entry is applied */
-    /* The term in which this leader has proposed to raise the group's data format version
-     * (peers/formats.c). */
-    raft_term marked_term;
-    uint32_t marked_formats;
-};
-
 /* The group's state for expiring keys and leases (requests/expiry.c). Their deadlines refer to the
  * lease clock, a logical clock that never runs faster than real time. The leader proposes ticks:
  * log entries that record this clock and delete whatever has expired. */
@@ -748,26 +713,6 @@ struct group_expiry {
     uint64_t record_us;
     /* true if a log entry to expire keys and leases was due, but the leader could not propose it */
     bool is_blocked;
-};
-
-/* The group's waiting reads (requests/read.c). */
-struct group_reads {
-    struct read_list linearizable; /* linearizable reads, ordered by their Raft ReadIndex round */
-    struct read_list causal;       /* causal and local reads */
-    /* the highest applied index of a peer that has served a read in place of this replica, while
-     * this replica was damaged or rewound */
-    raft_index fetched_index;
-    /* true once the replica has caught up in this process, or has the state with which the previous
-     * process stopped; it serves no read before */
-    bool has_caught_up;
-    uint64_t first_round;   /* the read round by which the replica catches up; 0 until it begins */
-    raft_index first_index; /* the read index of first_round; 0 until it is confirmed */
-};
-
-/* The hold of a checkpoint that this replica has seen last (requests/recovery.c). */
-struct group_hold {
-    uint64_t id;
-    uint64_t release_ns; /* when the leader ends the hold by itself */
 };
 
 struct node_group {
@@ -1068,46 +1013,6 @@ struct node_digest_state {
     bool is_marked;
     bool has_new;         /* true if there are state hashes that a peer may not have received */
     uint64_t deadline_ns; /* when to send the state hashes whose sending was delayed */
-};
-
-/* The requests of all groups (requests/). */
-struct node_requests {
-    struct node_load clients;
-    /* the part of `clients` that each group has */
-    struct node_load shares[NODE_ACROSS_TABLETS + 1];
-    struct node_load admin; /* the requests of the metadata group 0, which have separate limits */
-    /* the number of waiting lease renewals that count against their own limit, NODE_RENEWALS_MAX,
-     * instead of the limit for other requests */
-    uint32_t renewals_count;
-    uint64_t check_ns; /* when to next check the requests for timeouts */
-    /* true if a request can progress, so the event loop must visit the groups again */
-    bool has_new;
-    struct write_list writes_ending;
-    struct read_list reads_ending;
-};
-
-/* The ids of commit records that are collected for one COMMAND_FORGET. */
-struct forget_batch {
-    struct buf *ids; /* NULL if there are none */
-    uint64_t due_ns;
-};
-
-/* The state of transactions across tablets (requests/coordinator.c, requests/recovery.c). */
-struct node_attempts {
-    uint64_t count;            /* the attempts and checkpoints that this process has begun */
-    uint32_t recoveries_count; /* the coordinators without a request */
-    size_t results_bytes;      /* the memory of the votes and results of all coordinators */
-    uint64_t check_ns;
-    /* The following arrays are indexed by the home's tablet. */
-    uint64_t fences_us[TABLETS_COUNT + 1]; /* the highest fence seen */
-    struct forget_batch forgotten[TABLETS_COUNT + 1];
-};
-
-/* The checkpoints that this node takes as the leader of group 0 (fetch/checkpoint.c). */
-struct node_checkpoints {
-    struct write_list requests;
-    struct checkpoint_run *run; /* the checkpoint that is being taken, or NULL */
-    uint64_t next_ns;           /* the earliest beginning of the next checkpoint */
 };
 
 struct node {

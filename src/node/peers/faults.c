@@ -39,7 +39,9 @@ static bool is_recent(const struct node *node, uint64_t time_ns)
 void node_report_health(struct node *node, struct report *report)
 {
     if (node_log_commit_age_ms(node) >= DISK_STALLED_MS) node->health.stalled_ns = node->now_ns;
+    uint64_t commit_ns = TL_MAX(node->health.log_commit_ns, node->health.proposal_ns);
     report->health = (struct report_health){
+        .commit_ms = (uint16_t)TL_MIN(commit_ns / 1000000, UINT16_MAX),
         .reserve_bytes = node_space_now(node)->reserve_bytes,
         .has_slow_disk = is_recent(node, node->health.stalled_ns),
         .is_diverged = node->digests.is_diverged,

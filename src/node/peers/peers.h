@@ -76,6 +76,11 @@ TL_MUST_CHECK enum tl_err node_on_disk_state(struct node *node, struct node_peer
 /* ---- faults.c ---- */
 /* Fills in the health of this node's next report. */
 void node_report_health(struct node *node, struct report *report);
+/* Moves an average a quarter of the way towards a new sample. */
+static inline void moving_average_add(uint64_t *average, uint64_t sample)
+{
+    *average = (3 * *average + sample) / 4;
+}
 /* Returns the member's present or recurring fault. Only the leader of group 0 in a sharded cluster
  * knows of restarts and of lagging replicas. */
 enum member_fault node_peer_fault(const struct node *node, const struct node_peer *peer);

@@ -56,6 +56,7 @@ struct coordinator {
     struct buf *entry;          /* the request's entry; NULL in a recovery */
     struct command command;     /* borrows from `entry`, as `txn` does */
     struct txn *txn;
+    uint16_t tenant;
     uint8_t owners[TXN_BRANCHES_COUNT][TXN_LIST_MAX]; /* the index of each operation's part */
     uint32_t writers[TXN_BRANCHES_COUNT]; /* the participants that write in each branch */
     bool is_ordered; /* true after a conflict: the attempt locks one tablet after the other */
@@ -103,6 +104,8 @@ static void drop_results(struct coordinator *coordinator)
     for (uint32_t i = 0; i < coordinator->parts_count; i++)
         buf_release(TL_TAKE(&coordinator->parts[i].results));
     coordinator->node->attempts.results_bytes -= coordinator->results_bytes;
+    coordinator->node->requests.tenants.results_bytes[coordinator->tenant] -=
+        coordinator->results_bytes;
     coordinator->results_bytes = 0;
 }
 
@@ -114,7 +117,7 @@ static void destroy(struct coordinator *coordinator)
     for (uint32_t i = 0; i < coordinator->parts_count; i++)
         buf_release(coordinator->parts[i].encoded);
     if (coordinator->entry != NULL) {
-        node_end_request(node, NODE_ACROSS_TABLETS, coordinator->entry->count);
+        node_end_request(node, NODE_ACROSS_TABLETS, coordinator->tenant, coordinator->entry->count);
     } else {
         node->attempts.recoveries_count--;
     }
@@ -234,6 +237,7 @@ static void send_step(struct part *part, struct command command, struct attempt_
     command.value = buf_bytes(value);
     part->write = (struct node_write){
         .group = part->write.group,
+        .tenant = may_resend ? 0 : coordinator->tenant, /* no share limits the end of a lock */
         .entry = command_encode(&command),
         .deadline_ns = deadline_ns,
         .may_resend = may_resend,
@@ -261,13 +265,19 @@ static void keep_results(struct part *part, struct bytes results, bool must_keep
     struct node *node = coordinator->node;
     size_t others_bytes = node->attempts.results_bytes - coordinator->results_bytes;
     size_t own_bytes = coordinator->results_bytes + results.count;
-    if (!must_keep && others_bytes > 0 &&
-        others_bytes + own_bytes > node_limit(node, VOTES_BYTES_MAX)) {
+    size_t *tenant_bytes = &node->requests.tenants.results_bytes[coordinator->tenant];
+    uint64_t bytes_max = node_limit(node, VOTES_BYTES_MAX);
+    bool is_full = others_bytes > 0 && others_bytes + own_bytes > bytes_max;
+    if (node_tenant_is_limited(node, coordinator->tenant))
+        is_full |= tenant_exceeds_share(*tenant_bytes - coordinator->results_bytes, others_bytes,
+                                        bytes_max);
+    if (is_full && !must_keep) {
         coordinator->err = TL_ERR_FULL;
         return;
     }
     part->results = buf_copy(results);
     coordinator->results_bytes = own_bytes;
+    *tenant_bytes += results.count;
     node->attempts.results_bytes = others_bytes + own_bytes;
 }
 
@@ -650,7 +660,8 @@ static enum tl_err admit(struct node *node, const struct node_write *request, ui
         if ((tablets >> tablet & 1) != 0 && node_tablet_lacks_quorum(node, tablet))
             return TL_ERR_NO_QUORUM;
     }
-    if (node_begin_request(node, NODE_ACROSS_TABLETS, request->entry->count)) return TL_OK;
+    if (node_begin_request(node, NODE_ACROSS_TABLETS, request->tenant, request->entry->count))
+        return TL_OK;
     node->metrics.writes_refused_count++;
     return TL_ERR_FULL;
 }
@@ -673,6 +684,7 @@ enum tl_err node_coordinate(struct node *node, struct node_write *request)
     coordinator->entry = TL_TAKE(&request->entry);
     coordinator->command = command;
     coordinator->txn = txn;
+    coordinator->tenant = request->tenant;
     split(coordinator, tablets);
     request->submitted_ns = node->now_ns;
     node->metrics.cross_transactions_count++;

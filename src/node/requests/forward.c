@@ -73,6 +73,7 @@ enum tl_err node_on_forward(struct node *node, raft_id peer, bool is_relay, stru
     inbound->peer_request_id = forward.request_id;
     inbound->write = (struct node_write){
         .group = forward.group,
+        .tenant = forward.tenant,
         .entry = entry,
         .deadline_ns = node->now_ns + (uint64_t)forward.timeout_ms * 1000000,
         .on_done = on_inbound_done,
@@ -125,6 +126,7 @@ static enum reply_meaning classify_reply(enum tl_err err)
     case TL_ERR_TIMEOUT:
     case TL_ERR_AHEAD:
     case TL_ERR_LOCKED:
+    case TL_ERR_BUSY:
         return REPLY_DEFINITE;
     default:
         return REPLY_UNKNOWN; /* includes error codes that only newer versions of the server send */

@@ -67,7 +67,7 @@ static void forget(struct node *node, struct node_read *read)
     read_check(read);
     list_remove(list_of(node, read), read);
     read->state = READ_IDLE;
-    node_end_request(node, read->group, 0);
+    node_end_request(node, read->group, read->tenant, 0);
 }
 
 /* Records the read's outcome. node_deliver_reads() calls the read's callback later, so this
@@ -236,7 +236,7 @@ enum tl_err node_read(struct node *node, struct node_read *read, bool *out_is_re
         *out_is_ready = true;
         return TL_OK;
     }
-    if (!node_begin_request(node, read->group, 0)) return TL_ERR_FULL;
+    if (!node_begin_request(node, read->group, read->tenant, 0)) return TL_ERR_FULL;
     TL_ASSERT(read->on_ready != NULL);
     node->requests.has_new = true;
     read->submitted_ns = node->now_ns;

@@ -2,8 +2,12 @@
  * records.
  *
  * A tablet's leader starts a coordinator for each intent and each commit record that it has seen
- * for a second, and releases a hold that has lasted for an election timeout. All of that is safe
+ * for a second, and releases a hold that has lasted for node_hold_limit(). All of that is safe
  * while the original coordinator is still working, so no safety rule depends on these times.
+ *
+ * A recovery aborts all older attempts of the same home, and a coordinator may wait much longer than
+ * a second for its next lock. So the leader that has proposed an intent postpones the recovery until
+ * the request's deadline, as long as the sender is alive and the tablet is not held.
  */
 
 #include "requests.h"
@@ -16,6 +20,8 @@
 #define RECOVERIES_MAX 256u
 #define FORGET_DELAY_NS 200000000ull /* the time for which ids are collected for one FORGET */
 #define COMMAND_TIMEOUT_NS 1000000000ull
+#define HOLD_COMMITS 10u /* the number of consecutive commits for which a hold may last */
+#define HOLD_MAX_NS 2000000000ull
 
 static void schedule_check(struct node *node)
 {
@@ -82,6 +88,22 @@ static bool needs_unavailable_tablet(const struct node *node, const struct attem
     return false;
 }
 
+bool node_sender_is_alive(struct node *node, raft_id sender, uint64_t arrived_ns)
+{
+    if (sender == node->self) return true;
+    node_pace_need(node, sender);
+    const struct node_peer *peer = node_find_peer(node, sender);
+    return peer != NULL && peer->forward_lost_ns < arrived_ns &&
+           node->now_ns < peer->heard_ns + ABANDONED_NS;
+}
+
+static bool is_postponed(const struct node_group *group, const struct intent_source *source)
+{
+    return source->term == raft_current_term(group->raft) && group->state.group.hold_id == 0 &&
+           group->node->now_ns < source->deadline_ns &&
+           node_sender_is_alive(group->node, source->sender, source->arrived_ns);
+}
+
 static void check_attempts(struct node_group *group, bool may_recover)
 {
     struct node *node = group->node;
@@ -99,6 +121,7 @@ static void check_attempts(struct node_group *group, bool may_recover)
         }
         if (!may_recover || node->now_ns < attempt->recovery_ns ||
             node->attempts.recoveries_count == RECOVERIES_MAX ||
+            is_postponed(group, &attempt->source) ||
             needs_unavailable_tablet(node, &attempt->item)) {
             continue;
         }
@@ -107,12 +130,26 @@ static void check_attempts(struct node_group *group, bool may_recover)
     }
 }
 
+struct hold_limit node_hold_limit(const struct node *node)
+{
+    struct hold_limit limit = {.slowest = ""};
+    for (uint32_t i = 0; i < node->peers_count; i++) {
+        const struct node_peer *peer = &node->peers[i];
+        if (peer->reported.commit_ms < limit.commit_ms || !node_peer_is_up(node, peer)) continue;
+        limit.slowest = peer->member.address;
+        limit.commit_ms = peer->reported.commit_ms;
+    }
+    limit.ns = TL_MIN(limit.commit_ms * 1000000ull * HOLD_COMMITS, HOLD_MAX_NS);
+    limit.ns = TL_MAX(limit.ns, node->options.election_timeout_ns);
+    return limit;
+}
+
 static void check_hold(struct node_group *group, bool may_recover)
 {
     struct node *node = group->node;
     struct group_hold *hold = &group->hold;
     uint64_t id = group->state.group.hold_id;
-    uint64_t release_ns = node->now_ns + node->options.election_timeout_ns;
+    uint64_t release_ns = id != 0 ? node->now_ns + node_hold_limit(node).ns : 0;
     if (id != hold->id) *hold = (struct group_hold){.id = id, .release_ns = release_ns};
     if (id == 0 || !may_recover || node->now_ns < hold->release_ns) return;
     hold->release_ns = release_ns;

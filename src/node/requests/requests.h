@@ -18,6 +18,9 @@ void node_recover_attempt(struct node *node, raft_group tablet, const struct att
 /* Deletes a commit record soon, together with others. All writers must have applied its FINISH. */
 void node_forget_later(struct node *node, raft_group home, struct attempt_id id);
 void node_recovery_step(struct node *node);
+/* Returns whether the sender of a request that arrived at arrived_ns is probably still working on
+ * the request: its connection has not broken since, and a recent frame has come from the sender. */
+bool node_sender_is_alive(struct node *node, raft_id sender, uint64_t arrived_ns);
 /* Returns for how long the replica has had its oldest intent, or 0 if it has none. */
 uint64_t node_group_intent_age_ns(const struct node_group *group);
 void node_recovery_close(struct node *node);
@@ -108,10 +111,21 @@ bool node_write_is_held(const struct node *node, const struct node_write *write)
 TL_MUST_CHECK enum tl_err node_admit_request(const struct node *node);
 /* Counts a new waiting request and the bytes of its log entry. Returns false if that would exceed
  * the limits on waiting requests. */
-bool node_begin_request(struct node *node, raft_group group, size_t bytes);
+bool node_begin_request(struct node *node, raft_group group, uint16_t tenant, size_t bytes);
 /* Counts a request again in the place of one that has just ended. */
-void node_continue_request(struct node *node, raft_group group);
-void node_end_request(struct node *node, raft_group group, size_t bytes);
+void node_continue_request(struct node *node, raft_group group, uint16_t tenant);
+void node_end_request(struct node *node, raft_group group, uint16_t tenant, size_t bytes);
+/* Returns whether the tenant gets only a share of each limit, because other tenants are active. */
+bool node_tenant_is_limited(const struct node *node, uint16_t tenant);
+/* Returns whether a tenant that uses `own` of a limit, of which `used` is in use altogether, must
+ * not take more. */
+bool tenant_exceeds_share(uint64_t own, uint64_t used, uint64_t limit);
+/* Returns the tenant to name in a request for the peer, which is 0 if its version has no tenants. */
+uint16_t node_tenant_for_peer(struct node *node, raft_id id, uint16_t tenant);
+/* Returns the time at which a request stops waiting for a lock, so that the reply reaches its sender
+ * before the deadline. commits_count is the most commits that the request needs after the wait. */
+uint64_t node_lock_deadline_ns(const struct node *node, uint64_t submitted_ns, uint64_t deadline_ns,
+                               uint32_t commits_count);
 
 /* ---- write.c ---- */
 void node_group_push_writes(struct node_group *group);

@@ -49,9 +49,8 @@ enum write_state {
 
 #define LOCKED_MAX 512u /* the limit of a tablet's writes in the state LOCKED */
 #define LOCKED_RECHECK_NS 100000000ull
-#define LOCKED_MARGIN_NS 250000000ull /* the longest time before its deadline at which one fails */
-/* The time for which a waiting command on many keys keeps back all PREPAREs of its tablet. */
-#define CLAIMS_ALL_NS 1000000000ull
+/* The time for which a waiting command on many keys keeps back PREPAREs. */
+#define WIDE_CLAIM_NS 1000000000ull
 /* The size limit of a DECIDE in a reserved place, where its bytes are not counted. */
 #define URGENT_BYTES_MAX 8192u
 
@@ -181,7 +180,7 @@ static void forget(struct node *node, struct node_write *write)
     if (write->has_renewal_slot) {
         node->requests.renewals_count--;
     } else {
-        node_end_request(node, write->share, write->entry_bytes);
+        node_end_request(node, write->share, write->tenant, write->entry_bytes);
     }
 }
 
@@ -281,7 +280,8 @@ static bool take_place(struct node *node, struct node_write *write)
     bool has_spare =
         !node_is_sharded(node) || node->requests.renewals_count < NODE_RENEWALS_MAX / 2;
     write->has_renewal_slot = command_is_renewal(write->entry) && has_reserve && has_spare;
-    if (!write->has_renewal_slot && !node_begin_request(node, write->share, write->entry->count)) {
+    if (!write->has_renewal_slot &&
+        !node_begin_request(node, write->share, write->tenant, write->entry->count)) {
         write->has_renewal_slot = has_reserve && command_is_urgent(write->entry) &&
                                   write->entry->count <= URGENT_BYTES_MAX;
         if (!write->has_renewal_slot) return false;
@@ -326,6 +326,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->entry_bytes = write->entry->count;
     write->is_tentative = false;
     write->was_locked = write->is_served = false;
+    write->is_prepare = command_type_of(entry_payload(write->entry)) == COMMAND_PREPARE;
     node->requests.has_new = true;
     uint64_t check_ns = TL_MIN(write->deadline_ns, node->now_ns + NODE_LEADER_WAIT_NS);
     if (write->may_be_tentative) {
@@ -348,6 +349,7 @@ enum tl_err node_write(struct node *node, struct node_write *write)
     write->coordinator = NULL;
     if (write->group != NODE_ACROSS_TABLETS) return node_write_submit(node, write);
     *write = (struct node_write){.group = write->group,
+                                 .tenant = write->tenant,
                                  .entry = write->entry,
                                  .deadline_ns = write->deadline_ns,
                                  .on_done = write->on_done,
@@ -388,33 +390,87 @@ static bool may_wait(const struct node_group *group, const struct command *comma
 /* Returns whether the leader keeps the command back. A PREPARE also yields to the writes that are
  * waiting, which could otherwise starve. This only saves entries and makes the order fair; the
  * state machine enforces the locks. */
-static bool is_blocked(const struct node_group *group, const struct command *command)
+static bool is_blocked(const struct node_group *group, const struct node_write *write,
+                       const struct command *command)
 {
+    const struct node *node = group->node;
     const struct group_writes *writes = &group->writes;
     if (kv_is_blocked(&group->state.group, &group->state.attempts, command)) return true;
-    return command->type == COMMAND_PREPARE && (lock_set_conflicts(&writes->claims, command) ||
-                                                group->node->now_ns < writes->claims_all_ns);
+    if (!write->is_prepare) return false;
+    /* A tenant may have taken all intents while it was alone, but cannot replace them now. */
+    if (group->state.group.intents_count >= KV_INTENTS_MAX &&
+        node_tenant_is_limited(node, write->tenant))
+        return true;
+    return lock_set_conflicts(&writes->claims, command) ||
+           node->now_ns < TL_MIN(writes->claims_all_ns, write->submitted_ns + WIDE_CLAIM_NS);
 }
 
-static bool has_many_keys(enum command_type type)
-{
-    return type == COMMAND_DELETE_RANGE || type == COMMAND_REVOKE;
-}
-
+/* Reserves the keys of a waiting write against later PREPAREs. A revocation does not name its keys,
+ * and so claims all keys. */
 static void claim(struct node_group *group, const struct node_write *write,
                   const struct command *command)
 {
     struct group_writes *writes = &group->writes;
+    uint64_t until_ns = write->submitted_ns + WIDE_CLAIM_NS;
     lock_set_add(&writes->claims, command, 0);
-    if (has_many_keys(command->type)) {
-        writes->claims_all_ns = TL_MAX(writes->claims_all_ns, write->submitted_ns + CLAIMS_ALL_NS);
-    }
+    if (command->type == COMMAND_DELETE_RANGE && group->node->now_ns < until_ns)
+        lock_set_add_range(&writes->claims, command->key, command->value);
+    if (command->type == COMMAND_REVOKE)
+        writes->claims_all_ns = TL_MAX(writes->claims_all_ns, until_ns);
 }
 
-static uint64_t locked_deadline_ns(const struct node_write *write)
+static raft_id sender_of(const struct node *node, struct node_write *write)
 {
-    uint64_t timeout_ns = write->deadline_ns - TL_MIN(write->submitted_ns, write->deadline_ns);
-    return write->deadline_ns - TL_MIN(timeout_ns / 8, LOCKED_MARGIN_NS);
+    if (!write->is_inbound) return node->self;
+    return TL_CONTAINER_OF(write, struct node_inbound, write)->peer;
+}
+
+/* Returns whether another write of the tenant may wait for a lock. Beside other tenants, its first
+ * write may always wait. */
+static bool has_waiting_place(const struct node_group *group, uint16_t tenant)
+{
+    const struct group_writes *writes = &group->writes;
+    if (!node_tenant_is_limited(group->node, tenant)) return writes->locked_count < LOCKED_MAX;
+    uint32_t own_count = 0;
+    for (const struct node_write *write = writes->locked.first; write != NULL; write = write->next)
+        own_count += write->tenant == tenant;
+    return !tenant_exceeds_share(own_count, writes->locked_count, LOCKED_MAX);
+}
+
+/* Returns whether the tenant has more than its share of the tablet's intents or of their bytes,
+ * including the intents that are proposed. */
+static bool has_too_many_intents(const struct node_group *group, uint16_t tenant)
+{
+    if (!node_tenant_is_limited(group->node, tenant)) return false;
+    const struct kv_state *state = &group->state;
+    struct node_load own = {0, 0};
+    struct node_load all = {(uint32_t)state->group.intents_count, state->attempts.parts_bytes};
+    for (const struct kv_attempt *attempt = state->attempts.first; attempt != NULL;
+         attempt = attempt->next) {
+        if (attempt->source.tenant == tenant) node_load_add(&own, attempt->source.bytes);
+    }
+    for (const struct node_write *write = group->writes.proposed.first; write != NULL;
+         write = write->next) {
+        if (!write->is_prepare) continue;
+        node_load_add(&all, write->entry_bytes);
+        if (write->tenant == tenant) node_load_add(&own, write->entry_bytes);
+    }
+    return tenant_exceeds_share(own.count, all.count, KV_INTENTS_MAX) ||
+           tenant_exceeds_share(own.bytes, all.bytes, KV_INTENTS_BYTES_MAX);
+}
+
+static uint64_t choose_lock_deadline_ns(const struct node_group *group,
+                                        const struct node_write *write,
+                                        const struct command *command)
+{
+    /* An attempt may need a commit in each tablet up to its home. */
+    raft_group home = write->is_prepare ? attempt_step_of(command).home : 0;
+    uint32_t commits_count = TL_MAX(home, group->id) - group->id + 1;
+    uint64_t deadline_ns =
+        node_lock_deadline_ns(group->node, write->submitted_ns, write->deadline_ns, commits_count);
+    /* Clients that fail together in an overloaded queue would return together, and fail again. */
+    uint64_t wait_ns = deadline_ns - TL_MIN(write->submitted_ns, deadline_ns);
+    return deadline_ns - prng_below(&group->node->prng, wait_ns / 8 + 1);
 }
 
 /* Lets a write wait that was certainly not executed, or fails it. */
@@ -423,7 +479,7 @@ static void wait_for_lock(struct node_group *group, struct node_write *write,
 {
     struct node *node = group->node;
     struct group_writes *writes = &group->writes;
-    if (!may_wait(group, command) || writes->locked_count == LOCKED_MAX) {
+    if (!may_wait(group, command) || !has_waiting_place(group, write->tenant)) {
         node_write_finish_later(node, write,
                                 may_wait(group, command) ? TL_ERR_FULL : TL_ERR_LOCKED);
         return;
@@ -441,9 +497,11 @@ static void wait_for_lock(struct node_group *group, struct node_write *write,
     if (writes->locked_count++ == 0) writes->recheck_ns = node->now_ns + LOCKED_RECHECK_NS;
     claim(group, write, command);
     node->metrics.lock_waits_count += !write->was_locked;
+    if (!write->was_locked)
+        write->lock_deadline_ns = choose_lock_deadline_ns(group, write, command);
     write->was_locked = true;
     node->requests.check_ns =
-        TL_MIN(node->requests.check_ns, TL_MIN(writes->recheck_ns, locked_deadline_ns(write)));
+        TL_MIN(node->requests.check_ns, TL_MIN(writes->recheck_ns, write->lock_deadline_ns));
 }
 
 /* ---- proposals ---- */
@@ -515,6 +573,10 @@ static void propose_one(struct node_group *group, struct node_write *write,
         node_write_finish_later(node, write, TL_ERR_STALLED);
         return;
     }
+    if (write->is_prepare && has_too_many_intents(group, write->tenant)) {
+        node_write_finish_later(node, write, TL_ERR_FULL);
+        return;
+    }
     enum tl_err err = TL_OK;
     if (awaits_entry(group, command)) {
         group->writes.awaits_entry = true;
@@ -561,7 +623,7 @@ static void propose_queued(struct node_group *group, struct node_write *write,
     if (asks_for_checkpoint(group->node, write)) {
         leave_state(group->node, write);
         enter_state(group->node, write, WRITE_CHECKPOINT);
-    } else if (is_blocked(group, &command)) {
+    } else if (is_blocked(group, write, &command)) {
         wait_for_lock(group, write, &command);
     } else {
         propose_one(group, write, &command, proposing);
@@ -581,10 +643,14 @@ static void propose_unlocked(struct node_group *group, const struct proposing *p
     for (uint32_t sweep = 0; sweep < 2; sweep++) {
         for (struct node_write *write = writes->locked.first, *next; write != NULL; write = next) {
             next = write->next;
-            bool is_prepare = command_type_of(entry_payload(write->entry)) == COMMAND_PREPARE;
-            if (sweep == 0 && is_prepare) continue;
+            if (sweep == 0 && write->is_prepare) {
+                /* Each PREPARE of a failed coordinator would keep its keys for a second. */
+                if (!node_sender_is_alive(node, sender_of(node, write), write->submitted_ns))
+                    node_write_finish_later(node, write, TL_ERR_LOCKED);
+                continue;
+            }
             const struct command command = command_of(write);
-            bool is_free = is_prepare == (sweep == 1) && !is_blocked(group, &command);
+            bool is_free = write->is_prepare == (sweep == 1) && !is_blocked(group, write, &command);
             if (sweep == 1) claim(group, write, &command);
             if (is_free && writes->turn_bytes >= node_limit(node, NODE_PUSH_TURN_BYTES)) {
                 writes->has_more = true;
@@ -643,6 +709,7 @@ static void forward_one(struct node_group *group, struct node_write *write, raft
         .is_relay = is_relay,
         .request_id = write->request_id,
         .group = group->id,
+        .tenant = node_tenant_for_peer(node, peer, write->tenant),
         .timeout_ms = (uint32_t)TL_MIN(left_ms, UINT32_MAX),
         .command = entry_payload(write->entry),
     };
@@ -761,10 +828,25 @@ bool node_group_awaits(const struct node_group *group, raft_index index)
     return group->writes.proposed.first != NULL && group->writes.proposed.first->index <= index;
 }
 
+/* Records the request of the intent that the write has just stored, which is the newest attempt. */
+static void note_intent(struct node_group *group, struct node_write *write)
+{
+    struct kv_attempt *intent = group->state.attempts.last;
+    TL_ASSERT(intent->item.index == write->index);
+    intent->source = (struct intent_source){.term = write->term,
+                                            .sender = sender_of(group->node, write),
+                                            .arrived_ns = write->submitted_ns,
+                                            .deadline_ns = write->deadline_ns,
+                                            .tenant = write->tenant,
+                                            .bytes = write->entry_bytes};
+}
+
 /* Ends a write whose entry has been applied, unless a lock has refused it. */
 static void take_result(struct node_group *group, struct node_write *write, const struct buf *entry,
                         const struct kv_result *result)
 {
+    moving_average_add(&group->node->health.proposal_ns, group->node->now_ns - write->proposed_ns);
+    if (result->status == KV_PREPARED) note_intent(group, write);
     if (result->status == KV_LOCKED) {
         struct bytes payload = entry_payload(entry);
         write->entry = entry_create(ENTRY_COMMAND, payload.count);
@@ -775,7 +857,7 @@ static void take_result(struct node_group *group, struct node_write *write, cons
     } else if (result->status == KV_TOO_MANY_ATTEMPTS) {
         node_write_finish_later(group->node, write, TL_ERR_FULL);
     } else {
-        if (write->was_locked && has_many_keys(command_type_of(entry_payload(entry)))) {
+        if (write->was_locked && command_type_of(entry_payload(entry)) == COMMAND_REVOKE) {
             group->writes.claims_all_ns = group->writes.recheck_ns = 0;
             group->node->requests.has_new = true;
         }
@@ -950,11 +1032,11 @@ static void expire_locked(struct node_group *group, uint64_t *check_ns)
     for (struct node_write *write = group->writes.locked.first, *next; write != NULL;
          write = next) {
         next = write->next;
-        if (node->now_ns >= locked_deadline_ns(write)) {
+        if (node->now_ns >= write->lock_deadline_ns) {
             node_write_finish_later(node, write, TL_ERR_LOCKED);
         } else {
             *check_ns = TL_MIN(*check_ns,
-                               TL_MIN(locked_deadline_ns(write), node->now_ns + LOCKED_RECHECK_NS));
+                               TL_MIN(write->lock_deadline_ns, node->now_ns + LOCKED_RECHECK_NS));
         }
     }
 }

@@ -7,6 +7,9 @@
  * set is dropped, and the window ends at the first dropped key. The next window begins with an
  * empty undo set.
  *
+ * Until needs_events is set, the scan reads only the deletions, and has no undo set. This first window
+ * ends at the nearest deleted key, or at a row that existed at the scan's revision and was replaced.
+ *
  * A scan of a single key reads no events if the key's row is old enough, and otherwise stops at the
  * key's first event.
  */
@@ -23,6 +26,7 @@ struct slice {
     struct bytes undone_row; /* the row of undone_key; data is NULL if the key was absent */
     bool is_cut;
     bool is_damaged;
+    bool has_reached_change; /* true if the window without events has ended before the range */
 };
 
 static bool precedes(const struct revision_scan *scan, struct bytes key, struct bytes other)
@@ -56,6 +60,19 @@ static void keep_last(struct revision_scan *scan)
     buf_release(scan->last_copy);
     scan->last_copy = copy;
     scan->last = buf_bytes(copy);
+}
+
+static void set_limit(struct revision_scan *scan, struct bytes key)
+{
+    buf_release(scan->limit);
+    scan->limit = buf_copy(key);
+}
+
+static void end_window(struct revision_scan *scan)
+{
+    memtable_destroy(TL_TAKE(&scan->undo));
+    buf_release(TL_TAKE(&scan->limit));
+    scan->undone_count = scan->kept_bytes = 0;
 }
 
 void revision_scan_skip(struct revision_scan *scan, struct bytes key)
@@ -99,19 +116,10 @@ static void narrow_window(struct revision_scan *scan)
         bytes += UNDO_ROW_OVERHEAD_BYTES + cursor.env_key.count + cursor.version.value.count;
         is_found = memtable_cursor_next(&cursor);
     }
-    if (is_found) {
-        buf_release(scan->limit);
-        scan->limit = buf_copy(bytes_skip(cursor.env_key, 1));
-    }
+    if (is_found) set_limit(scan, bytes_skip(cursor.env_key, 1));
     memtable_destroy(scan->undo);
     scan->undo = kept;
     scan->kept_bytes = memtable_bytes(kept);
-}
-
-static void end_window(struct revision_scan *scan)
-{
-    memtable_destroy(TL_TAKE(&scan->undo));
-    buf_release(TL_TAKE(&scan->limit));
 }
 
 /* Gets the part of the event's previous row that the scan needs. Returns false unless that part is
@@ -133,6 +141,10 @@ static bool get_previous(const struct revision_scan *scan, const struct event *e
 static enum tl_err undo_event(struct revision_scan *scan, const struct event *event)
 {
     if (!is_ahead(scan, event->key)) return TL_OK;
+    if (!scan->needs_events) {
+        set_limit(scan, event->key);
+        return TL_OK;
+    }
     if (scan->undo == NULL) scan->undo = memtable_create(0);
     uint8_t space[ENV_KEY_BYTES_MAX];
     struct bytes env_key = env_key_make(ENV_KEY_ROW, event->key, space);
@@ -149,7 +161,7 @@ static enum tl_err undo_event(struct revision_scan *scan, const struct event *ev
 
 static bool is_single_undone(const struct revision_scan *scan)
 {
-    return scan->is_single && scan->undo != NULL;
+    return scan->is_single && (scan->undo != NULL || scan->limit != NULL);
 }
 
 /* Adds the events up to `applied` to the undo set. If the time is up, stops early, but only between
@@ -196,6 +208,13 @@ static void find_undone(struct slice *slice)
 static bool pass(struct slice *slice, struct bytes key, struct bytes row)
 {
     struct revision_scan *scan = slice->scan;
+    struct row_header header;
+    if (!scan->needs_events && row.data != NULL && row_decode(row, true, &header) == TL_OK &&
+        header.revision > scan->revision) {
+        slice->has_reached_change = header.create_revision <= scan->revision;
+        if (slice->has_reached_change) return false;
+        row = bytes_make(NULL, 0); /* the key was created later, and no earlier row was deleted */
+    }
     slice->is_damaged = row.data != NULL && !scan->on_row(scan->context, key, row);
     scan->last = key;
     slice->is_cut = scan->is_time_up(scan->context);
@@ -245,13 +264,15 @@ static enum tl_err read_rows(struct slice *slice, struct view_reader *reader,
     uint8_t space[ENV_KEY_BYTES_MAX];
     struct bytes env_key = rest_start(scan, space);
     find_undone(slice);
-    if (scan->is_single) return read_single(slice, reader, env_key, out_fault);
+    if (scan->is_single && scan->limit == NULL)
+        return read_single(slice, reader, env_key, out_fault);
     enum tl_err err = view_walk(reader, env_key, scan->is_reverse, on_item, slice, out_fault);
     if (err != TL_OK || slice->is_cut || slice->is_damaged) return err;
-    if (pass_undone(slice, bytes_make(NULL, 0)) && scan->limit != NULL) {
+    if (!scan->needs_events) {
+        slice->has_reached_change |= scan->limit != NULL;
+    } else if (pass_undone(slice, bytes_make(NULL, 0)) && scan->limit != NULL) {
         keep_last(scan);
         end_window(scan); /* the next slice begins the next window */
-        scan->undone_count = scan->kept_bytes = 0;
         slice->is_cut = true;
     }
     return TL_OK;
@@ -268,18 +289,33 @@ static bool is_single_unchanged(const struct revision_scan *scan, struct view_re
            header.revision <= scan->revision;
 }
 
+/* Continues the window. `history` has all events or only the deletions, as needs_events requires. */
+static enum tl_err run_window(struct slice *slice, struct view_reader *reader,
+                              struct history *history, uint64_t applied, struct tl_fault *out_fault)
+{
+    const struct revision_scan *scan = slice->scan;
+    bool is_unchanged =
+        scan->revision == applied || (scan->is_single && is_single_unchanged(scan, reader));
+    enum tl_err err = is_unchanged ? TL_OK : undo_events(slice, history, applied);
+    return err != TL_OK || slice->is_cut ? err : read_rows(slice, reader, out_fault);
+}
+
 enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *reader,
-                              struct history *history, uint64_t applied, bool *out_is_done,
-                              struct tl_fault *out_fault)
+                              struct history *history, struct history *deletions, uint64_t applied,
+                              bool *out_is_done, struct tl_fault *out_fault)
 {
     TL_ASSERT(scan->start.count >= 1 && scan->start.count <= KEY_BYTES_MAX);
     TL_ASSERT(!scan->is_single || !scan->is_reverse);
     TL_ASSERT(scan->revision + scan->undone_count <= applied);
     struct slice slice = {.scan = scan};
-    bool needs_events =
-        scan->revision < applied && !(scan->is_single && is_single_unchanged(scan, reader));
-    enum tl_err err = needs_events ? undo_events(&slice, history, applied) : TL_OK;
-    if (err == TL_OK && !slice.is_cut) err = read_rows(&slice, reader, out_fault);
+    enum tl_err err = TL_OK;
+    if (!scan->needs_events) {
+        if (deletions != NULL) err = run_window(&slice, reader, deletions, applied, out_fault);
+        scan->needs_events =
+            deletions == NULL || err == TL_ERR_COMPACTED || slice.has_reached_change;
+        if (scan->needs_events) end_window(scan);
+    }
+    if (scan->needs_events) err = run_window(&slice, reader, history, applied, out_fault);
     *out_is_done = !slice.is_cut;
     if (slice.is_cut || slice.is_damaged || err != TL_OK) {
         keep_last(scan);

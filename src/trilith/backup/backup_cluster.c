@@ -36,6 +36,9 @@
 #define REPEATS_MAX 2u  /* the retries of a request after a lost connection */
 #define RENEWALS_MAX 8u /* the failed snapshots of a group that may extend its deadline */
 #define RENEW_MS 10000u /* far below the minute after which an unused snapshot expires */
+/* The longest total wait for the pauses between checkpoints, which --timeout does not cover. */
+#define PAUSES_MS_MAX 120000u
+#define PAUSE_POLL_MS 500u
 #define SNAPSHOT_ID_BYTES 16u
 #define PATH_BYTES 64u
 
@@ -85,6 +88,8 @@ struct fetch {
     uint32_t written_count;
     uint64_t progress_ms;     /* when the current attempt last made progress, or 0 */
     bool is_denied;           /* true if a node has refused the token */
+    bool is_busy;             /* true if the last failed request was refused as `busy` */
+    bool lacks_checkpoint;    /* true if the current attempt has requested its checkpoint in vain */
     atomic_bool is_abandoned; /* true once the current attempt has ended */
     char error[1024];
 };
@@ -108,12 +113,14 @@ static void set_error(struct fetch *fetch, const struct source *source, const ch
     (void)snprintf(fetch->error, sizeof fetch->error, "%s: %s", name_of(source), reason);
 }
 
-/* Records why a request failed. The error no_group, from a member without a replica, says nothing
- * about the cause, so it does not replace an earlier error. */
+/* Records why a request failed. The errors no_group, from a member without a replica, and busy say
+ * nothing about the cause, so they do not replace an earlier error. */
 static void record_failure(struct fetch *fetch, const struct source *source,
                            const struct trilith_response *response)
 {
-    if (strcmp(response->code, "no_group") == 0 && fetch->error[0] != '\0') return;
+    fetch->is_busy = strcmp(response->code, "busy") == 0;
+    if ((fetch->is_busy || strcmp(response->code, "no_group") == 0) && fetch->error[0] != '\0')
+        return;
     fetch->is_denied |= response->http_status == 401 || response->http_status == 403;
     if (response->http_status == 0) {
         (void)snprintf(fetch->error, sizeof fetch->error, "%s", response->message);
@@ -530,6 +537,7 @@ static bool take_checkpoint(struct fetch *fetch)
     format_path(&fetch->tablets[0], path);
     json_t *root = request_json(fetch, fetch->culprit, "POST", path, NULL);
     bool is_valid = root != NULL;
+    fetch->lacks_checkpoint = !is_valid;
     for (uint32_t i = 0; i < TABLETS_COUNT && is_valid; i++) {
         json_int_t index = json_integer_value(json_array_get(json_object_get(root, "indexes"), i));
         backup_writer_require_index(fetch->output->writer, i + 1, (raft_index)index);
@@ -546,6 +554,7 @@ static bool take_checkpoint(struct fetch *fetch)
 static enum outcome attempt_tablets(struct fetch *fetch)
 {
     fetch->culprit = NULL;
+    fetch->lacks_checkpoint = fetch->is_busy = false;
     enum outcome outcome = take_checkpoint(fetch) ? OUTCOME_DONE : OUTCOME_RETRY;
     for (raft_group tablet = 1; tablet <= TABLETS_COUNT; tablet++) {
         struct held *held = &fetch->tablets[tablet - 1];
@@ -559,7 +568,7 @@ static enum outcome attempt_tablets(struct fetch *fetch)
     }
     if (backup_is_interrupted()) return OUTCOME_FATAL;
     if (outcome != OUTCOME_RETRY) return outcome;
-    if (fetch->culprit != NULL) fetch->culprit->failures_count++;
+    if (fetch->culprit != NULL && !fetch->is_busy) fetch->culprit->failures_count++;
     backup_pause();
     outcome = fetch->has_tablet_chunks ? rewind_output(fetch, 1) : OUTCOME_DONE;
     fetch->has_tablet_chunks = false;
@@ -576,6 +585,8 @@ static int report_group(const struct fetch *fetch, enum outcome outcome)
                       "trilith: backup: the snapshot of group %" PRIu32 " failed after a part of "
                       "it was written, and a pipe cannot be rewound; repeat the backup: %s\n",
                       fetch->group, fetch->error);
+    } else if (fetch->lacks_checkpoint) {
+        (void)fprintf(stderr, "trilith: backup: no checkpoint has succeeded: %s\n", fetch->error);
     } else {
         (void)fprintf(stderr,
                       "trilith: backup: group %" PRIu32 " made no progress for %.7g s: %s\n",
@@ -595,7 +606,9 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
     fetch->ahead.source = NULL;
     if (held.source != NULL && !held.source->is_checked) held.source = NULL;
     uint64_t deadline_ms = backup_clock_ms() + fetch->cli->timeout_ms;
+    uint64_t paused_ms = 0;
     for (uint32_t renewals_count = 0;;) {
+        uint64_t begun_ms = backup_clock_ms();
         fetch->progress_ms = 0;
         enum outcome outcome = is_checkpoint ? attempt_tablets(fetch) : attempt(fetch, &held);
         if (outcome == OUTCOME_DONE) return TRILITH_OK;
@@ -607,6 +620,12 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
         }
         if (fetch->progress_ms != 0 && renewals_count++ < RENEWALS_MAX) {
             deadline_ms = fetch->progress_ms + fetch->cli->timeout_ms;
+        }
+        if (fetch->lacks_checkpoint && fetch->is_busy && paused_ms < PAUSES_MS_MAX) {
+            while (backup_clock_ms() < begun_ms + PAUSE_POLL_MS) backup_pause();
+            uint64_t spent_ms = backup_clock_ms() - begun_ms;
+            paused_ms += spent_ms;
+            deadline_ms += spent_ms;
         }
         if (outcome == OUTCOME_BROKEN || backup_clock_ms() >= deadline_ms) {
             return report_group(fetch, outcome);

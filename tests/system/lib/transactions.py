@@ -95,6 +95,15 @@ class Workers:
         self.check()
 
 
+class Transferrer(Worker):
+    """A client that transfers between two random keys of KEYS."""
+
+    KEYS = [f"transfer/{number}" for number in range(100)]
+
+    def step(self):
+        return self.request("POST", "/v1/txn", increments(*zip(self.random.sample(self.KEYS, 2), (1, -1))), {}).status == 200
+
+
 def account(bank, number):
     return f"bank/account/{bank}/{number}"
 

@@ -403,6 +403,12 @@ enum tl_err node_checkpoint(struct node *node, struct node_write *write, uint64_
     return err;
 }
 
+struct hold_limit node_hold_limit(const struct node *node)
+{
+    (void)node;
+    return (struct hold_limit){.ns = 2000000000, .slowest = "slow:8080", .commit_ms = 700};
+}
+
 void node_write_cancel(struct node *node, struct node_write *write)
 {
     (void)node;

@@ -829,18 +829,18 @@ Test(node_fetch, a_read_of_a_past_revision_continues_in_later_turns)
     static struct query query;
     struct cluster *cluster = cluster_create(1);
     struct site *site = &cluster->sites[cluster_form(cluster)];
-    write_rows(site, 0, 200, false);
+    write_rows(site, 0, 120, false);
     uint64_t position = node_applied_revision(site->node, NODE_DATA_GROUP);
-    write_rows(site, 0, 200, true);
+    write_rows(site, 0, 120, true);
     site->tick_ns = CLUSTER_MS;
-    run(&query, site, at(position, of_row("k199")));
-    cr_assert_str_eq(query.rows, "k199=199 ");
+    run(&query, site, at(position, of_row("k119")));
+    cr_assert_str_eq(query.rows, "k119=119 ");
     const struct fetch count = at(position, (struct fetch){.kind = FETCH_COUNT});
     run(&query, site, count);
-    cr_assert_eq(query.result.rows_count, 200);
+    cr_assert_eq(query.result.rows_count, 120);
 
     cr_assert_eq(start(&query, site, count, 5 * CLUSTER_S), TL_OK);
-    node_turn(site->node);
+    for (uint32_t i = 0; i < 20 && site->node->fetches.undo_bytes == 0; i++) node_turn(site->node);
     cr_assert_gt(site->node->fetches.undo_bytes, 0);
     node_fetch_cancel(site->node, &query.fetch);
     cr_assert_eq(site->node->fetches.undo_bytes, 0);

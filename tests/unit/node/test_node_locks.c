@@ -12,6 +12,7 @@ TestSuite(node_locks, .timeout = 600);
 #define HOME 22u
 
 static struct cluster *cluster;
+static uint16_t tenant; /* the tenant of the next writes */
 
 static raft_id leader_of(const struct site *site, raft_group tablet)
 {
@@ -41,6 +42,7 @@ static void on_done(struct node_write *write, enum tl_err err, const struct kv_r
 static void set_up(struct effort *effort, raft_group group)
 {
     *effort = (struct effort){.write = {.group = group,
+                                        .tenant = tenant,
                                         .deadline_ns = cluster->now_ns + 20 * CLUSTER_S,
                                         .on_done = on_done,
                                         .context = effort}};
@@ -125,7 +127,11 @@ Test(node_locks, a_touch_that_has_waited_for_a_lock_precedes_the_tick)
     cluster_pass(cluster, 800 * CLUSTER_MS);
     cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
     const struct command touch = {.type = COMMAND_TOUCH, .key = bytes_of(KEY), .ttl_s = 1};
-    cr_assert_neq(run(site, touch).status, KV_NOT_FOUND);
+    struct effort effort;
+    start(&effort, site, TABLET, touch);
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(run_step(site, 1, COMMAND_FINISH), KV_DELETED);
+    cr_assert_neq(await(&effort, CLUSTER_S).status, KV_NOT_FOUND);
     cluster_destroy(cluster);
 }
 
@@ -156,5 +162,214 @@ Test(node_locks, an_abandoned_intent_does_not_fail_a_checkpoint)
     set_up(&effort, 0);
     cr_assert_eq(node_checkpoint(site->node, &effort.write, CHECKPOINT_ANY), TL_OK);
     cr_assert_eq(await(&effort, 500 * CLUSTER_MS).status, KV_CREATED);
+    cluster_destroy(cluster);
+}
+
+static struct site *leader_site(void)
+{
+    struct site *site = cluster->sites;
+    while (site->id != leader_of(cluster->sites, TABLET)) site++;
+    return site;
+}
+
+static const struct command PUT = {.type = COMMAND_PUT,
+                                   .key = {(const uint8_t *)KEY, sizeof KEY - 1}};
+
+Test(node_locks, the_intent_of_a_live_sender_stays_until_its_deadline)
+{
+    struct site *site = form(TABLET);
+    cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
+    cluster_pass(cluster, 19 * CLUSTER_S);
+    cr_assert_eq(node_applied_state(site->node, TABLET)->intents_count, 1);
+    cluster_pass(cluster, 1200 * CLUSTER_MS);
+    cr_assert_eq(node_applied_state(site->node, TABLET)->intents_count, 0);
+    cluster_destroy(cluster);
+}
+
+Test(node_locks, the_keys_of_a_failed_sender_are_free_after_a_second)
+{
+    for (uint32_t fault = 0; fault < 3; fault++) {
+        struct site *site = form(TABLET), *leader = leader_site();
+        struct effort prepares[4], put;
+        for (uint32_t i = 0; i < TL_COUNT_OF(prepares); i++)
+            start_step(&prepares[i], site, i + 1, COMMAND_DELETE);
+        cluster_pass(cluster, 100 * CLUSTER_MS);
+        if (fault == 0) site_kill(site);
+        if (fault == 1) site->is_mute = true;
+        if (fault == 2) cluster_flap(cluster, site->place, leader->place, PEER_CLASS_FORWARD);
+        start_step(&put, leader, 9, COMMAND_PUT);
+        cr_assert_eq(await(&put, 1300 * CLUSTER_MS).status, KV_PREPARED);
+        cluster_destroy(cluster);
+    }
+}
+
+/* ---- fetches ---- */
+
+struct query {
+    struct node_fetch fetch;
+    bool is_done;
+    enum tl_err err;
+};
+
+static void on_fetched(struct node_fetch *fetch, enum tl_err err, const struct fetch_result *result)
+{
+    (void)result;
+    struct query *query = fetch->context;
+    query->is_done = true;
+    query->err = err;
+}
+
+static void start_query(struct query *query, struct site *site, struct fetch fetch,
+                        uint64_t timeout_ns)
+{
+    fetch.group = TABLET;
+    *query = (struct query){.fetch = {.fetch = fetch,
+                                      .deadline_ns = cluster->now_ns + timeout_ns,
+                                      .on_done = on_fetched,
+                                      .context = query}};
+    cr_assert_eq(node_fetch(site->node, &query->fetch), TL_OK);
+}
+
+static bool is_locked(struct site *site, struct fetch fetch)
+{
+    struct query query;
+    start_query(&query, site, fetch, 100 * CLUSTER_MS);
+    cluster_pass(cluster, 110 * CLUSTER_MS);
+    cr_assert(query.is_done && (query.err == TL_OK || query.err == TL_ERR_LOCKED));
+    return query.err == TL_ERR_LOCKED;
+}
+
+Test(node_locks, a_fetch_waits_only_for_exclusive_locks_on_its_keys)
+{
+    struct site *site = form(TABLET);
+    const struct command grant = {.type = COMMAND_GRANT, .ttl_s = 60};
+    uint64_t lease = (uint64_t)run(site, grant).number, other = (uint64_t)run(site, grant).number;
+    struct bytes key = bytes_of(KEY), before = bytes_of("s"), after = bytes_of("t");
+    (void)run(site, (struct command){.type = COMMAND_PUT, .key = key, .lease = lease});
+    const struct {
+        struct fetch fetch;
+        bool has_key;
+    } cases[] = {
+        {{.kind = FETCH_ROW, .key = key}, true},
+        {{.kind = FETCH_PAGE, .rows_max = 1}, true},
+        {{.kind = FETCH_PAGE, .rows_max = 1, .prefix = before}, true},
+        {{.kind = FETCH_PAGE, .rows_max = 1, .prefix = after}, false},
+        {{.kind = FETCH_COUNT, .start = key}, true},
+        {{.kind = FETCH_COUNT, .end = key}, false},
+        {{.kind = FETCH_COUNT, .after = before}, true},
+        {{.kind = FETCH_COUNT, .after = key}, false},
+        {{.kind = FETCH_COUNT, .after = after, .is_reverse = true}, true},
+        {{.kind = FETCH_COUNT, .after = key, .is_reverse = true}, false},
+        {{.kind = FETCH_LEASE, .lease = lease}, true},
+        {{.kind = FETCH_LEASE, .lease = other}, false},
+    };
+    for (uint32_t is_exclusive = 0; is_exclusive < 2; is_exclusive++) {
+        cr_assert_eq(run_step(site, is_exclusive, is_exclusive ? COMMAND_DELETE : COMMAND_GET),
+                     KV_PREPARED);
+        for (size_t i = 0; i < TL_COUNT_OF(cases); i++)
+            cr_assert_eq(is_locked(site, cases[i].fetch), is_exclusive && cases[i].has_key, "%zu",
+                         i);
+        cr_assert(is_locked(site, (struct fetch){.kind = FETCH_COUNT}));
+        cr_assert_eq(run_step(site, is_exclusive, COMMAND_FINISH), KV_DELETED);
+    }
+    cluster_destroy(cluster);
+}
+
+Test(node_locks, a_fetch_does_not_wait_for_later_intents)
+{
+    struct site *site = form(TABLET);
+    struct query query;
+    cr_assert_eq(run_step(site, 1, COMMAND_GET), KV_PREPARED);
+    start_query(&query, site, (struct fetch){.kind = FETCH_COUNT}, 5 * CLUSTER_S);
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    cr_assert_eq(run_step(site, 2, COMMAND_GET), KV_PREPARED);
+    cluster_pass(cluster, 2 * CLUSTER_S);
+    cr_assert_not(query.is_done);
+    cr_assert_eq(run_step(site, 1, COMMAND_FINISH), KV_DELETED);
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    cr_assert(query.is_done && query.err == TL_OK);
+    cluster_destroy(cluster);
+}
+
+/* ---- tenants ---- */
+
+static struct effort efforts[2 * KV_INTENTS_MAX];
+static uint32_t efforts_count;
+
+/* Sends puts, or PREPAREs that read, through all nodes. Returns how many are not refused. */
+static uint32_t count_accepted(uint16_t sender, uint32_t count, bool is_prepare)
+{
+    struct effort *sent = &efforts[efforts_count];
+    tenant = sender;
+    for (uint32_t i = 0; i < count; i++, efforts_count++) {
+        struct site *site = &cluster->sites[i % CLUSTER_NODES];
+        if (is_prepare) {
+            start_step(&sent[i], site, efforts_count, COMMAND_GET);
+        } else {
+            start(&sent[i], site, TABLET, PUT);
+        }
+    }
+    tenant = 0;
+    cluster_pass(cluster, 10 * CLUSTER_MS);
+    uint32_t accepted_count = 0;
+    for (uint32_t i = 0; i < count; i++) accepted_count += sent[i].err == TL_OK;
+    return accepted_count;
+}
+
+Test(node_locks, a_tenant_that_is_alone_has_the_whole_limits)
+{
+    struct site *site = form(TABLET);
+    cr_assert_eq(count_accepted(1, KV_INTENTS_MAX + 1, true), KV_INTENTS_MAX);
+    /* The first transaction of another tenant gets the next intent that becomes free. */
+    cr_assert_eq(count_accepted(2, 1, true), 1);
+    cr_assert_eq(run_step(site, 0, COMMAND_FINISH), KV_DELETED);
+    cr_assert_eq(await(&efforts[efforts_count - 1], CLUSTER_S).status, KV_PREPARED);
+    cluster_destroy(cluster);
+}
+
+Test(node_locks, a_tenant_beside_others_has_a_third_of_the_limits)
+{
+    (void)form(TABLET);
+    cr_assert_eq(count_accepted(2, 1, true), 1);
+    cr_assert_eq(count_accepted(1, 600, true), KV_INTENTS_MAX / 3 + 1);
+    cr_assert_eq(count_accepted(2, 100, true), 100);
+    cr_assert_eq(count_accepted(1, 600, false), 512 / 3 + 1);
+    cr_assert_eq(count_accepted(2, 100, false), 100);
+    cluster_destroy(cluster);
+}
+
+/* ---- checkpoints ---- */
+
+/* Runs the cluster until the write has ended, with disks that complete their work every 150 ms. */
+static void await_slowly(struct effort *effort)
+{
+    while (effort->calls_count == 0) {
+        for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].holds_log = true;
+        cluster_pass(cluster, 150 * CLUSTER_MS);
+        for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
+            site_commit_oldest(&cluster->sites[i], cluster->sites[i].batches_count);
+            cluster->sites[i].holds_log = false;
+        }
+    }
+}
+
+Test(node_locks, a_checkpoint_allows_for_slow_disks_and_reports_its_pause)
+{
+    struct site *site = form(TABLET);
+    struct effort effort;
+    for (uint32_t round = 0; round < 4; round++) {
+        start(&effort, site, TABLET, PUT);
+        await_slowly(&effort);
+    }
+    cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
+    set_up(&effort, 0);
+    cr_assert_eq(node_checkpoint(site->node, &effort.write, 7), TL_OK);
+    await_slowly(&effort);
+    cr_assert_eq(effort.err, TL_OK);
+    set_up(&effort, 0);
+    effort.write.deadline_ns = cluster->now_ns + 5 * CLUSTER_S;
+    cr_assert_eq(node_checkpoint(site->node, &effort.write, 8), TL_OK);
+    cr_assert(cluster_run(cluster, CLUSTER_MS, effort_is_over, &effort));
+    cr_assert_eq(effort.err, TL_ERR_BUSY);
     cluster_destroy(cluster);
 }

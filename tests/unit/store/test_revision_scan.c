@@ -21,6 +21,8 @@ static struct views *views;
 static struct view_reader *reader;
 static struct history_pool pool;
 static struct history *history;
+static struct history *deletions;
+static uint64_t create_revisions[KEYS_COUNT];
 static struct tl_fault fault;
 static struct prng prng;
 
@@ -45,12 +47,14 @@ static void begin(void)
     cr_assert_eq(view_reader_create(views, &reader), TL_OK);
     pool = (struct history_pool){.bytes_max = 64u << 20, .block_bytes = 4096};
     history = history_create(&pool, 0);
+    deletions = history_create(&pool, 0);
     prng_init(&prng, 1);
 }
 
 static void end(void)
 {
     history_destroy(history);
+    history_destroy(deletions);
     view_reader_destroy(reader);
     views_destroy(views);
     table_close(table);
@@ -70,7 +74,12 @@ static struct bytes row_of(uint32_t number, uint8_t *out_row)
 {
     if (present.revisions[number] == 0) return bytes_make(NULL, 0);
     rows_fill(out_row, present.revisions[number], key_of(number));
-    return bytes_make(out_row, rows_bytes(key_of(number)));
+    struct bytes row = bytes_make(out_row, rows_bytes(key_of(number)));
+    struct row_header header;
+    cr_assert_eq(row_decode(row, true, &header), TL_OK);
+    header.create_revision = create_revisions[number];
+    row_encode_head(&header, bytes_make(NULL, 0), out_row);
+    return row;
 }
 
 static void change(uint32_t number, bool is_deletion, bool is_previous_dropped)
@@ -80,9 +89,12 @@ static void change(uint32_t number, bool is_deletion, bool is_previous_dropped)
                           .key = key_of(number),
                           .is_previous_dropped = is_previous_dropped};
     if (!is_previous_dropped) event.previous = row_of(number, previous);
+    if (present.revisions[number] == 0) create_revisions[number] = event.revision;
     present.revisions[number] = is_deletion ? 0 : event.revision;
     event.row = row_of(number, row);
     history_add(history, &event);
+    if (is_deletion)
+        history_add(deletions, &(struct event){.revision = event.revision, .key = event.key});
     uint8_t *stored =
         memtable_put(views_active(views), event.revision,
                      env_key_make(ENV_KEY_ROW, event.key, space), event.row.count, 0, is_deletion);
@@ -153,7 +165,9 @@ static enum tl_err run_slice(struct revision_scan *scan, bool *out_is_done)
 {
     raft_index applied;
     cr_assert_eq(view_begin(reader, &applied, &fault), TL_OK);
-    enum tl_err err = revision_scan_run(scan, reader, history, applied, out_is_done, &fault);
+    enum tl_err err =
+        revision_scan_run(scan, reader, history, scan->events_count == 0 ? deletions : NULL,
+                          applied, out_is_done, &fault);
     view_end(reader);
     return err;
 }
@@ -208,15 +222,34 @@ Test(revision_scan, a_limited_undo_set_gives_the_same_rows_in_both_directions)
     }
 }
 
-Test(revision_scan, a_missing_event_is_compacted)
+static enum tl_err scan_at(uint64_t revision, uint32_t first, uint32_t limit)
 {
-    (void)apply_random(0);
-    struct revision_scan scan = make_scan(0, KEYS_COUNT);
-    (void)apply_random(0);
-    history_skip(history, views_applied(views));
-    bool is_done;
-    cr_assert_eq(run_slice(&scan, &is_done), TL_ERR_COMPACTED);
+    struct revision_scan scan = make_scan(first, limit);
+    scan.revision = revision;
+    enum tl_err err = TL_OK;
+    for (bool is_done = false; err == TL_OK && !is_done;) err = run_slice(&scan, &is_done);
     revision_scan_deinit(&scan);
+    return err;
+}
+
+Test(revision_scan, only_replaced_and_deleted_keys_need_their_events)
+{
+    for (uint32_t i = 0; i < KEYS_COUNT; i += 2) change(i, false, false);
+    publish();
+    const struct state expected = present;
+    change(10, false, false);
+    change(15, false, false);
+    change(20, true, false);
+    publish();
+    history_skip(history, 2);
+    cr_assert_eq(scan_at(1, 11, 20), TL_OK);
+    for (uint32_t i = 11; i < 20; i++) cr_assert_eq(seen.revisions[i], expected.revisions[i]);
+    cr_assert_eq(scan_at(1, 13, 14), TL_OK);
+    cr_assert_eq(scan_at(1, 0, 11), TL_ERR_COMPACTED);
+    cr_assert_eq(scan_at(1, 11, 21), TL_ERR_COMPACTED);
+    cr_assert_eq(scan_at(1, 20, 21), TL_ERR_COMPACTED);
+    history_skip(deletions, 2);
+    cr_assert_eq(scan_at(1, 11, 20), TL_ERR_COMPACTED);
 }
 
 Test(revision_scan, a_single_key_needs_no_event_after_its_first)
