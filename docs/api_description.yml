@@ -220,6 +220,7 @@ paths:
         - {name: start, in: query, description: The start of the range (inclusive), schema: {type: string}}
         - {name: end, in: query, description: The end of the range (exclusive), schema: {type: string}}
         - {name: after, in: query, description: The next field of the previous page, schema: {type: string}}
+        - {name: delimiter, in: query, description: Lists each folder below the prefix as one item, schema: {type: string, maxLength: 16}}
         - name: limit
           in: query
           schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
@@ -2881,7 +2882,7 @@ components:
       required: true
       description: |
         The rest of the path, including slashes. It has 1 to 4,096 bytes (480 in /keys) after percent-decoding, and is not
-        normalised.
+        normalised. Each operation also accepts the form /v1/kv?key=KEY, which proxies do not rewrite.
       schema: {type: string, minLength: 1}
     At:
       name: at
@@ -3529,6 +3530,7 @@ components:
       properties:
         key: {type: string}
         key_encoding: {type: string, enum: [base64], description: Present if the key is not valid UTF-8}
+        folder: {type: boolean, description: 'Present for a folder, which has no value and the revision 0'}
         value: {type: string, description: Absent with keys_only}
         encoding: {type: string, enum: [utf-8, base64]}
         content_type: {type: string, description: Present with content_types if the value has a content type}

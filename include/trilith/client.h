@@ -270,6 +270,12 @@ struct trilith_scan_options {
 enum trilith_status trilith_scan(struct trilith_client *client,
                                  const struct trilith_scan_options *options,
                                  struct trilith_response *out_response);
+/* Reads one page like trilith_scan(), but by folder. Keys that have the delimiter (1 to 16 bytes) after
+ * the prefix are replaced by one item for each folder. That item has the revision 0, and its key ends
+ * with the delimiter. A NULL delimiter lists all keys. */
+enum trilith_status trilith_list(struct trilith_client *client,
+                                 const struct trilith_scan_options *options, const void *delimiter,
+                                 size_t delimiter_bytes, struct trilith_response *out_response);
 
 /* A key of a scan or a transaction. The key and the value may contain any bytes. Each is followed
  * by a NUL, which its size does not count. */
@@ -279,7 +285,7 @@ struct trilith_item {
     const char *value; /* NULL if the response has no value */
     size_t value_bytes;
     const char *content_type; /* NULL if the response has no content type */
-    uint64_t revision;        /* 0 if the key does not exist */
+    uint64_t revision;        /* 0 if the key does not exist, and for a folder */
     uint64_t version;
     uint64_t ttl_s; /* in a scan, the key's approximate remaining seconds; 0 without a TTL */
     uint64_t lease; /* in a scan, the key's lease, or 0 */

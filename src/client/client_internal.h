@@ -6,12 +6,13 @@
 #include "trilith/client.h"
 #include "trilith/client/client_endpoint.h"
 
-/* Returns "/v1/kv/", the percent-encoded key and `suffix` as a malloced string, or NULL if memory
- * is exhausted. */
+/* Returns the path and query for a key as a malloced string, or NULL if memory is exhausted. `suffix`
+ * is empty, or has further parameters after a question mark. */
 char *client_kv_path(const void *key, size_t key_bytes, const char *suffix);
 
 /* Returns "/v1/kv?" and the options as a malloced string, or NULL if memory is exhausted. */
-char *client_scan_path(const struct trilith_scan_options *options);
+char *client_scan_path(const struct trilith_scan_options *options, const void *delimiter,
+                       size_t delimiter_bytes);
 
 #define CLIENT_IDLE_S_MIN 1u
 /* The minimum time for which the client waits on a silent node when counting or deleting a range of

@@ -8,6 +8,7 @@
 #include "client_internal.h"
 
 #define KV_PREFIX "/v1/kv/"
+#define KV_QUERY_PREFIX "/v1/kv?key="
 #define HEADERS_MAX 6u
 
 static bool is_unreserved(uint8_t c)
@@ -33,15 +34,35 @@ static char *client_escape(char *at, const void *bytes, size_t bytes_count)
     return at;
 }
 
+/* Returns whether proxies and parsers of URLs leave the key unchanged in a path. They may resolve empty
+ * segments and dots, decode twice, or refuse control characters and bytes that are not UTF-8. */
+static bool is_safe_in_path(const char *key, size_t key_bytes)
+{
+    for (size_t i = 0, begin = 0; i <= key_bytes; i++) {
+        if (i == key_bytes || key[i] == '/') {
+            if (i - begin <= 2 && memcmp(key + begin, "..", i - begin) == 0) return false;
+            begin = i + 1;
+        } else if ((uint8_t)key[i] < ' ' || strchr("#%;?\\\x7f", key[i]) != NULL) {
+            return false;
+        }
+    }
+    json_t *text = json_stringn(key, key_bytes);
+    bool is_utf8 = text != NULL;
+    json_decref(text);
+    return is_utf8;
+}
+
 char *client_kv_path(const void *key, size_t key_bytes, const char *suffix)
 {
-    char *path = malloc(sizeof KV_PREFIX + key_bytes * 3 + strlen(suffix));
+    char *path = malloc(sizeof KV_QUERY_PREFIX + key_bytes * 3 + strlen(suffix));
     if (path == NULL) {
         return NULL;
     }
-    memcpy(path, KV_PREFIX, sizeof KV_PREFIX - 1);
-    char *at = client_escape(path + sizeof KV_PREFIX - 1, key, key_bytes);
+    bool is_in_path = is_safe_in_path(key, key_bytes);
+    char *at =
+        client_escape(stpcpy(path, is_in_path ? KV_PREFIX : KV_QUERY_PREFIX), key, key_bytes);
     memcpy(at, suffix, strlen(suffix) + 1);
+    if (!is_in_path && *at == '?') *at = '&';
     return path;
 }
 
@@ -213,7 +234,7 @@ enum trilith_status trilith_touch(struct trilith_client *client, const void *key
 /* ---- scans ---- */
 
 #define SCAN_PREFIX "/v1/kv?"
-#define SCAN_FIXED_BYTES 160u /* space for everything in a scan's URL except the keys */
+#define SCAN_FIXED_BYTES 176u /* space for everything in a scan's URL except the keys */
 
 static char *add_text(char *at, const char *text)
 {
@@ -227,12 +248,13 @@ static char *add_key(char *at, const char *name, const void *key, size_t key_byt
     return key != NULL ? client_escape(add_text(at, name), key, key_bytes) : at;
 }
 
-char *client_scan_path(const struct trilith_scan_options *options)
+char *client_scan_path(const struct trilith_scan_options *options, const void *delimiter,
+                       size_t delimiter_bytes)
 {
     size_t keys_bytes =
         options->prefix_bytes + options->start_bytes + options->end_bytes + options->after_bytes;
     size_t at_bytes = options->at != NULL ? strlen(options->at) : 0;
-    char *path = malloc(SCAN_FIXED_BYTES + (keys_bytes + at_bytes) * 3);
+    char *path = malloc(SCAN_FIXED_BYTES + (keys_bytes + delimiter_bytes + at_bytes) * 3);
     if (path == NULL) {
         return NULL;
     }
@@ -246,6 +268,7 @@ char *client_scan_path(const struct trilith_scan_options *options)
     at = add_key(at, "&start=", options->start, options->start_bytes);
     at = add_key(at, "&end=", options->end, options->end_bytes);
     at = add_key(at, "&after=", options->after, options->after_bytes);
+    at = add_key(at, "&delimiter=", delimiter, delimiter_bytes);
     at = add_key(at, "&at=", options->at, at_bytes);
     if (options->reverse) at = add_text(at, "&reverse=1");
     if (options->keys_only) at = add_text(at, "&keys_only=1");
@@ -264,8 +287,15 @@ enum trilith_status trilith_scan(struct trilith_client *client,
                                  const struct trilith_scan_options *options,
                                  struct trilith_response *out_response)
 {
+    return trilith_list(client, options, NULL, 0, out_response);
+}
+
+enum trilith_status trilith_list(struct trilith_client *client,
+                                 const struct trilith_scan_options *options, const void *delimiter,
+                                 size_t delimiter_bytes, struct trilith_response *out_response)
+{
     *out_response = (struct trilith_response){.http_status = 0};
-    char *path = client_scan_path(options);
+    char *path = client_scan_path(options, delimiter, delimiter_bytes);
     if (path == NULL) {
         (void)snprintf(out_response->message, sizeof out_response->message, "out of memory");
         return TRILITH_ERROR;

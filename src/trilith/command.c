@@ -69,6 +69,8 @@ const struct argp_option command_options[] = {
      "end after N keys or N lines of a watch (no limit), or show N entries of the log (20) or N "
      "events of the cluster (100)",
      0},
+    {"delimiter", OPTION_DELIMITER, "TEXT", 0,
+     "list by folder; this text ends the name of a folder", 0},
     {"reverse", OPTION_REVERSE, NULL, 0, "list keys in descending order", 0},
     {"keys-only", OPTION_KEYS_ONLY, NULL, 0, "omit the values", 0},
     {"count", OPTION_COUNT, NULL, 0, "print only the number of keys", 0},
@@ -303,6 +305,10 @@ static bool set_key_option(struct command *command, int key, const char *text, s
     case OPTION_END:
         cli->scan.end = text;
         cli->scan.end_bytes = count;
+        return true;
+    case OPTION_DELIMITER:
+        cli->delimiter = text;
+        cli->delimiter_bytes = count;
         return true;
     case OPTION_TAG:
         cli->tag = text;
@@ -545,6 +551,8 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
     if (has_key && cli->args[0][0] == '\0') return "an argument is empty";
     if (verb->run == cli_export) return check_export(cli);
     if (verb->run == cli_scan) {
+        if (cli->count && cli->delimiter != NULL)
+            return "--count and --delimiter exclude each other";
         return has_key && cli->scan.prefix != NULL ? "PREFIX and --prefix exclude each other"
                                                    : NULL;
     }

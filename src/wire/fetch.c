@@ -10,6 +10,7 @@
 #define FLAG_PROBE 8u
 #define FLAG_NO_LARGE_VALUES 16u
 #define FLAG_AT 32u
+#define FLAG_DELIMITER 64u
 #define REPLY_HEAD_BYTES 48u
 #define REPLY_RECORD_BYTES 32u
 #define REPLY_FLAG_LAST 1u
@@ -26,6 +27,14 @@ _Static_assert(EVENT_REVISION_BYTES_MAX + 1024u * 1024u <= FRAME_PAYLOAD_BYTES_M
 
 /* ---- rows ---- */
 
+struct bytes key_folder(struct bytes key, size_t prefix_bytes, struct bytes delimiter)
+{
+    if (delimiter.count == 0 || key.count <= prefix_bytes) return bytes_make(NULL, 0);
+    const uint8_t *found =
+        memmem(key.data + prefix_bytes, key.count - prefix_bytes, delimiter.data, delimiter.count);
+    return bytes_make(key.data, found != NULL ? (size_t)(found - key.data) + delimiter.count : 0);
+}
+
 bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_header *out_header,
                     struct bytes *out_content_type, struct bytes *out_value)
 {
@@ -33,6 +42,11 @@ bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_heade
     *out_key = read_block(rows);
     struct bytes row = read_block(rows);
     bool is_key = out_key->count > 0 && out_key->count <= KEY_BYTES_MAX;
+    if (!rows->failed && is_key && row.count == 0) {
+        *out_header = (struct row_header){.revision = 0};
+        *out_content_type = *out_value = row;
+        return true;
+    }
     if (rows->failed || !is_key || row_decode(row, false, out_header) != TL_OK) {
         rows->failed = true;
         return false;
@@ -110,6 +124,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
     if ((is_events || fetch->kind == FETCH_COUNT) && fetch->is_probe) flags |= FLAG_PROBE;
     if (is_page && fetch->omits_large_values) flags |= FLAG_NO_LARGE_VALUES;
     if (fetch->is_at) flags |= FLAG_AT;
+    if (is_page && fetch->delimiter.count > 0) flags |= FLAG_DELIMITER;
     size_t keys_bytes = fetch->key.count + fetch->prefix.count + fetch->start.count +
                         fetch->end.count + fetch->after.count;
     struct buf *frame = frame_begin(FETCH_BYTES_MAX - 4u * KEY_BYTES_MAX + keys_bytes);
@@ -134,6 +149,7 @@ struct buf *fetch_encode(const struct fetch *fetch)
         write_key(frame, fetch->end);
         write_key(frame, fetch->after);
     }
+    if ((flags & FLAG_DELIMITER) != 0) write_block(frame, fetch->delimiter);
     if (is_events || fetch->is_at) write_u64(frame, fetch->position);
     frame_seal(frame, FRAME_FETCH);
     return frame;
@@ -152,7 +168,7 @@ static struct bytes shorten(struct bytes bound, uint8_t space[SHORT_KEY_BYTES_MA
 struct buf *fetch_encode_short(const struct fetch *fetch)
 {
     if (fetch->key.count > SHORT_KEY_BYTES_MAX || fetch->prefix.count > SHORT_KEY_BYTES_MAX ||
-        fetch->after.count > SHORT_KEY_BYTES_MAX) {
+        fetch->after.count > SHORT_KEY_BYTES_MAX || fetch->delimiter.count > 0) {
         return NULL;
     }
     uint8_t spaces[2][SHORT_KEY_BYTES_MAX];
@@ -182,8 +198,9 @@ static bool matches_kind(const struct fetch *fetch, uint8_t flags)
     case FETCH_LEASE:
         return flags == 0 && fetch->rows_max == 0 && fetch->lease != 0;
     case FETCH_PAGE:
-        return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES | FLAG_NO_LARGE_VALUES | FLAG_AT)) == 0 &&
-               fetch->rows_max > 0;
+        return (flags & ~(FLAG_REVERSE | FLAG_NO_VALUES | FLAG_NO_LARGE_VALUES | FLAG_AT)) ==
+                   (fetch->delimiter.count > 0 ? FLAG_DELIMITER : 0) &&
+               fetch->rows_max > 0 && fetch->delimiter.count <= DELIMITER_BYTES_MAX;
     case FETCH_COUNT:
         return (flags & ~(FLAG_REVERSE | FLAG_PROBE | FLAG_AT)) == 0 && fetch->rows_max == 0;
     case FETCH_EVENTS:
@@ -221,6 +238,7 @@ enum tl_err fetch_decode(struct bytes payload, struct fetch *out_fetch)
         fetch.end = read_key(&reader);
         fetch.after = read_key(&reader);
     }
+    if ((flags & FLAG_DELIMITER) != 0) fetch.delimiter = read_block(&reader);
     fetch.is_at = (flags & FLAG_AT) != 0;
     if (fetch.kind == FETCH_EVENTS || fetch.is_at) fetch.position = read_u64(&reader);
     if (!reader_is_done(&reader) || fetch.group == 0 || !matches_kind(&fetch, flags)) {
@@ -335,7 +353,7 @@ static bool is_row_of(struct bytes wanted, struct bytes rows)
     struct bytes key, content_type, value;
     struct row_header header;
     return fetch_row_next(&reader, &key, &header, &content_type, &value) &&
-           bytes_equal(key, wanted) && value.count == header.value_bytes;
+           bytes_equal(key, wanted) && header.revision != 0 && value.count == header.value_bytes;
 }
 
 bool fetch_is_served(const struct fetch *fetch, const struct fetch_result *result)

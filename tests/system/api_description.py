@@ -183,7 +183,7 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/kv?prefix=s&start=a&end=z&after=a&limit=10&reverse=true"),
             ask(200, "/v1/kv?start=%FF&limit=1&keys_only=true"), ask(200, "/v1/kv?count_only=true"),
             ask(200, "/v1/kv?content_types=true&group=1"), ask(200, "/v1/kv?consistency=local"),
-            ask(200, "/v1/kv?at=1"), ask(410, "/v1/kv?at=1@0123456789abcdef"),
+            ask(200, "/v1/kv?delimiter=o"), ask(200, "/v1/kv?at=1"), ask(410, "/v1/kv?at=1@0123456789abcdef"),
             ask(400, "/v1/kv?limit=0"), ask(404, "/v1/kv?group=2"), ask(414, "/v1/kv?prefix=" + long_key),
             ask(415, "/v1/kv", Content_Encoding="gzip"), ask(503, "/v1/kv", at=unformed)],
         "delete /v1/kv": [

@@ -48,7 +48,7 @@ system: $(system_test_needs) libtrilith.so.1
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
 LONG_TESTS = backup clocks crash disk_damage failover handover hostile large_restart links log_verify long_keys loop_latency members \
-    power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
+    folders power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
 long-backup: OPTIONS = --rows 1000000 --only shapes
 long-client_javascript: OPTIONS = --only long faults --rounds 20
 long-client_python: OPTIONS = --only long faults --rounds 20
@@ -57,6 +57,7 @@ long-crash: OPTIONS = --rounds 100
 long-disk_damage: OPTIONS = --only rounds --rounds 200
 long-failover: OPTIONS = --tries 20
 long-handover: OPTIONS = --tries 20 --rounds 5 --long
+long-folders: OPTIONS = --keys 10000
 long-hostile: OPTIONS = --seconds 10
 long-large_restart: OPTIONS = --rows 1000000
 long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd

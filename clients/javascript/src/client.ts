@@ -156,7 +156,7 @@ export class Client implements Disposable {
 
   /** Yields the items of a range in the order of their keys, and reads each page when it is needed. */
   async *scan(options: ScanOptions = {}): AsyncGenerator<Item, void> {
-    checkOptions(options, [...RANGE, "limit", "reverse", "keysOnly", ...READ_OPTIONS]);
+    checkOptions(options, [...RANGE, "delimiter", "limit", "reverse", "keysOnly", ...READ_OPTIONS]);
     const { signal, limit = Infinity, keysOnly, ...rest } = options;
     yield* this.scanQuery({ ...rest, keys_only: keysOnly, content_types: true }, limit, signal);
   }

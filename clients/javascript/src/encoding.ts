@@ -76,7 +76,11 @@ export function withQuery(path: string, query: Query): string {
   return path;
 }
 
+/** Proxies may resolve empty segments and dots, decode twice, or refuse control characters. */
+const UNSAFE_IN_PATH = /(^|\/)\.{0,2}(\/|$)|[\x00-\x1f\x7f#%;?\\]/;
+
 export function keyPath(key: Buffer, query: Query = {}): string {
+  if (!isUtf8(key) || UNSAFE_IN_PATH.test(key.toString())) return withQuery("/v1/kv", { key, ...query });
   return withQuery(`/v1/kv/${escape(key)}`, query);
 }
 
@@ -139,6 +143,7 @@ export interface JsonItem {
   content_type?: string;
   ttl?: number;
   lease?: string;
+  folder?: boolean;
 }
 
 export interface JsonEvent extends JsonItem {
@@ -159,6 +164,7 @@ export function decodeWritten(json: JsonItem): Written {
 
 export function decodeItem(json: JsonItem, key = decodeBytes(json.key, json.key_encoding)): Item {
   const value = decodeBytes(json.value ?? "", json.encoding);
+  if (json.folder) return { key, value, revision: 0n, isFolder: true };
   return { key, value, ...decodeWritten(json), contentType: json.content_type, ttl: json.ttl, lease: json.lease };
 }
 

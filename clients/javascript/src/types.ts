@@ -46,6 +46,8 @@ export interface ScanOptions extends Range, ReadOptions {
   /** The maximum number of items of the whole scan. */
   limit?: number;
   reverse?: boolean;
+  /** The text that ends the name of a folder. Each folder below the prefix is then one item. */
+  delimiter?: Key;
   /** True to receive empty values. */
   keysOnly?: boolean;
 }
@@ -85,6 +87,8 @@ export interface Item {
   /** The seconds that are left until the key expires. */
   ttl?: number;
   lease?: string;
+  /** True for a folder in a scan with a delimiter. A folder has only a key. */
+  isFolder?: boolean;
 }
 
 export interface Written {

@@ -33,10 +33,11 @@ test("positions", () => {
 test("escapes", async (t) => {
   const { address, requests } = await serve(t, ({ method }) => (method === "DELETE" ? { body: { deleted: 0 } } : "ok"));
   const db = await open(t, address);
-  for (const { bytes, escaped } of cases.escapes) {
+  for (const { bytes, escaped, in_query } of cases.escapes) {
     await db.get(Buffer.from(bytes));
     await db.deleteRange({ prefix: Buffer.from(bytes) });
-    assert.deepEqual(requests.splice(0).map(({ url }) => url), [`/v1/kv/${escaped}`, `/v1/kv?prefix=${escaped}`]);
+    const prefix = in_query ? "/v1/kv?key=" : "/v1/kv/";
+    assert.deepEqual(requests.splice(0).map(({ url }) => url), [prefix + escaped, `/v1/kv?prefix=${escaped}`]);
   }
 });
 

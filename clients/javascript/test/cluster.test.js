@@ -52,6 +52,8 @@ describe("a cluster", { concurrency: true }, () => {
     }
     const written = await db.append("list", 1, { ifRevision: revision, contentType: "application/json" });
     assert.deepEqual([await db.touch("list", 5000), await db.touch("none", 1)], [true, false]);
+    const folders = await collect(db.scan({ prefix: "li", delimiter: "s" }));
+    assert.deepEqual(folders.map(({ key, isFolder }) => [key.toString(), isFolder]), [["lis", true]]);
     for (const item of [await db.getItem("list", { consistency: "local" }), ...(await collect(db.scan({ prefix: "list" })))]) {
       assert.deepEqual([`${item.value}`, item.revision, item.contentType], ["[1]", written.revision, "application/json"]);
       assert(item.ttl > 1000);

@@ -71,6 +71,8 @@ class Keys(Base):
         self.assertRaisesRegex(trilith.TrilithError, "not_integer", self.db.incr, "a")
         self.db.put("list", "[1]", content_type="application/json", ttl=1000)
         self.db.append("list", 2, content_type="application/json")
+        self.assertEqual([(item.key, item.is_folder) for item in self.db.scan(prefix="li", delimiter="s")],
+                         [(b"lis", True)])
         for item in (self.db.get_item("list"), *self.db.scan(prefix="list")):
             self.assertEqual((item.value, item.content_type, item.ttl > 500), (b"[1,2]", "application/json", True))
 

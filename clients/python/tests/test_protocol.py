@@ -145,7 +145,8 @@ class SharedCases(Base):
             db = self.client(server)
             await db.get(bytes_of(case["bytes"]))
             await db.delete_range(prefix=bytes_of(case["bytes"]))
-            self.assertEqual(server.targets(), [f"/v1/kv/{case['escaped']}", f"/v1/kv?prefix={case['escaped']}"])
+            prefix = "/v1/kv?key=" if case.get("in_query") else "/v1/kv/"
+            self.assertEqual(server.targets(), [prefix + case["escaped"], f"/v1/kv?prefix={case['escaped']}"])
 
     def test_json(self):
         for case in CASES["json"]:

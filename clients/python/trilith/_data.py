@@ -12,11 +12,13 @@ Value: TypeAlias = str | bytes | bytearray | memoryview | int
 Json: TypeAlias = dict[str, Any]
 
 _MARKERS = {"key": "key_encoding", "value": "encoding", "next": "next_encoding"}
+# Proxies may resolve empty segments and dots, decode twice, or refuse control characters and bytes that are not UTF-8.
+_UNSAFE_IN_PATH = re.compile(r"(^|/)\.{0,2}(/|$)|[\x00-\x1f\x7f#%;?\\\udc80-\udcff]")
 
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """A key with its value and metadata. `ttl` has the seconds that are left."""
+    """A key with its value and metadata. `ttl` has the seconds that are left. A folder has only a key."""
 
     key: bytes
     value: bytes
@@ -24,6 +26,7 @@ class Item:
     content_type: str | None = None
     ttl: int | None = None
     lease: str | None = None
+    is_folder: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,13 @@ def target(path: str, key: bytes = b"", /, **parameters: Value | None) -> str:
     return path + quote_from_bytes(key) + ("?" + "&".join(query) if query else "")
 
 
+def key_target(key: bytes, /, **parameters: Value | None) -> str:
+    """Returns the path and query of a request for one key."""
+    if _UNSAFE_IN_PATH.search(key.decode(errors="surrogateescape")):
+        return target("/v1/kv", key=key, **parameters)
+    return target("/v1/kv/", key, **parameters)
+
+
 def encode(name: str, data: bytes) -> Json:
     """Returns the members of a JSON object that represent the bytes under this name."""
     try:
@@ -84,7 +94,7 @@ def decode(name: str, members: Json) -> bytes:
 
 def item_of_json(key: bytes, members: Json) -> Item:
     return Item(key, decode("value", members), int(members["revision"]), members.get("content_type"),
-                members.get("ttl"), members.get("lease"))
+                members.get("ttl"), members.get("lease"), members.get("folder", False))
 
 
 def item_of_response(key: bytes, headers: Mapping[str, str], body: bytes) -> Item:

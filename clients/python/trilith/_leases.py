@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from . import txn
-from ._data import Key, key_bytes, target, value_bytes
+from ._data import Key, key_bytes, key_target, value_bytes
 from ._errors import ConditionFailed, Conflict, Lost, NotFound, OutcomeUnknown, TrilithError, Unavailable
 from ._queue import PAUSE_SECONDS, Waiter
 from ._routes import tablet_of
@@ -206,7 +206,7 @@ class Lock(Renewed):
         self.held = txn.has_revision(self._key, self.fence)
 
     def _renewal(self) -> Request[int]:
-        return Request("renewal", "POST", target("/v1/kv/", self._key, op="touch", ttl=self._ttl),
+        return Request("renewal", "POST", key_target(self._key, op="touch", ttl=self._ttl),
                        member("revision", int), headers={"If-Match": f'"{self.fence}"'})
 
     async def _release(self) -> None:

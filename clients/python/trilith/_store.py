@@ -4,7 +4,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
-from ._data import Item, Key, Value, decode, item_of_json, item_of_response, key_bytes, target, value_bytes
+from ._data import Item, Key, Value, decode, item_of_json, item_of_response, key_bytes, key_target, target, value_bytes
 from ._errors import NotFound
 from ._http import Response
 from ._transport import Request, Transport, member
@@ -79,7 +79,7 @@ class Store:
     async def get_item(self, key: Key, *, at: str | None = None, local: bool = False) -> Item | None:
         """Returns the value with its metadata, or None if the key is absent."""
         name = key_bytes(key)
-        request = Request("read", "GET", target("/v1/kv/", name, at=at, consistency=local and "local"),
+        request = Request("read", "GET", key_target(name, at=at, consistency=local and "local"),
                           lambda response: item_of_response(name, response.headers, response.body), key=name)
         try:
             return await self._transport.call(request)
@@ -132,15 +132,16 @@ class Store:
         elif if_revision is not None or if_exists is not None:
             headers["If-Match" if if_exists else "If-None-Match"] = "*"
         name = key_bytes(key)
-        url = target("/v1/kv/", name, **parameters)
+        url = key_target(name, **parameters)
         return self._transport.call(Request("write", method, url, decode, body, headers, name))
 
     def scan(self, *, prefix: Key | None = None, start: Key | None = None, end: Key | None = None,
              limit: int | None = None, reverse: bool = False, keys_only: bool = False, at: str | None = None,
-             local: bool = False) -> Scan:
-        """Iterates over a range in the order of its keys. With `keys_only` the values are empty."""
+             local: bool = False, delimiter: Key | None = None) -> Scan:
+        """Iterates over a range in the order of its keys. With `keys_only` the values are empty. With a `delimiter`,
+        each folder below the prefix is one item."""
         return Scan(self._transport, limit, prefix=prefix, start=start, end=end, reverse=reverse, keys_only=keys_only,
-                    at=at, consistency=local and "local")
+                    at=at, consistency=local and "local", delimiter=delimiter)
 
     async def count(self, *, prefix: Key | None = None, start: Key | None = None, end: Key | None = None,
                     at: str | None = None) -> int:

@@ -24,6 +24,9 @@ struct revision_scan {
     struct bytes end;   /* exclusive upper bound; empty for none */
     bool is_single;     /* true if `start` is the only possible key of the range */
     bool is_reverse;
+    /* The arguments of key_folder(). on_row gets each folder once, with an empty row. */
+    size_t prefix_bytes;
+    struct bytes delimiter;
     bool has_no_values; /* true if on_row accepts a row that ends before its value */
     /* The approximate limit of revision_scan_bytes(), or 0 for none. The undo set may exceed it by
      * a few rows. */
@@ -45,6 +48,7 @@ struct revision_scan {
     size_t kept_bytes;     /* the size of the undo set after the window was last narrowed */
     struct buf *limit;     /* the first key after the window, or NULL */
     struct bytes last;     /* the last key scanned; empty before the first key and after the scan */
+    bool is_last_folder;   /* true if `last` stands for all keys of a folder */
     struct buf *last_copy; /* the memory of `last` between two slices, or NULL */
 };
 

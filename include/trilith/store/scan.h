@@ -11,6 +11,7 @@
 #define TL_SCAN_H
 
 #include "trilith/store/prefetch.h"
+#include "trilith/wire/fetch.h"
 #include "trilith/wire/lease.h"
 
 /* The range of a scan. The bounds are user keys of at most KEY_BYTES_MAX bytes; an empty bound is
@@ -20,6 +21,9 @@ struct scan_range {
     struct bytes start; /* inclusive */
     struct bytes end;   /* exclusive */
     struct bytes after; /* exclusive, in the direction of the scan: `next` of the previous page */
+    /* If this is not empty, the keys of a folder (key_folder()) are one row, which has the folder's
+ * name, no bytes and a header of zeros. An `after` that names a folder skips all its keys. */
+    struct bytes delimiter;
     bool is_reverse;
 };
 
@@ -48,6 +52,9 @@ struct scan_page {
 
 /* Returns whether the range includes all keys, in either direction. */
 bool scan_range_is_all(const struct scan_range *range);
+
+/* Returns the smallest env key above all rows whose keys have this prefix. */
+struct bytes scan_prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES_MAX]);
 
 /* Reads a lease, even if it has ended. Errors are those of view_get(). */
 TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id,

@@ -24,6 +24,17 @@ enum fetch_kind {
     FETCH_LEASE = 6, /* a page of `lease` with the keys after `after` */
 };
 
+#define DELIMITER_BYTES_MAX 16u
+
+/* Returns the folder of a key: its beginning up to and including the first delimiter after the first
+ * prefix_bytes bytes. The result is empty if there is no such delimiter, or if that is empty. */
+struct bytes key_folder(struct bytes key, size_t prefix_bytes, struct bytes delimiter);
+/* Returns whether the name is that of a folder, and not a key inside or outside of a folder. */
+static inline bool key_is_folder(struct bytes name, size_t prefix_bytes, struct bytes delimiter)
+{
+    return name.count > 0 && key_folder(name, prefix_bytes, delimiter).count == name.count;
+}
+
 /* A read request for another node. The keys and bounds are user keys of at most KEY_BYTES_MAX
  * bytes; an empty bound is not set (scan.h). */
 struct fetch {
@@ -37,6 +48,7 @@ struct fetch {
     struct bytes start;
     struct bytes end;
     struct bytes after;
+    struct bytes delimiter; /* FETCH_PAGE: the end of a folder's name (key_folder()), or empty */
     bool is_reverse;
     bool has_no_values; /* true to omit the values of the rows (FETCH_PAGE) */
     uint32_t rows_max;  /* row limit of FETCH_PAGE; at least 1 */
@@ -104,12 +116,12 @@ static inline bool fetch_has_result(enum tl_err err)
 }
 
 /* Reads the next row of `rows`. Returns false at the end. In a page without values *out_value is
- * empty, and the header still has the value's length. */
+ * empty, and the header still has the value's length. The header of a folder is all zeros. */
 bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_header *out_header,
                     struct bytes *out_content_type, struct bytes *out_value);
 
-/* fetch_row_write() appends a row for fetch_row_next(). `row` is complete, or ends before its
- * value. `rows` must have capacity for FETCH_ROW_HEAD_BYTES, the key and the row. */
+/* fetch_row_write() appends a row for fetch_row_next(). `row` is complete, ends before its
+ * value, or is empty for a folder. `rows` must have capacity for FETCH_ROW_HEAD_BYTES, the key and the row. */
 #define FETCH_ROW_HEAD_BYTES 16u
 void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row);
 /* Appends header->ttl_s if the row expires. Must be called after fetch_row_write(). */
@@ -123,7 +135,8 @@ void fetch_row_write_ttl(struct buf *rows, const struct row_header *header);
 
 /* The size of the fixed part of a FRAME_FETCH payload, and the limit of the whole payload. */
 #define FETCH_HEAD_BYTES 24u
-#define FETCH_BYTES_MAX (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX) + 8u)
+#define FETCH_BYTES_MAX \
+    (FETCH_HEAD_BYTES + 4u * (4u + KEY_BYTES_MAX) + 4u + DELIMITER_BYTES_MAX + 8u)
 
 /* Returns a sealed frame. Fields that the kind does not use are not encoded. */
 struct buf *fetch_encode(const struct fetch *fetch);

@@ -291,6 +291,7 @@ struct fetch fetch_of_range(enum fetch_kind kind, raft_group group, const struct
         .start = range->start,
         .end = range->end,
         .after = range->after,
+        .delimiter = range->delimiter,
         .is_reverse = range->is_reverse,
     };
 }

@@ -67,16 +67,30 @@ static void start_write(struct exchange *exchange, struct command *command)
 
 /* ---- parsing requests ---- */
 
-enum { PARAM_CONSISTENCY, PARAM_TTL, PARAM_LEASE, PARAM_OP, PARAM_BY, PARAMS_COUNT };
+enum { PARAM_KEY, PARAM_CONSISTENCY, PARAM_TTL, PARAM_LEASE, PARAM_OP, PARAM_BY, PARAMS_COUNT };
 
 struct params {
     struct query_param all[PARAMS_COUNT];
 };
 
+/* Takes the key from the path, or else from the query, which proxies do not rewrite. */
+static const struct failure *take_key(struct exchange *exchange, const struct query_param *param)
+{
+    if (exchange->path.count > strlen(PREFIX)) {
+        if (!param->is_present) return exchange_take_key(exchange, PREFIX);
+        return exchange_wrong_param(exchange, param->name, "omitted if the path has a key");
+    }
+    if (param->value.count == 0) return failure_of_refusal(REFUSAL_KEY_EMPTY);
+    const struct failure *failure = exchange_check_key_bytes(exchange, param->value.count);
+    if (failure == NULL) exchange->key = param->value;
+    return failure;
+}
+
 /* Parses the query, key and options of a write. Responds and returns false if one is invalid. */
 static bool take_request(struct exchange *exchange, struct params *params, struct command *command)
 {
-    *params = (struct params){{{.name = "consistency"},
+    *params = (struct params){{{.name = "key"},
+                               {.name = "consistency"},
                                {.name = "ttl"},
                                {.name = "lease"},
                                {.name = "op"},
@@ -85,7 +99,7 @@ static bool take_request(struct exchange *exchange, struct params *params, struc
     if (exchange->method == METHOD_PUT) params_count = PARAM_LEASE + 1;
     if (exchange->method == METHOD_POST) params_count = PARAMS_COUNT;
     if (!exchange_take_query(exchange, params->all, params_count)) return false;
-    const struct failure *failure = exchange_take_key(exchange, PREFIX);
+    const struct failure *failure = take_key(exchange, &params->all[PARAM_KEY]);
     if (failure == NULL) failure = exchange_take_options(exchange, &params->all[PARAM_CONSISTENCY]);
     if (failure == NULL && command != NULL) {
         failure =
@@ -207,13 +221,13 @@ static void on_row(struct exchange *exchange, enum tl_err err, const struct row_
 
 static void serve_get(struct exchange *exchange)
 {
-    struct query_param params[] = {{.name = "consistency"}, {.name = "at"}};
+    struct query_param params[] = {{.name = "key"}, {.name = "consistency"}, {.name = "at"}};
     if (!exchange_take_query(exchange, params, TL_COUNT_OF(params))) return;
-    const struct failure *failure = exchange_take_key(exchange, PREFIX);
-    if (failure == NULL) failure = exchange_take_options(exchange, &params[0]);
-    if (failure == NULL && params[1].is_present) {
+    const struct failure *failure = take_key(exchange, &params[PARAM_KEY]);
+    if (failure == NULL) failure = exchange_take_options(exchange, &params[PARAM_CONSISTENCY]);
+    if (failure == NULL && params[2].is_present) {
         raft_group group = node_group_of_key(exchange->server->node, exchange->key);
-        failure = kv_take_at(exchange, &params[1], group);
+        failure = kv_take_at(exchange, &params[2], group);
     }
     if (failure != NULL) {
         respond_failure(exchange, failure);

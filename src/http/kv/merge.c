@@ -50,6 +50,8 @@ static bool is_full(const struct merge *merge)
 /* Returns the run whose current row comes next, or NULL if both runs have ended. */
 static struct run *choose(const struct merge *merge, struct run *old, struct run *new)
 {
+    /* Several tablets may have the same folder. */
+    if (old->has_row && new->has_row && bytes_equal(old->key, new->key)) run_next(new);
     if (old->has_row && new->has_row) return is_before(merge, new->key, old->key) ? new : old;
     if (old->has_row) return old;
     return new->has_row ? new : NULL;

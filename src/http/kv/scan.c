@@ -16,6 +16,7 @@
 
 #include "kv.h"
 #include "merge.h"
+#include "trilith/wire/formats.h"
 
 #define LIMIT_DEFAULT 100u
 #define LIMIT_MAX 1000u
@@ -59,6 +60,7 @@ enum {
     PARAM_GROUP,
     PARAM_CONTENT_TYPES,
     PARAM_AT,
+    PARAM_DELIMITER,
     PARAMS_COUNT
 };
 
@@ -99,6 +101,21 @@ static const struct failure *take_params(struct exchange *exchange,
     return NULL;
 }
 
+static const struct failure *take_delimiter(struct exchange *exchange,
+                                            const struct query_param *param, struct scan *scan)
+{
+    struct http_server *server = exchange->server;
+    scan->page.range.delimiter = param->value;
+    if (param->value.count == 0) return NULL;
+    if (param->value.count > DELIMITER_BYTES_MAX)
+        return exchange_wrong_param(exchange, param->name, "at most 16 bytes long");
+    if (scan->is_count) return exchange_wrong_param(exchange, param->name, "omitted in a count");
+    /* All replicas of a tablet may have a version that cannot list folders. */
+    if (http_is_sharded(server) && node_formats(server->node) == FORMATS_OLDEST)
+        return failure_of_refusal(REFUSAL_NOT_ENABLED);
+    return NULL;
+}
+
 /* Returns whether this node has a replica of the exchange's group that has received its data. */
 static bool is_filled_here(const struct exchange *exchange)
 {
@@ -134,10 +151,12 @@ static bool take_request(struct exchange *exchange, struct scan *scan)
         {.name = "end"},         {.name = "after"},         {.name = "limit"},
         {.name = "reverse"},     {.name = "keys_only"},     {.name = "count_only"},
         {.name = "group"},       {.name = "content_types"}, {.name = "at"},
+        {.name = "delimiter"},
     };
     if (!exchange_take_query(exchange, params, PARAMS_COUNT)) return false;
     const struct failure *failure = exchange_take_options(exchange, &params[PARAM_CONSISTENCY]);
     if (failure == NULL) failure = take_params(exchange, params, scan);
+    if (failure == NULL) failure = take_delimiter(exchange, &params[PARAM_DELIMITER], scan);
     if (failure == NULL) failure = take_group(exchange, &params[PARAM_GROUP]);
     if (failure == NULL) failure = kv_take_at(exchange, &params[PARAM_AT], exchange->group);
     if (failure != NULL) respond_failure(exchange, failure);
@@ -146,6 +165,11 @@ static bool take_request(struct exchange *exchange, struct scan *scan)
 
 /* ---- responses ---- */
 
+static bool is_folder(const struct scan *scan, struct bytes name)
+{
+    return key_is_folder(name, scan->page.range.prefix.count, scan->page.range.delimiter);
+}
+
 static void add_item(struct scan *scan, struct bytes key, const struct row_header *header,
                      struct bytes content_type, struct bytes value)
 {
@@ -153,6 +177,10 @@ static void add_item(struct scan *scan, struct bytes key, const struct row_heade
     if (text->is_refused) return;
     text_add_string(text, scan->page.rows_count > 0 ? ",{" : "{");
     item_add_key(text, key);
+    if (is_folder(scan, key)) {
+        text_add_string(text, ",\"folder\":true,\"revision\":0,\"version\":0}");
+        return;
+    }
     if (!scan->page.has_no_values) item_add_value(text, value);
     if (scan->has_content_types) item_add_content_type(text, content_type);
     item_add_number(text, ",\"revision\":", header->revision);
@@ -166,7 +194,8 @@ static void on_row(void *context, struct bytes key, const struct row_header *hea
 {
     struct scan *scan = context;
     struct bytes content_type = {0};
-    if (scan->has_content_types) content_type = row_content_type(scan->page.row, header);
+    if (scan->has_content_types && !is_folder(scan, key))
+        content_type = row_content_type(scan->page.row, header);
     add_item(scan, key, header, content_type, value);
 }
 
@@ -318,11 +347,13 @@ static void respond_merged(struct exchange *exchange)
 
 /* Returns how many rows to request from a tablet, if `tablets_count` tablets are asked. Keys
  * without a tag are spread evenly, so each tablet is asked for somewhat more than its share of the
- * missing rows. Keys with a tag are not, so the tablet that limits the page is asked for all. */
+ * missing rows. Keys with a tag are not, so the tablet that limits the page is asked for all. A folder
+ * may be in all tablets, so each of them may limit the page. */
 static uint32_t rows_to_ask(const struct scan *scan, uint32_t source, uint32_t tablets_count,
                             uint32_t missing_count)
 {
-    bool is_limiting = scan->rounds_count > 0 && source == merge_find_limiting(scan->merge);
+    bool is_limiting = scan->rounds_count > 0 && (scan->page.range.delimiter.count > 0 ||
+                                                  source == merge_find_limiting(scan->merge));
     if (is_limiting || !scan->omits_large_values) return missing_count;
     return TL_MIN(missing_count * 5 / 4 / tablets_count + 1, missing_count);
 }
@@ -399,7 +430,12 @@ static void narrow_range(struct exchange *exchange, struct bytes last)
     }
     /* The end is exclusive, so it is the next possible key. */
     struct event_filter only_last;
-    event_filter_set_key(&only_last, last, exchange_alloc(exchange, last.count + 1));
+    uint8_t *space = exchange_alloc(exchange, last.count + 1);
+    if (is_folder(exchange->scan, last)) {
+        event_filter_set_range(&only_last, last, last, page->range.end, space);
+    } else {
+        event_filter_set_key(&only_last, last, space);
+    }
     page->range.end = only_last.end;
 }
 
@@ -417,7 +453,7 @@ static bool maybe_fetch_values(struct exchange *exchange)
     bool lacks_value = false;
     for (uint32_t i = 0; i < count && fetch_row_next(&reader, &key, &header, &content_type, &value);
          i++) {
-        tablets |= 1u << tablet_of_key(key);
+        tablets |= is_folder(scan, key) ? TABLETS_ALL : 1u << tablet_of_key(key);
         lacks_value = lacks_value || value.count != header.value_bytes;
     }
     if (!lacks_value) return false;

@@ -114,8 +114,16 @@ static const struct route *grpc_route_of(struct bytes path)
     return etcd_is_health_check(path) ? &grpc_health_route : &grpc_route;
 }
 
-static const struct route *route_of(struct bytes path)
+static bool has_key_param(struct bytes query)
 {
+    return bytes_have_prefix(query, bytes_of("key=")) ||
+           (query.count > 0 && memmem(query.data, query.count, "&key=", strlen("&key=")) != NULL);
+}
+
+static const struct route *route_of(struct bytes path, struct bytes query)
+{
+    /* With the parameter `key`, the request is for one key and not for a range. */
+    if (text_is(path, "/v1/kv") && has_key_param(query)) path = bytes_of("/v1/kv/");
     for (size_t i = 0; i < TL_COUNT_OF(routes); i++) {
         size_t count = strlen(routes[i].path);
         bool is_valid_length = routes[i].is_prefix ? path.count >= count : path.count == count;
@@ -148,7 +156,7 @@ static enum http_family family_of(struct bytes target)
     struct bytes path;
     struct bytes query;
     split_target(target, &path, &query);
-    const struct route *route = route_of(path);
+    const struct route *route = route_of(path, query);
     return route != NULL ? route->family : FAMILY_OTHER;
 }
 
@@ -173,8 +181,8 @@ bool router_streams_body(const struct http_request *request)
 static const struct route *take_route(struct exchange *exchange)
 {
     split_target(exchange->request.target, &exchange->path, &exchange->query);
-    const struct route *route =
-        etcd_is_grpc(exchange) ? grpc_route_of(exchange->path) : route_of(exchange->path);
+    const struct route *route = etcd_is_grpc(exchange) ? grpc_route_of(exchange->path)
+                                                       : route_of(exchange->path, exchange->query);
     if (route == NULL) return NULL;
     exchange->family = route->family;
     if (route->serve == etcd_serve) exchange->respond_failure = etcd_respond_failure;

@@ -42,13 +42,12 @@ export const openedKey = () => opened?.key;
 const unread = key => ({key, revision: ABSENT, binary: null, lease: null});
 const target = () => opened ?? unread(rawOfText(keyField.value));
 
-/* Browsers and proxies would resolve "//" and "/../" in a path, so such slashes stay escaped. */
-function pathOf(key) {
-    if (key === "." || key === "..") {
-        throw new Refusal(400, {message: "a browser cannot request this key, but trilith can"});
-    }
-    const parts = key.split("/").map(percentEncoded);
-    return `kv/${parts.join(parts.some(part => /^\.{0,2}$/.test(part)) ? "%2f" : "/")}`;
+/* Browsers and proxies may resolve empty segments and dots in a path, and change or refuse escapes.
+ * So only a plain key is in the path. `query` is empty, or has further parameters. */
+function pathOf(key, query = "") {
+    const isPlain = !/(^|\/)\.{0,2}(\/|$)|[^\w.~/-]/.test(key);
+    const path = isPlain ? `kv/${key}` : `kv?key=${percentEncoded(key)}`;
+    return query === "" ? path : `${path}${isPlain ? "?" : "&"}${query}`;
 }
 
 function clearValue() {
@@ -193,9 +192,9 @@ function conditionOf(revision) {
 /* A write without a TTL or a lease would make the key permanent, so the key keeps its lease. */
 function writeRequest({key, revision, binary, lease}) {
     const ttl = fields.ttl.valueAsNumber;
-    const query = ttl ? `?ttl=${ttl}` : lease ? `?lease=${encodeURIComponent(lease)}` : "";
+    const query = ttl ? `ttl=${ttl}` : lease ? `lease=${encodeURIComponent(lease)}` : "";
     return {
-        path: pathOf(key) + query,
+        path: pathOf(key, query),
         method: "PUT",
         headers: {...conditionOf(revision), "Content-Type": fields.type.value},
         body: binary ?? rawOfText(fields.value.value.replaceAll("\n", lineEnd)),

@@ -11,7 +11,6 @@ import {editor, newKey, noteChange, openKey, openedKey} from "./editor.js";
 import {count, duration} from "./format.js";
 
 const ROWS_MAX = 25;
-const SCAN_KEYS_MAX = 100;
 const RELIST_MS = 500;
 const RETRY_MS = 2000;
 const FORBIDDEN = "This token may not list these keys. Enter a prefix that it may read.";
@@ -22,37 +21,31 @@ let page = {rows: [], next: null};
 let isOutdated = false;
 let following = null; // The controller that ends the watch and the listing.
 
-/* Returns the folder directly below the prefix that contains the key, or null. */
-function folderOf(key) {
-    const slash = key.indexOf("/", prefix.length);
-    return slash < 0 ? null : key.slice(0, slash + 1);
+async function scan(query, signal) {
+    try {
+        return await requestJson(`kv?${query}&delimiter=/`, {signal});
+    } catch (error) {
+        // A cluster with shards has no folders until its upgrade is finished.
+        if (error.code !== "not_enabled") throw error;
+        return requestJson(`kv?${query}`, {signal});
+    }
 }
 
-/* Returns the first key after all keys of a folder; "0" is the character after "/". */
-const endOf = folder => `${folder.slice(0, -1)}0`;
+function rowOf(item) {
+    const expiresMs = item.ttl === undefined ? null : performance.now() + item.ttl * 1000;
+    return {path: keyOf(item), isFolder: item.folder, revision: item.revision, expiresMs};
+}
 
-/* The API has no folders, so a scan that ends inside a folder continues after that folder. */
+/* Reads one row more than the list shows, which is the first row of the next page. */
 async function readPage(start, signal) {
+    const range = `keys_only&prefix=${percentEncoded(prefix)}&start=${percentEncoded(start)}`;
     const rows = [];
-    let from = start === "" ? "" : `&start=${percentEncoded(start)}`;
-    while (from !== null && rows.length <= ROWS_MAX) {
-        const scan = await requestJson(
-            `kv?keys_only&limit=${SCAN_KEYS_MAX}&prefix=${percentEncoded(prefix)}${from}`,
-            {signal},
-        );
+    for (let after = ""; after !== null && rows.length <= ROWS_MAX; ) {
+        const query = `${range}&limit=${ROWS_MAX + 1}&after=${percentEncoded(after)}`;
+        const {items, next, next_encoding} = await scan(query, signal);
         signal.throwIfAborted();
-        for (const item of scan.items) {
-            const folder = folderOf(keyOf(item));
-            const expiresMs = item.ttl === undefined ? null : performance.now() + item.ttl * 1000;
-            if (folder === null) rows.push({path: keyOf(item), revision: item.revision, expiresMs});
-            else if (folder !== rows.at(-1)?.path) rows.push({path: folder, isFolder: true});
-        }
-        const next = scan.next === null ? null : rawOfJson(scan.next, scan.next_encoding);
-        const last = rows.at(-1);
-        if (next === null) from = null;
-        else if (last?.isFolder && next.startsWith(last.path))
-            from = `&start=${percentEncoded(endOf(last.path))}`;
-        else from = `&after=${percentEncoded(next)}`;
+        rows.push(...items.map(rowOf));
+        after = next === null ? null : rawOfJson(next, next_encoding);
     }
     return {rows: rows.slice(0, ROWS_MAX), next: rows[ROWS_MAX]?.path ?? null};
 }

@@ -94,7 +94,10 @@ static bool on_row(void *context, struct bytes key, struct bytes row)
     if (step->has_more) return true;
     if (step->rows_count++ == 0 && kind == FETCH_PAGE)
         step->limit_ns = TL_MAX(step->limit_ns, node_monotonic_ns(step->node) + PAGE_NS);
-    return kind == FETCH_COUNT || add_row(step, key, row);
+    if (row.count > 0) return kind == FETCH_COUNT || add_row(step, key, row);
+    fetch_row_write(step->rows, key, row); /* a folder */
+    step->bytes += key.count;
+    return true;
 }
 
 static struct past_read *past_read_create(const struct node *node, const struct fetch *asked)
@@ -115,6 +118,8 @@ static struct past_read *past_read_create(const struct node *node, const struct 
         .start = range.start.count > 0 ? range.start : bytes_make(lowest_key, 1),
         .end = range.end,
         .is_single = is_single,
+        .prefix_bytes = asked->prefix.count,
+        .delimiter = asked->delimiter,
         .is_reverse = !is_single && asked->is_reverse,
         .has_no_values = !is_single && (asked->has_no_values || asked->kind == FETCH_COUNT),
         .undo_bytes_max = TL_MAX(node_limit(node, FETCH_PAGE_BYTES), 1u),

@@ -112,6 +112,7 @@ static struct scan_range range_of(const struct node_fetch *fetch)
         .start = asked->start,
         .end = asked->end,
         .after = fetch->seen != NULL ? buf_bytes(fetch->seen) : asked->after,
+        .delimiter = asked->delimiter,
         .is_reverse = asked->is_reverse,
     };
 }

@@ -17,6 +17,7 @@
 #include "trilith/store/revision_scan.h"
 
 #include "../memtable/memtable_internal.h"
+#include "trilith/store/scan.h"
 
 #define UNDO_ROW_OVERHEAD_BYTES 96u /* about the memory of a memtable's node and version */
 
@@ -26,6 +27,7 @@ struct slice {
     struct bytes undone_row; /* the row of undone_key; data is NULL if the key was absent */
     bool is_cut;
     bool is_damaged;
+    bool needs_seek;         /* true if the walk has stopped at a folder */
     bool has_reached_change; /* true if the window without events has ended before the range */
 };
 
@@ -38,6 +40,7 @@ static bool precedes(const struct revision_scan *scan, struct bytes key, struct 
 /* Returns whether the key is in the rest of the window. */
 static bool is_ahead(const struct revision_scan *scan, struct bytes key)
 {
+    if (scan->is_last_folder && bytes_have_prefix(key, scan->last)) return false;
     return bytes_are_within(key, scan->start, scan->end) &&
            (scan->last.count == 0 || precedes(scan, scan->last, key)) &&
            (scan->limit == NULL || precedes(scan, key, buf_bytes(scan->limit)));
@@ -47,6 +50,7 @@ static bool is_ahead(const struct revision_scan *scan, struct bytes key)
 static struct bytes rest_start(const struct revision_scan *scan, uint8_t space[ENV_KEY_BYTES_MAX])
 {
     struct bytes bound = scan->is_reverse ? scan->end : scan->start;
+    if (scan->is_last_folder && !scan->is_reverse) return scan_prefix_end(scan->last, space);
     if (scan->last.count > 0) bound = scan->last;
     if (bound.count > 0) return env_key_make(ENV_KEY_ROW, bound, space);
     space[0] = ENV_KEY_ROW + 1;
@@ -79,7 +83,12 @@ void revision_scan_skip(struct revision_scan *scan, struct bytes key)
 {
     TL_ASSERT(key.count <= KEY_BYTES_MAX);
     struct bytes bound = scan->is_reverse ? scan->end : scan->start;
-    if (key.count > 0 && (bound.count == 0 || !precedes(scan, key, bound))) scan->last = key;
+    bool is_folder = !scan->is_reverse && key_is_folder(key, scan->prefix_bytes, scan->delimiter);
+    if (bound.count > 0 && precedes(scan, key, bound) &&
+        !(is_folder && bytes_have_prefix(bound, key)))
+        return;
+    scan->last = key;
+    scan->is_last_folder = is_folder;
 }
 
 /* ---- the undo set, whose keys are env keys ---- */
@@ -215,10 +224,16 @@ static bool pass(struct slice *slice, struct bytes key, struct bytes row)
         if (slice->has_reached_change) return false;
         row = bytes_make(NULL, 0); /* the key was created later, and no earlier row was deleted */
     }
+    struct bytes folder = key_folder(key, scan->prefix_bytes, scan->delimiter);
+    slice->needs_seek = scan->is_last_folder = row.data != NULL && folder.count > 0;
+    if (scan->is_last_folder) {
+        key = folder;
+        row.count = 0;
+    }
     slice->is_damaged = row.data != NULL && !scan->on_row(scan->context, key, row);
     scan->last = key;
     slice->is_cut = scan->is_time_up(scan->context);
-    return !slice->is_damaged && !slice->is_cut;
+    return !slice->is_damaged && !slice->is_cut && !slice->needs_seek;
 }
 
 /* Calls on_row for the rows of the undo set up to and including `key`, or for all of them if `key`
@@ -267,7 +282,7 @@ static enum tl_err read_rows(struct slice *slice, struct view_reader *reader,
     if (scan->is_single && scan->limit == NULL)
         return read_single(slice, reader, env_key, out_fault);
     enum tl_err err = view_walk(reader, env_key, scan->is_reverse, on_item, slice, out_fault);
-    if (err != TL_OK || slice->is_cut || slice->is_damaged) return err;
+    if (err != TL_OK || slice->is_cut || slice->is_damaged || slice->needs_seek) return err;
     if (!scan->needs_events) {
         slice->has_reached_change |= scan->limit != NULL;
     } else if (pass_undone(slice, bytes_make(NULL, 0)) && scan->limit != NULL) {
@@ -297,7 +312,11 @@ static enum tl_err run_window(struct slice *slice, struct view_reader *reader,
     bool is_unchanged =
         scan->revision == applied || (scan->is_single && is_single_unchanged(scan, reader));
     enum tl_err err = is_unchanged ? TL_OK : undo_events(slice, history, applied);
-    return err != TL_OK || slice->is_cut ? err : read_rows(slice, reader, out_fault);
+    for (slice->needs_seek = true; slice->needs_seek && err == TL_OK && !slice->is_cut;) {
+        slice->needs_seek = false;
+        err = read_rows(slice, reader, out_fault);
+    }
+    return err;
 }
 
 enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *reader,

@@ -16,7 +16,8 @@ struct walk_state {
     struct bytes high; /* exclusive upper bound, as an env key */
     size_t bytes;      /* total size of the keys and values in the page */
     uint64_t steps_count;
-    bool was_large; /* true if the previous row was large */
+    bool was_large;      /* true if the previous row was large, or a folder */
+    struct bytes folder; /* the folder at which the walk has stopped for a seek, or empty */
     enum tl_err err;
 };
 
@@ -37,9 +38,8 @@ static struct bytes larger(struct bytes a, struct bytes b)
     return bytes_compare(a, b) < 0 ? b : a;
 }
 
-/* Returns the smallest env key above all those with this prefix. Such a key exists, because the
- * first byte, the kind of key, is below 0xff. */
-static struct bytes prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES_MAX])
+/* The result exists, because the first byte, the kind of key, is below 0xff. */
+struct bytes scan_prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES_MAX])
 {
     struct bytes end = env_key_make(ENV_KEY_ROW, prefix, buffer);
     while (buffer[end.count - 1] == 0xff) end.count--;
@@ -54,9 +54,13 @@ static void set_bounds(struct walk_state *state, const struct scan_range *range,
 {
     struct bytes first = larger(range->prefix, range->start);
     if (!range->is_reverse) first = larger(first, range->after);
-    state->low = env_key_make(ENV_KEY_ROW, first, space->low);
+    bool skips_folder = !range->is_reverse &&
+                        key_is_folder(range->after, range->prefix.count, range->delimiter) &&
+                        bytes_have_prefix(first, range->after);
+    state->low = skips_folder ? scan_prefix_end(range->after, space->low)
+                              : env_key_make(ENV_KEY_ROW, first, space->low);
 
-    state->high = prefix_end(range->prefix, space->high);
+    state->high = scan_prefix_end(range->prefix, space->high);
     struct bytes last = range->end;
     if (range->is_reverse && range->after.count > 0 &&
         (last.count == 0 || bytes_compare(range->after, last) < 0)) {
@@ -188,6 +192,18 @@ static bool take_row(struct walk_state *state, struct bytes key, struct bytes ro
     return true;
 }
 
+static void take_folder(struct walk_state *state, struct bytes folder)
+{
+    struct scan_page *page = state->page;
+    state->folder = folder;
+    state->was_large = true; /* the seek may wait for the disk */
+    state->bytes += folder.count;
+    set_next(page, folder);
+    page->row = bytes_make(folder.data, 0);
+    page->on_row(page->context, folder, &(struct row_header){.revision = 0}, page->row);
+    page->rows_count++;
+}
+
 static bool on_item(void *context, struct bytes env_key, struct bytes row)
 {
     struct walk_state *state = context;
@@ -199,6 +215,9 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     if (bytes_equal(key, page->range.after)) return true;
     TL_ASSERT(page->rows_count <= page->rows_max);
     bool is_row = row.data != NULL;
+    struct bytes folder = key_folder(key, page->range.prefix.count, page->range.delimiter);
+    /* A deleted key with the name of a folder must not become `next`, which would skip the folder. */
+    if (!is_row && folder.count == key.count) return true;
     bool is_full = is_row && page->rows_count > 0 &&
                    (page->rows_count == page->rows_max || state->bytes >= page->bytes_max);
     page->is_cut = !is_full && is_time_up(state);
@@ -210,6 +229,10 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     state->was_large = row.count + key_excess_bytes(key.count) >= LARGE_ROW_BYTES;
     set_next(page, key);
     if (!is_row) return true;
+    if (folder.count > 0) {
+        take_folder(state, folder);
+        return false;
+    }
     if (page->on_row != NULL && !take_row(state, key, row)) return false;
     page->rows_count++;
     return true;
@@ -244,17 +267,20 @@ enum tl_err scan_run(struct view_reader *reader, struct scan_page *page, struct 
     TL_ASSERT(page->range.after.count <= KEY_BYTES_MAX);
     struct walk_state state = {.reader = reader, .page = page, .err = TL_OK};
     struct bounds_space space;
-    set_bounds(&state, &page->range, &space);
-    TL_ASSERT(state.low.data[0] == ENV_KEY_ROW);
-    TL_ASSERT(state.high.count > 0);
     page->rows_count = 0;
     page->is_last = true;
     page->is_cut = false;
     page->next_bytes = 0;
-    if (bytes_compare(state.low, state.high) >= 0) return TL_OK;
-    struct bytes start = page->range.is_reverse ? state.high : state.low;
-    enum tl_err err = view_walk(reader, start, page->range.is_reverse, on_item, &state, out_fault);
-    if (err != TL_OK) return err;
+    struct scan_range rest = page->range;
+    do {
+        set_bounds(&state, &rest, &space);
+        if (bytes_compare(state.low, state.high) >= 0) break;
+        struct bytes start = rest.is_reverse ? state.high : state.low;
+        state.folder.count = 0;
+        enum tl_err err = view_walk(reader, start, rest.is_reverse, on_item, &state, out_fault);
+        if (err != TL_OK) return err;
+        rest.after = state.folder;
+    } while (state.folder.count > 0);
     if (state.err != TL_OK) {
         tl_fault_set(out_fault, "", UINT32_MAX, 0, "a row is damaged");
         tl_fault_confine(out_fault);

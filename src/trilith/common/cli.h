@@ -66,7 +66,9 @@ struct cli {
     bool whole_cluster;
     bool has_timeout;                 /* --timeout was given */
     struct trilith_scan_options scan; /* without after, limit and consistency */
-    uint64_t limit;                   /* --limit; 0 if not given */
+    const char *delimiter;            /* the value of --delimiter, or NULL */
+    size_t delimiter_bytes;
+    uint64_t limit; /* --limit; 0 if not given */
     bool count;
     bool is_all;       /* --all was given */
     bool is_confirmed; /* --yes was given */

@@ -35,6 +35,9 @@ static void add_rows(struct cli_table *table, const json_t *items, bool keys_onl
         cli_table_set(table, row, 2, "%lld",
                       (long long)json_integer_value(json_object_get(item, "version")));
         if (!keys_only) cli_table_set_decoded(table, row, 3, &value);
+        bool is_folder = json_is_true(json_object_get(item, "folder"));
+        for (uint32_t column = 1; column <= 2 && is_folder; column++)
+            cli_table_set(table, row, column, "-");
         free(key.data);
         free(value.data);
     }
@@ -133,7 +136,8 @@ int cli_scan(struct cli *cli)
         options.after = next.data;
         options.after_bytes = next.count;
         struct trilith_response response;
-        enum trilith_status status = trilith_scan(cli->client, &options, &response);
+        enum trilith_status status =
+            trilith_list(cli->client, &options, cli->delimiter, cli->delimiter_bytes, &response);
         json_t *page = cli_take_page(&response, status, "scan", &code);
         free(next.data);
         if (page == NULL) {

@@ -122,7 +122,10 @@ Test(cases, tablets_escapes_etags_and_endpoints)
     for (size_t i = 0; (row = row_of("escapes", i)) != NULL; i++) {
         struct client_kv_key key = key_of(row, "bytes");
         char *path = client_kv_path(key.data, key.bytes, "");
-        cr_assert_str_eq(path + strlen("/v1/kv/"), text_of(row, "escaped"));
+        const char *prefix =
+            json_is_true(json_object_get(row, "in_query")) ? "/v1/kv?key=" : "/v1/kv/";
+        cr_assert_eq(strncmp(path, prefix, strlen(prefix)), 0, "%s", path);
+        cr_assert_str_eq(path + strlen(prefix), text_of(row, "escaped"));
         free(path);
     }
     for (size_t i = 0; (row = row_of("etags", i)) != NULL; i++) {

@@ -15,7 +15,7 @@
 
 Test(client, scan_path_has_what_is_asked_for_and_no_more)
 {
-    char *path = client_scan_path(&(struct trilith_scan_options){.prefix = NULL});
+    char *path = client_scan_path(&(struct trilith_scan_options){.prefix = NULL}, NULL, 0);
     cr_assert_str_eq(path, "/v1/kv?");
     free(path);
     path = client_scan_path(&(struct trilith_scan_options){.prefix = "a b",
@@ -28,9 +28,10 @@ Test(client, scan_path_has_what_is_asked_for_and_no_more)
                                                            .limit = 1000,
                                                            .reverse = true,
                                                            .keys_only = true,
-                                                           .count_only = true});
+                                                           .count_only = true},
+                            "/", 1);
     cr_assert_str_eq(path, "/v1/kv?limit=1000&prefix=a%20b&start=&end=%FF&after=a%26%2B"
-                           "&reverse=1&keys_only=1&count_only=1");
+                           "&delimiter=/&reverse=1&keys_only=1&count_only=1");
     free(path);
 }
 
