@@ -270,9 +270,9 @@ struct trilith_scan_options {
 enum trilith_status trilith_scan(struct trilith_client *client,
                                  const struct trilith_scan_options *options,
                                  struct trilith_response *out_response);
-/* Reads one page like trilith_scan(), but by folder. Keys that have the delimiter (1 to 16 bytes) after
- * the prefix are replaced by one item for each folder. That item has the revision 0, and its key ends
- * with the delimiter. A NULL delimiter lists all keys. */
+/* Reads one page like trilith_scan(), but by folder. Keys that have the delimiter (1 to 16 bytes)
+ * after the prefix are replaced by one item for each folder. That item has the revision 0, and its
+ * key ends with the delimiter. A NULL delimiter lists all keys. */
 enum trilith_status trilith_list(struct trilith_client *client,
                                  const struct trilith_scan_options *options, const void *delimiter,
                                  size_t delimiter_bytes, struct trilith_response *out_response);

@@ -6,8 +6,8 @@
 #include "trilith/client.h"
 #include "trilith/client/client_endpoint.h"
 
-/* Returns the path and query for a key as a malloced string, or NULL if memory is exhausted. `suffix`
- * is empty, or has further parameters after a question mark. */
+/* Returns the path and query for a key as a malloced string, or NULL if memory is exhausted.
+ * `suffix` is empty, or has further parameters after a question mark. */
 char *client_kv_path(const void *key, size_t key_bytes, const char *suffix);
 
 /* Returns "/v1/kv?" and the options as a malloced string, or NULL if memory is exhausted. */

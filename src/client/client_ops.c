@@ -34,8 +34,9 @@ static char *client_escape(char *at, const void *bytes, size_t bytes_count)
     return at;
 }
 
-/* Returns whether proxies and parsers of URLs leave the key unchanged in a path. They may resolve empty
- * segments and dots, decode twice, or refuse control characters and bytes that are not UTF-8. */
+/* Returns whether proxies and parsers of URLs leave the key unchanged in a path. They may resolve
+ * empty segments and dots, decode twice, or refuse control characters and bytes that are not
+ * UTF-8. */
 static bool is_safe_in_path(const char *key, size_t key_bytes)
 {
     for (size_t i = 0, begin = 0; i <= key_bytes; i++) {

@@ -1,12 +1,13 @@
 /* contention.c - requires progress while the contention for one key continues, on slow links.
  *
- * Every transaction uses all four tablets of the run. The contenders read the even keys, and all but
- * one of them also increment the busy key, whose tablet depends on the seed. They wait for seconds,
- * while they hold intents in the lower tablets. The bystander increments and scans the odd keys.
+ * Every transaction uses all four tablets of the run. The contenders read the even keys, and all
+ * but one of them also increment the busy key, whose tablet depends on the seed. They wait for
+ * seconds, while they hold intents in the lower tablets. The bystander increments and scans the odd
+ * keys.
  *
  *   111  The contenders together commit at a rate that depends only on the links, even if they are
- *        too many for their timeout. Otherwise each of them gets its share, and the bystander is not
- *        delayed by their locks. Checkpoints succeed meanwhile.
+ *        too many for their timeout. Otherwise each of them gets its share, and the bystander is
+ *        not delayed by their locks. Checkpoints succeed meanwhile.
  */
 
 #include "contention.h"

@@ -53,7 +53,8 @@ struct intent_source {
 /* An intent or a commit record in memory. */
 struct kv_attempt {
     struct attempt_item item; /* without the part */
-    /* The next three fields belong to the caller, which recovers abandoned attempts; initially 0. */
+    /* The next three fields belong to the caller, which recovers abandoned attempts; initially
+     * 0. */
     struct intent_source source;
     uint64_t seen_ns;
     uint64_t recovery_ns;

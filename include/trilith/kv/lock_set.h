@@ -35,9 +35,9 @@ bool lock_set_conflicts(const struct lock_set *set, const struct command *comman
 bool lock_set_has(const struct lock_set *set, struct bytes key);
 /* Returns the index of the key's exclusive lock, or 0 if it has none. */
 raft_index lock_set_writer(const struct lock_set *set, struct bytes key);
-/* Returns the first key in [start, end) that is greater than `after`, and has an exclusive lock with
- * an index of at most index_max. Empty bounds are not set. The result is empty if there is no such
- * key, and is borrowed until the set changes. */
+/* Returns the first key in [start, end) that is greater than `after`, and has an exclusive lock
+ * with an index of at most index_max. Empty bounds are not set. The result is empty if there is no
+ * such key, and is borrowed until the set changes. */
 struct bytes lock_set_find_written(const struct lock_set *set, struct bytes start, struct bytes end,
                                    struct bytes after, raft_index index_max);
 

@@ -335,7 +335,8 @@ struct node_fetch {
  *
  * A fetch with is_at needs no quorum if a replica has applied its revision. It ends with
  * TL_ERR_AHEAD if the group has not reached that revision, with TL_ERR_COMPACTED if the keys have
- * changed and no reachable replica has the later events, and with TL_ERR_FULL if NODE_UNDO_BYTES_MAX is exceeded. */
+ * changed and no reachable replica has the later events, and with TL_ERR_FULL if
+ * NODE_UNDO_BYTES_MAX is exceeded. */
 TL_MUST_CHECK enum tl_err node_fetch(struct node *node, struct node_fetch *fetch);
 void node_fetch_cancel(struct node *node, struct node_fetch *fetch);
 

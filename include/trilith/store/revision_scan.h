@@ -57,11 +57,11 @@ struct revision_scan {
 void revision_scan_skip(struct revision_scan *scan, struct bytes key);
 
 /* Runs a slice, between view_begin() and view_end(). `applied` is the revision of the view and of
- * the histories, and is never lower than before or than scan->revision. `deletions` may be NULL, and
- * must be if events_count is set.
+ * the histories, and is never lower than before or than scan->revision. `deletions` may be NULL,
+ * and must be if events_count is set.
  *
- * Returns TL_ERR_COMPACTED if the history lacks a needed event, or its previous row. Other errors are
- * those of view_walk(). */
+ * Returns TL_ERR_COMPACTED if the history lacks a needed event, or its previous row. Other errors
+ * are those of view_walk(). */
 TL_MUST_CHECK enum tl_err revision_scan_run(struct revision_scan *scan, struct view_reader *reader,
                                             struct history *history, struct history *deletions,
                                             uint64_t applied, bool *out_is_done,

@@ -26,8 +26,9 @@ enum fetch_kind {
 
 #define DELIMITER_BYTES_MAX 16u
 
-/* Returns the folder of a key: its beginning up to and including the first delimiter after the first
- * prefix_bytes bytes. The result is empty if there is no such delimiter, or if that is empty. */
+/* Returns the folder of a key: its beginning up to and including the first delimiter after the
+ * first prefix_bytes bytes. The result is empty if there is no such delimiter, or if that is
+ * empty. */
 struct bytes key_folder(struct bytes key, size_t prefix_bytes, struct bytes delimiter);
 /* Returns whether the name is that of a folder, and not a key inside or outside of a folder. */
 static inline bool key_is_folder(struct bytes name, size_t prefix_bytes, struct bytes delimiter)
@@ -121,7 +122,8 @@ bool fetch_row_next(struct reader *rows, struct bytes *out_key, struct row_heade
                     struct bytes *out_content_type, struct bytes *out_value);
 
 /* fetch_row_write() appends a row for fetch_row_next(). `row` is complete, ends before its
- * value, or is empty for a folder. `rows` must have capacity for FETCH_ROW_HEAD_BYTES, the key and the row. */
+ * value, or is empty for a folder. `rows` must have capacity for FETCH_ROW_HEAD_BYTES, the key and
+ * the row. */
 #define FETCH_ROW_HEAD_BYTES 16u
 void fetch_row_write(struct buf *rows, struct bytes key, struct bytes row);
 /* Appends header->ttl_s if the row expires. Must be called after fetch_row_write(). */

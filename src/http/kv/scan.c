@@ -347,8 +347,8 @@ static void respond_merged(struct exchange *exchange)
 
 /* Returns how many rows to request from a tablet, if `tablets_count` tablets are asked. Keys
  * without a tag are spread evenly, so each tablet is asked for somewhat more than its share of the
- * missing rows. Keys with a tag are not, so the tablet that limits the page is asked for all. A folder
- * may be in all tablets, so each of them may limit the page. */
+ * missing rows. Keys with a tag are not, so the tablet that limits the page is asked for all. A
+ * folder may be in all tablets, so each of them may limit the page. */
 static uint32_t rows_to_ask(const struct scan *scan, uint32_t source, uint32_t tablets_count,
                             uint32_t missing_count)
 {

@@ -7,8 +7,8 @@
  *   SEEKING   Chooses a node. Next is READING if the local replica is up to date, otherwise ASKED.
  *   READING   Waits until the local replica has applied a Raft read index. Next is SCANNING for a
  *             key range, otherwise READY. Returns to SEEKING if no read index arrives in time.
- *   LOCKED    Waits for transactions across tablets that may write its keys (locks.c), and keeps its
- *             read index. Returns to SEEKING if the replica stops following its leader.
+ *   LOCKED    Waits for transactions across tablets that may write its keys (locks.c), and keeps
+ *             its read index. Returns to SEEKING if the replica stops following its leader.
  *   READY     Is read from the local replica in one step.
  *   SCANNING  Is read from the local replica in several short steps.
  *   PREFETCH  Waits for a prefetch before a step of READY or SCANNING, if the cache is cold.
@@ -446,7 +446,8 @@ static void ask(struct node *node, struct node_fetch *fetch)
     node->metrics.frames_sent_count++;
 }
 
-/* Returns the time at which the fetch fails. A peer must learn of a lock before its own deadline. */
+/* Returns the time at which the fetch fails. A peer must learn of a lock before its own
+ * deadline. */
 static uint64_t deadline_of(const struct node *node, const struct node_fetch *fetch)
 {
     if (fetch->state != FETCH_LOCKED || !fetch->is_inbound) return fetch->deadline_ns;

@@ -1,8 +1,8 @@
 /* locks.c - finds the locks for which a fetch must wait.
  *
  * A transaction across tablets may have committed in its home before a fetch began, while this
- * tablet has only its intent. So a fetch waits for the exclusive locks on its keys that existed when
- * its read index was applied. Later locks belong to transactions that had not committed yet.
+ * tablet has only its intent. So a fetch waits for the exclusive locks on its keys that existed
+ * when its read index was applied. Later locks belong to transactions that had not committed yet.
  */
 
 #include "fetch.h"

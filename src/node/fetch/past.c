@@ -1,7 +1,7 @@
 /* past.c - reads a row, a page or a count as of a past revision, from this node's replica.
  *
- * If the range has changed, some steps only read the events since that revision (revision_scan.h). The rows of a page
- * are all read in one step, because the buffer for results is shared.
+ * If the range has changed, some steps only read the events since that revision (revision_scan.h).
+ * The rows of a page are all read in one step, because the buffer for results is shared.
  */
 
 #include "fetch.h"

@@ -5,9 +5,9 @@
  * for a second, and releases a hold that has lasted for node_hold_limit(). All of that is safe
  * while the original coordinator is still working, so no safety rule depends on these times.
  *
- * A recovery aborts all older attempts of the same home, and a coordinator may wait much longer than
- * a second for its next lock. So the leader that has proposed an intent postpones the recovery until
- * the request's deadline, as long as the sender is alive and the tablet is not held.
+ * A recovery aborts all older attempts of the same home, and a coordinator may wait much longer
+ * than a second for its next lock. So the leader that has proposed an intent postpones the recovery
+ * until the request's deadline, as long as the sender is alive and the tablet is not held.
  */
 
 #include "requests.h"

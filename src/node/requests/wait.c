@@ -1,8 +1,8 @@
 /* wait.c - admission control: limits the number and the total size of waiting requests.
  *
- * A tenant that is alone may use all of a limit. While others are active, a tenant takes more only if
- * twice its use is still free, so a single tenant gets a third. Forwarded requests name their tenant,
- * so a leader applies this rule to the requests of all nodes together.
+ * A tenant that is alone may use all of a limit. While others are active, a tenant takes more only
+ * if twice its use is still free, so a single tenant gets a third. Forwarded requests name their
+ * tenant, so a leader applies this rule to the requests of all nodes together.
  *
  * Invariants, checked by load_check(): the limits hold, and no bytes are counted without a request.
  */

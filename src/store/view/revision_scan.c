@@ -7,8 +7,9 @@
  * set is dropped, and the window ends at the first dropped key. The next window begins with an
  * empty undo set.
  *
- * Until needs_events is set, the scan reads only the deletions, and has no undo set. This first window
- * ends at the nearest deleted key, or at a row that existed at the scan's revision and was replaced.
+ * Until needs_events is set, the scan reads only the deletions, and has no undo set. This first
+ * window ends at the nearest deleted key, or at a row that existed at the scan's revision and was
+ * replaced.
  *
  * A scan of a single key reads no events if the key's row is old enough, and otherwise stops at the
  * key's first event.
@@ -304,7 +305,8 @@ static bool is_single_unchanged(const struct revision_scan *scan, struct view_re
            header.revision <= scan->revision;
 }
 
-/* Continues the window. `history` has all events or only the deletions, as needs_events requires. */
+/* Continues the window. `history` has all events or only the deletions, as needs_events
+ * requires. */
 static enum tl_err run_window(struct slice *slice, struct view_reader *reader,
                               struct history *history, uint64_t applied, struct tl_fault *out_fault)
 {

@@ -216,7 +216,8 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
     TL_ASSERT(page->rows_count <= page->rows_max);
     bool is_row = row.data != NULL;
     struct bytes folder = key_folder(key, page->range.prefix.count, page->range.delimiter);
-    /* A deleted key with the name of a folder must not become `next`, which would skip the folder. */
+    /* A deleted key with the name of a folder must not become `next`, which would skip the
+     * folder. */
     if (!is_row && folder.count == key.count) return true;
     bool is_full = is_row && page->rows_count > 0 &&
                    (page->rows_count == page->rows_max || state->bytes >= page->bytes_max);
