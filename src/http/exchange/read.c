@@ -420,10 +420,13 @@ static void fetch_row(struct exchange *exchange)
         fetch_whole_row(exchange);
         return;
     }
+    struct event_filter range;
+    event_filter_set_key(&range, exchange->key, exchange_alloc(exchange, exchange->key.count + 1));
     const struct fetch header = {
         .kind = FETCH_PAGE,
         .group = exchange->group,
-        .prefix = exchange->key,
+        .start = range.start,
+        .end = range.end,
         .rows_max = 1,
         .has_no_values = true,
     };

@@ -940,7 +940,10 @@ enum tl_err node_on_fetch(struct node *node, raft_id peer, struct bytes payload)
         return TL_OK;
     }
     uint32_t *count = count_of(node, peer);
-    if (count == NULL || *count == PEER_FETCHES_MAX) {
+    /* A tenant with few requests is not refused because another tenant has filled the limit. */
+    bool is_exempt = fetch.tenant != 0 &&
+                     node->requests.tenants.loads[fetch.tenant].count < PEER_FETCHES_MAX / 4;
+    if (count == NULL || (*count >= PEER_FETCHES_MAX && !is_exempt)) {
         reply(node, peer, fetch.request_id, TL_ERR_FULL, NULL);
         return TL_OK;
     }

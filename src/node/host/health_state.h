@@ -28,6 +28,7 @@ struct node_health {
     uint64_t copied_ns;     /* when a replica was last created or a new chunk was stored, or 0 */
     uint64_t log_commit_ns; /* the moving average of the time of a log commit */
     uint64_t proposal_ns;   /* the moving average of the time from a proposal to its result */
+    uint64_t proposed_ns;   /* the time of the last proposal in that average */
 };
 
 /* The changes of the placement that this node makes by itself (cluster/replace.c). */

@@ -42,9 +42,10 @@ struct group_writes {
     /* the writes that wait for a lock or a hold, in the order of arrival */
     struct write_list locked;
     uint32_t locked_count;
-    struct lock_set claims; /* the locks that these writes need, unless recheck_ns has passed */
-    uint64_t claims_all_ns; /* the time until which a waiting revocation claims all keys */
-    uint64_t recheck_ns;    /* when to check next which of them can be proposed */
+    struct lock_set claims;     /* the locks that these writes need, unless recheck_ns has passed */
+    uint64_t claims_all_ns;     /* the time until which a waiting revocation claims all keys */
+    uint16_t claims_all_tenant; /* the tenant of that revocation */
+    uint64_t recheck_ns;        /* when to check next which of them can be proposed */
     uint64_t turn_bytes; /* bytes of writes proposed or forwarded in this turn of the event loop */
     /* true if writes remain queued, but the limit for one turn of the event loop is reached */
     bool has_more;
@@ -77,7 +78,7 @@ struct group_hold {
 
 /* The shares that the tokens have of a node's limits (requests/wait.c). */
 struct node_tenants {
-    struct node_load loads[TENANTS_COUNT]; /* the parts of node_requests.clients */
+    struct node_load loads[TENANTS_COUNT]; /* the waiting requests of each tenant */
     size_t results_bytes[TENANTS_COUNT];   /* the parts of node_attempts.results_bytes */
     uint16_t last;            /* the tenant of the latest request that had a token, or 0 */
     uint64_t last_ns;         /* the time of that request */

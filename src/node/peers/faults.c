@@ -31,6 +31,9 @@ const char *member_fault_name(enum member_fault fault)
 
 /* ---- the faults that a member reports ---- */
 
+/* The time after which a node that has proposed nothing forgets how long its proposals took. */
+#define PROPOSAL_AGE_NS 60000000000ull
+
 static bool is_recent(const struct node *node, uint64_t time_ns)
 {
     return time_ns != 0 && node->now_ns < time_ns + RECENT_NS;
@@ -39,6 +42,7 @@ static bool is_recent(const struct node *node, uint64_t time_ns)
 void node_report_health(struct node *node, struct report *report)
 {
     if (node_log_commit_age_ms(node) >= DISK_STALLED_MS) node->health.stalled_ns = node->now_ns;
+    if (node->now_ns >= node->health.proposed_ns + PROPOSAL_AGE_NS) node->health.proposal_ns = 0;
     uint64_t commit_ns = TL_MAX(node->health.log_commit_ns, node->health.proposal_ns);
     report->health = (struct report_health){
         .commit_ms = (uint16_t)TL_MIN(commit_ns / 1000000, UINT16_MAX),

@@ -51,6 +51,7 @@ enum write_state {
 #define LOCKED_RECHECK_NS 100000000ull
 /* The time for which a waiting command on many keys keeps back PREPAREs. */
 #define WIDE_CLAIM_NS 1000000000ull
+#define FOREIGN_CLAIM_NS 50000000ull /* the time for which a revocation delays another tenant */
 /* The size limit of a DECIDE in a reserved place, where its bytes are not counted. */
 #define URGENT_BYTES_MAX 8192u
 
@@ -401,8 +402,10 @@ static bool is_blocked(const struct node_group *group, const struct node_write *
     if (group->state.group.intents_count >= KV_INTENTS_MAX &&
         node_tenant_is_limited(node, write->tenant))
         return true;
+    uint64_t delay_ns =
+        write->tenant == writes->claims_all_tenant ? WIDE_CLAIM_NS : FOREIGN_CLAIM_NS;
     return lock_set_conflicts(&writes->claims, command) ||
-           node->now_ns < TL_MIN(writes->claims_all_ns, write->submitted_ns + WIDE_CLAIM_NS);
+           node->now_ns < TL_MIN(writes->claims_all_ns, write->submitted_ns + delay_ns);
 }
 
 /* Reserves the keys of a waiting write against later PREPAREs. A revocation does not name its keys,
@@ -415,8 +418,10 @@ static void claim(struct node_group *group, const struct node_write *write,
     lock_set_add(&writes->claims, command, 0);
     if (command->type == COMMAND_DELETE_RANGE && group->node->now_ns < until_ns)
         lock_set_add_range(&writes->claims, command->key, command->value);
-    if (command->type == COMMAND_REVOKE)
-        writes->claims_all_ns = TL_MAX(writes->claims_all_ns, until_ns);
+    if (command->type == COMMAND_REVOKE && until_ns > writes->claims_all_ns) {
+        writes->claims_all_ns = until_ns;
+        writes->claims_all_tenant = write->tenant;
+    }
 }
 
 static raft_id sender_of(const struct node *node, struct node_write *write)
@@ -846,6 +851,7 @@ static void take_result(struct node_group *group, struct node_write *write, cons
                         const struct kv_result *result)
 {
     moving_average_add(&group->node->health.proposal_ns, group->node->now_ns - write->proposed_ns);
+    group->node->health.proposed_ns = write->proposed_ns;
     if (result->status == KV_PREPARED) note_intent(group, write);
     if (result->status == KV_LOCKED) {
         struct bytes payload = entry_payload(entry);

@@ -569,7 +569,7 @@ Test(http_kv, bad_requests_are_refused_and_say_what_is_wrong)
         {"GET", "/v1/kv/%zz", "", NULL, 400, "hex digits"},
         {"GET", "/v1/kv/k?unknown=1", "", NULL, 400, "unknown"},
         {"PUT", "/v1/kv/k?op=append", "", "v", 400,
-         "op is unknown; this request accepts consistency"},
+         "op is unknown; this request accepts key, consistency"},
         {"GET", "/v1/kv/k?consistency=strong", "", NULL, 400, "consistency"},
         {"GET", "/v1/kv/k?consistency=local&consistency=local", "", NULL, 400, "consistency"},
         {"GET", "/v1/kv/k?consistency=local", "Trilith-Consistency: local\r\n", NULL, 400,

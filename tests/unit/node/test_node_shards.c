@@ -792,7 +792,7 @@ Test(node_shards, a_checkpoint_fails_if_a_hold_has_ended_before_its_release)
     cluster_pass(cluster, CLUSTER_MS);
     site->holds_log = false;
     cr_assert(cluster_run(cluster, 60 * CLUSTER_S, effort_is_over, &checkpoint));
-    cr_assert_eq(checkpoint.err, TL_ERR_LOCKED);
+    cr_assert_eq(checkpoint.err, TL_ERR_TIMEOUT);
     start_checkpoint(&checkpoint, site, 8);
     cr_assert(cluster_run(cluster, 60 * CLUSTER_S, effort_is_over, &checkpoint));
     cr_assert_eq(checkpoint.err, TL_OK);

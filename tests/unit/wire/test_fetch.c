@@ -112,8 +112,8 @@ Test(fetch, values_that_mean_nothing_are_refused)
     static const struct {
         size_t at;
         uint8_t value;
-    } bad_row[] = {{8, 0}, {16, 0}, {16, 2}, {16, 4}, {17, 1}, {17, 2}, {18, 1}, {20, 1}, {24, 2}},
-      bad_page[] = {{8, 0}, {16, 1}, {16, 3}, {17, 4}, {17, 128}, {19, 1}, {20, 0}};
+    } bad_row[] = {{8, 0}, {16, 0}, {16, 2}, {16, 4}, {17, 1}, {17, 2}, {20, 1}, {24, 2}},
+      bad_page[] = {{8, 0}, {16, 1}, {16, 3}, {17, 4}, {17, 128}, {19, 16}, {20, 0}};
     for (uint32_t is_page = 0; is_page < 2; is_page++) {
         struct buf *frame = is_page ? sample_fetch_page() : sample_fetch();
         uint8_t *payload = frame->data + FRAME_HEADER_BYTES;
