@@ -88,8 +88,8 @@ def check_queue(command, options, outage_s=2):
 
 
 class Meddler(Balancer):
-    """A proxy that overflows the history before a scan at a position. Before each other page, it changes keys of the first and
-    the last page, and keeps the number and the sum of the values."""
+    """A proxy that changes keys of the first and the last page before each page of a scan, and keeps the number and the sum of
+    the values. For a scan at a position it then overflows the history, so that the earlier values are lost."""
 
     def __init__(self, scene):
         super().__init__([scene.node], per_request=True)
@@ -100,6 +100,7 @@ class Meddler(Balancer):
         if b"&at=" in target:
             if target not in self.positions:
                 self.positions.add(target)
+                self.scene.txn([{"op": "incr", "key": "{m}0000", "by": -1}, {"op": "incr", "key": "{m}1099", "by": 1}])
                 for _ in range(20):
                     write(self.scene.cluster, "PUT", "/v1/kv/filler{m}", bytes(1000000))
         elif target.startswith(b"/v1/kv?"):
