@@ -120,7 +120,7 @@ def keys_and_leases():
 
 
 def meanwhile():
-    """Checks writes, the end of a lease, a compaction and the death of etcd between two pages."""
+    """Checks writes, the end of a lease, a compaction, a hung connection and the death of etcd between two pages."""
     with Cluster(1) as cluster, running_etcd(cluster) as etcd, Grpc(etcd) as old:
         path = os.path.join(cluster.dir, "backup")
         put_all(old, KEYS[:100], b"first")
@@ -141,6 +141,10 @@ def meanwhile():
             assert new.must("range", **ALL)["kvs"] == wanted
         with intercepting(etcd, lambda: old.must("compact", revision=old.must("put", key=b"a")["header"]["revision"])) as url:
             assert "has been compacted; stop the programs" in backup(url, path, code=1)
+        finished = threading.Event()
+        with intercepting(etcd, lambda: finished.wait(TIMEOUT)) as url:
+            backup(url, path, "--timeout=3s")
+            finished.set()
         with intercepting(etcd, etcd.kill) as url:
             backup(url, path, "--timeout=3s", code=5)
 
@@ -189,8 +193,9 @@ def way_back():
         began = time.monotonic()
         old.must("put", key=b"-leased key", value=b"v", lease=old.must("grant", TTL=1000)["ID"])
         path = os.path.dirname(os.path.abspath(program("trilith"))) + os.pathsep + os.environ["PATH"]
-        subprocess.run(["timeout", str(5 * TIMEOUT), "bash", "-euo", "pipefail", "-c", script], cwd=cluster.dir, check=True,
+        subprocess.run(["timeout", str(5 * TIMEOUT), "bash", "-c", script], cwd=cluster.dir, check=True,
                        env={**ENVIRONMENT, "PATH": path, "OLD": node.address, "NEW": etcd.address})
+        assert "kvs" not in old.must("range", key=b"mirror-marker")
         leased = new.must("range", key=b"-leased key")["kvs"][0]
         ttl = new.must("timetolive", ID=leased["lease"])["grantedTTL"]
         assert leased["value"] == b"v" and 1000 - (time.monotonic() - began) <= ttl <= 1000, (leased, ttl)

@@ -107,15 +107,17 @@ static bool maybe_authenticate(struct etcd_client *client)
     return true;
 }
 
-/* The first call is not repeated, because its failure usually means that an option is wrong. */
+/* The first call is not repeated, because its failure usually means that an option is wrong. The
+ * time for retries begins after the first failure, which may have taken a whole timeout. */
 void *etcd_client_call(struct etcd_client *client, const char *path,
                        const ProtobufCMessage *request, const ProtobufCMessageDescriptor *type)
 {
-    const struct retry retry = retry_begin(client->timeout_ms);
-    for (;;) {
+    struct retry retry = {.deadline_ms = 0};
+    for (bool is_first = true;; is_first = false) {
         void *response = maybe_authenticate(client) ? call_once(client, path, request, type) : NULL;
         bool has_token_expired = client->response.code == CLIENT_GRPC_UNAUTHENTICATED;
         if (!has_token_expired && client->response.code != CLIENT_GRPC_UNAVAILABLE) return response;
+        if (is_first) retry = retry_begin(client->timeout_ms);
         if (has_token_expired) text_clear(&client->token);
         if (!client->has_connected || backup_is_interrupted() || !retry_pause(&retry)) return NULL;
     }
