@@ -31,7 +31,8 @@ extern "C" {
 #define TRILITH_MESSAGE_BYTES 512
 
 /* The `code` of a response with TRILITH_UNAVAILABLE if no endpoint can be used, because each has an
- * invalid certificate or no TLS. Repeating such a request is useless. */
+ * invalid certificate or no TLS. Repeating such a request is useless. A client for which TLS has
+ * worked before treats these failures as an outage, and does not set this code. */
 #define TRILITH_CODE_TLS_FAILED "tls_failed"
 /* The `code` of a watch that ends with TRILITH_UNAVAILABLE because some endpoints have discarded
  * the changes after its position, and the others are unavailable. */

@@ -17,7 +17,8 @@
  * returns that response to the caller if there is no time to wait as long again.
  *
  * A rejected certificate, or a port without TLS, is a configuration error. The next endpoint is
- * tried, but the request fails at once when all endpoints have such an error.
+ * tried, but the request fails at once when all endpoints have such an error. Once TLS has worked
+ * for a client, such errors count as an outage instead.
  *
  * A request for a key may first be sent directly to the Raft leader of the key's tablet
  * (partition). If that attempt fails, the request goes to the endpoints as usual.
@@ -182,6 +183,11 @@ static size_t on_stream_header(char *data, size_t size, size_t count, void *cont
     return client_on_header(data, size, count, client->response);
 }
 
+static bool is_idle(const struct trilith_client *client)
+{
+    return client->idle_deadline_ms != 0 && clock_ms() >= client->idle_deadline_ms;
+}
+
 /* libcurl progress callback: returns 1 to abort if the HTTP request is idle or the client is
  * stopped. (libcurl's low-speed limit reacts too late: it averages over 5 s, upload included.) */
 static int on_progress(void *context, curl_off_t download_bytes, curl_off_t downloaded_bytes,
@@ -194,8 +200,7 @@ static int on_progress(void *context, curl_off_t download_bytes, curl_off_t down
         client->moved_bytes = downloaded_bytes + uploaded_bytes;
         client->idle_deadline_ms = clock_ms() + client->idle_ms;
     }
-    bool is_idle = client->idle_deadline_ms != 0 && clock_ms() >= client->idle_deadline_ms;
-    return is_idle || client_is_stopped(client);
+    return is_idle(client) || client_is_stopped(client);
 }
 
 /* libcurl callback for a new socket: sets close-on-exec. A request sent directly to a Raft leader
@@ -377,13 +382,16 @@ static enum client_verdict transfer_once(struct trilith_client *client, struct t
     if (code == CURLE_OK) code = curl_easy_perform(client->curl);
     (void)curl_easy_setopt(client->curl, CURLOPT_CONNECT_TO, NULL);
     free(url);
-    /* A lost connection ends the session; see detect_copy(). The client itself aborts streams. */
-    bool is_aborted = code == CURLE_WRITE_ERROR || code == CURLE_ABORTED_BY_CALLBACK;
-    bool is_lost = code != CURLE_OK && !(request->stream != NULL && is_aborted);
+    /* A lost connection ends the session; see detect_copy(). A stream counts as lost unless its
+     * consumer or the stop function has ended it. */
+    bool is_deliberate =
+        code == CURLE_WRITE_ERROR || (code == CURLE_ABORTED_BY_CALLBACK && !is_idle(client));
+    bool is_lost = request->stream != NULL ? !is_deliberate : code != CURLE_OK;
     if (is_lost || client->sends_count > 1) client->session.sequence = 0;
     client->kept_ms = last_socket(client) != CURL_SOCKET_BAD ? clock_ms() : 0;
     if (client->sends_count > 0) {
         client->slow_handshakes_count = 0;
+        client->has_tls_worked |= uses_tls;
     } else if (uses_tls && code == CURLE_OPERATION_TIMEDOUT) {
         client->slow_handshakes_count++;
     }
@@ -395,6 +403,23 @@ static enum client_verdict transfer_once(struct trilith_client *client, struct t
     /* If libcurl resent the request by itself, an earlier copy may have been executed. */
     bool was_repeated = client->sends_count > 1;
     return verdict == CLIENT_NOT_EXECUTED && was_repeated ? CLIENT_MAYBE_EXECUTED : verdict;
+}
+
+/* Sends the request like transfer_once(), and repeats it with the key in the path if the node is
+ * too old for a key in the query. */
+static enum client_verdict transfer_with_fallback(struct trilith_client *client,
+                                                  struct target target, struct request request,
+                                                  struct trilith_response *response)
+{
+    enum client_verdict verdict = transfer_once(client, target, &request, response);
+    char *path = client_kv_fallback_path(request.path, response);
+    if (path == NULL) return verdict;
+    bool was_repeated = client->sends_count > 1;
+    request.path = path;
+    response_begin(response);
+    verdict = transfer_once(client, target, &request, response);
+    free(path);
+    return verdict != CLIENT_FINAL && was_repeated ? CLIENT_MAYBE_EXECUTED : verdict;
 }
 
 /* Sends the request once, to the first address of the target that accepts a connection. */
@@ -409,7 +434,7 @@ static enum client_verdict transfer(struct trilith_client *client, struct target
     }
     for (uint32_t left = client_names_count(target.names, target.index);; left--) {
         response->message[0] = '\0';
-        enum client_verdict verdict = transfer_once(client, target, request, response);
+        enum client_verdict verdict = transfer_with_fallback(client, target, *request, response);
         if (verdict != CLIENT_NOT_EXECUTED || client->sends_count > 0 || left == 1 ||
             clock_ms() + PAUSE_MS_MIN >= request->deadline_ms || client_is_stopped(client)) {
             return verdict;
@@ -733,9 +758,11 @@ static bool is_refusal_final(const struct trilith_client *client, const struct r
            (client->is_single_round && is_round_over);
 }
 
-/* Records whether TLS failed at the current endpoint. Returns true if it has failed everywhere. */
+/* Records whether TLS failed at the current endpoint. Returns true if it has failed everywhere, and
+ * has never worked. Later failures may all come from one node, while the others are down. */
 static bool record_tls(struct trilith_client *client, enum client_verdict verdict)
 {
+    if (client->has_tls_worked) return false;
     uint32_t *count = &client->tls_failures[client->endpoint];
     *count = verdict == CLIENT_TLS_FAILED ? *count + 1 : 0;
     if (!have_all_failed(client, client->tls_failures)) return false;

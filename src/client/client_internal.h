@@ -10,6 +10,10 @@
  * `suffix` is empty, or has further parameters after a question mark. */
 char *client_kv_path(const void *key, size_t key_bytes, const char *suffix);
 
+/* If an older node has refused the key in the query of `path`, returns the malloced equivalent with
+ * the key in the path. Returns NULL for any other response, or if memory is exhausted. */
+char *client_kv_fallback_path(const char *path, const struct trilith_response *response);
+
 /* Returns "/v1/kv?" and the options as a malloced string, or NULL if memory is exhausted. */
 char *client_scan_path(const struct trilith_scan_options *options, const void *delimiter,
                        size_t delimiter_bytes);
@@ -99,6 +103,12 @@ enum trilith_status client_follow(struct trilith_client *client, struct client_s
 enum trilith_status client_watch(struct trilith_client *client,
                                  const struct trilith_watch_options *options, uint32_t idle_ms,
                                  struct trilith_response *out_response);
+
+/* ---- client_lock.c ---- */
+
+/* Generates a unique value for a lock or a waiter's entry, which names the host and the process.
+ * Returns false if the kernel provides no random bytes. */
+bool client_lock_make_value(char *out_value, size_t value_bytes);
 
 /* ---- client_queue.c ---- */
 

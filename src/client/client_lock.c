@@ -10,7 +10,9 @@
  *   so the client recognizes the key as its own and adopts it instead of waiting for it to expire.
  *
  * Each acquisition uses a new value. Otherwise the client could adopt the key of its previous
- * acquisition, which a delayed release request might then delete.
+ * acquisition, which a delayed release request might then delete. The value is chosen just before
+ * the PUT, and is kept only while the outcome is unknown, so that copies of a waiting process
+ * cannot adopt each other's key.
  *
  * Waiters form a queue (client_queue.c) where that is possible. Only the first waiter watches the
  * lock's key and sends the PUT. A waiter without a queue behaves like a first waiter.
@@ -98,27 +100,30 @@ enum trilith_status trilith_lock_release(struct trilith_client *client, struct t
 
 /* ---- one attempt ---- */
 
-/* Generates a unique value for the lock. Its host name and pid tell an operator who the holder
- * is. */
-static bool make_value(struct trilith_lock *lock)
+bool client_lock_make_value(char *out_value, size_t value_bytes)
 {
     uint64_t words[2];
     char host[65] = "";
     if (getrandom(words, sizeof words, 0) != (ssize_t)sizeof words) return false;
     (void)gethostname(host, sizeof host - 1); /* on failure the host name stays empty */
-    (void)snprintf(lock->value, sizeof lock->value, "%s %d %016llx%016llx", host, (int)getpid(),
+    (void)snprintf(out_value, value_bytes, "%s %d %016llx%016llx", host, (int)getpid(),
                    (unsigned long long)words[0], (unsigned long long)words[1]);
     return true;
 }
 
 /* Handles a lock key that already exists. If it holds this caller's unique value, an earlier
  * attempt has acquired the lock, which is then renewed. Otherwise returns
- * TRILITH_CONDITION_FAILED. */
+ * TRILITH_CONDITION_FAILED, or TRILITH_UNKNOWN during an outage. */
 static enum trilith_status recognize(struct trilith_client *client, struct trilith_lock *lock,
                                      struct trilith_response *response)
 {
     struct trilith_response found;
     enum trilith_status status = trilith_get(client, lock->key, lock->key_bytes, NULL, &found);
+    if (status == TRILITH_UNAVAILABLE) {
+        trilith_response_clear(response);
+        *response = found;
+        return TRILITH_UNKNOWN;
+    }
     bool is_own = status == TRILITH_OK && found.body_bytes == strlen(lock->value) &&
                   memcmp(found.body, lock->value, found.body_bytes) == 0;
     lock->fence = is_own ? found.revision : 0;
@@ -134,8 +139,12 @@ static bool is_fresh(const struct trilith_lock *lock)
 }
 
 static enum trilith_status try_once(struct trilith_client *client, struct trilith_lock *lock,
-                                    bool may_exist, struct trilith_response *out_response)
+                                    struct trilith_response *out_response)
 {
+    bool may_exist = lock->value[0] != '\0';
+    if (!may_exist && !client_lock_make_value(lock->value, sizeof lock->value)) {
+        return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
+    }
     const struct trilith_write_options options = {
         .content_type = "text/plain", .if_absent = true, .ttl_s = lock->ttl_s};
     lock->renewed_ms = trilith_lock_clock_ms();
@@ -156,8 +165,11 @@ static enum trilith_status try_once(struct trilith_client *client, struct trilit
                      : client_fail(out_response, TRILITH_UNKNOWN,
                                    "the responses take longer than a third of the TTL");
     }
-    if (status == TRILITH_OK) return status;
     bool was_written = lock->fence != 0;
+    may_exist |= was_written || status == TRILITH_UNKNOWN;
+    bool is_decided = status == TRILITH_OK || status == TRILITH_CONDITION_FAILED;
+    if (is_decided || !may_exist) lock->value[0] = '\0';
+    if (status == TRILITH_OK) return status;
     lock->fence = 0;
     return was_written && status == TRILITH_UNAVAILABLE ? TRILITH_UNKNOWN : status;
 }
@@ -174,7 +186,6 @@ enum wake {
 struct waiter {
     struct trilith_client *client;
     struct trilith_lock *lock;
-    bool may_exist; /* true if an earlier call may have created the lock's key */
     bool is_queued; /* false if the waiter has no order */
     /* The entry that the waiter watches; empty if it watches the lock's key. */
     struct client_kv_key predecessor;
@@ -298,7 +309,8 @@ static enum trilith_status wait_once(struct waiter *waiter, struct trilith_respo
         if (status != TRILITH_OK) return status;
         if (waiter->predecessor.bytes != 0) return TRILITH_CONDITION_FAILED;
     }
-    return !waiter->may_exist && is_held(waiter) ? TRILITH_CONDITION_FAILED : TRILITH_OK;
+    bool may_be_own = waiter->lock->value[0] != '\0';
+    return !may_be_own && is_held(waiter) ? TRILITH_CONDITION_FAILED : TRILITH_OK;
 }
 
 /* Waits for the lock and acquires it. Returns TRILITH_CONDITION_FAILED if the client is stopped. */
@@ -310,7 +322,7 @@ static enum trilith_status wait_for_lock(struct waiter *waiter, struct trilith_r
         if (client_is_stopped(waiter->client)) return TRILITH_CONDITION_FAILED;
         if (status == TRILITH_OK) {
             trilith_response_clear(response);
-            status = try_once(waiter->client, waiter->lock, waiter->may_exist, response);
+            status = try_once(waiter->client, waiter->lock, response);
             /* After a lock was acquired too late and lost, the waiter joins again at the end. */
             if (waiter->is_queued && client_queue_of(waiter->client)->lease == 0) {
                 waiter->position[0] = '\0';
@@ -326,22 +338,15 @@ enum trilith_status trilith_lock_acquire(struct trilith_client *client, struct t
                                          bool waits, struct trilith_response *out_response)
 {
     if (lock->ttl_s == 0) return client_fail(out_response, TRILITH_USAGE, "a lock needs a TTL");
-    bool may_exist = lock->value[0] != '\0';
-    if (!may_exist && !make_value(lock)) {
-        return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
-    }
     *out_response = (struct trilith_response){.http_status = 0};
     enum trilith_status status = waits && client_queue_must_yield(client, lock)
                                      ? TRILITH_CONDITION_FAILED
-                                     : try_once(client, lock, may_exist, out_response);
+                                     : try_once(client, lock, out_response);
     if (status == TRILITH_CONDITION_FAILED && waits) {
-        struct waiter waiter = {.client = client,
-                                .lock = lock,
-                                .may_exist = may_exist,
-                                .is_queued = client_queue_is_usable(client, lock)};
+        struct waiter waiter = {
+            .client = client, .lock = lock, .is_queued = client_queue_is_usable(client, lock)};
         status = wait_for_lock(&waiter, out_response);
     }
-    if (status == TRILITH_OK) lock->value[0] = '\0';
     /* During an outage the entry is kept for the caller's next call. */
     bool is_outage = status == TRILITH_UNAVAILABLE || status == TRILITH_UNKNOWN;
     if (!is_outage || client_is_stopped(client)) client_queue_leave(client, lock);

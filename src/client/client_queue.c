@@ -262,12 +262,16 @@ static enum trilith_status put_entry(struct trilith_client *client, struct clien
                                      const struct trilith_lock *lock,
                                      struct trilith_response *out_response)
 {
+    char value[sizeof lock->value];
+    if (!client_lock_make_value(value, sizeof value)) {
+        return client_fail(out_response, TRILITH_ERROR, "cannot get random bytes");
+    }
     const struct client_kv_key key = entry_key(queue, queue->lease);
     const struct trilith_write_options options = {
         .content_type = "text/plain", .if_absent = true, .lease = queue->lease};
     client_limit_attempts(client, waiter_ttl_s(lock));
-    enum trilith_status status = trilith_put(client, key.data, key.bytes, lock->value,
-                                             strlen(lock->value), &options, out_response);
+    enum trilith_status status =
+        trilith_put(client, key.data, key.bytes, value, strlen(value), &options, out_response);
     client_limit_attempts(client, 0);
     /* Until an upgrade is finished, the key of the entry may be too long. That is no outage. */
     if (strcmp(out_response->code, "not_enabled") == 0) return TRILITH_ERROR;

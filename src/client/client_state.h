@@ -37,6 +37,7 @@ struct trilith_client {
     bool is_silent[ENDPOINTS_MAX];        /* true if the endpoint's last request got no response */
     uint32_t slow_handshakes_count;       /* number of TLS handshakes that timed out in sequence */
     uint32_t tls_failures[ENDPOINTS_MAX]; /* number of consecutive TLS failures there */
+    bool has_tls_worked;                  /* true if a TLS handshake has ever succeeded */
     char node[ENDPOINT_BYTES_MAX]; /* the only node whose responses are accepted; "" for any */
     bool is_routing;
     struct client_routes routes;

@@ -80,7 +80,7 @@ export function withQuery(path: string, query: Query): string {
 const UNSAFE_IN_PATH = /(^|\/)\.{0,2}(\/|$)|[\x00-\x1f\x7f#%;?\\]/;
 
 export function keyPath(key: Buffer, query: Query = {}): string {
-  if (!isUtf8(key) || UNSAFE_IN_PATH.test(key.toString())) return withQuery("/v1/kv", { key, ...query });
+  if (!isUtf8(key) || UNSAFE_IN_PATH.test(key.toString())) return withQuery("/v1/kv/", { key, ...query });
   return withQuery(`/v1/kv/${escape(key)}`, query);
 }
 

@@ -59,6 +59,11 @@ export function hasCode(error: unknown, ...codes: string[]): boolean {
   return error instanceof TrilithError && codes.includes(error.code);
 }
 
+/** Returns whether the error may end with time. After a success, TLS may fail at one node while the others are down. */
+export function isOutage(error: unknown, hasReachedCluster: boolean): boolean {
+  return error instanceof UnavailableError || (hasReachedCluster && hasCode(error, "tls_failed"));
+}
+
 /** Returns a handler for a rejected promise that turns errors with these codes into undefined. */
 export function ignore(...codes: string[]): (error: unknown) => undefined {
   return (error) => {

@@ -3,11 +3,11 @@
 // The cluster lets nothing expire earlier than its TTL after the request was first sent. The client therefore measures
 // from the beginning of its last successful call, on the monotonic clock.
 
-import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { keyPath, parseEtag, parseJson, toBytes, withQuery } from "./encoding.js";
 import { ClosedError, hasCode, ignore, LostError } from "./errors.js";
 import { tabletOf } from "./routes.js";
+import { randomKey } from "./sessions.js";
 import { type Call, pause, type Transport } from "./transport.js";
 import type { LeaseOptions, LockOptions } from "./types.js";
 
@@ -26,7 +26,7 @@ export function checkTtl(ttl: number): void {
 
 /** @internal Returns a value for a lock's key, which names the holder and is unique to one acquisition. */
 export function lockValue(): Buffer {
-  return Buffer.from(`${hostname()} ${process.pid} ${randomBytes(16).toString("hex")}`);
+  return Buffer.from(`${hostname()} ${process.pid} ${randomKey()}`);
 }
 
 /** @internal Grants a lease that does not renew itself, and returns its id and its tablet. */
@@ -171,9 +171,9 @@ export class Lock extends Renewable implements AsyncDisposable {
     super(transport, `the lock ${key}`, ttl, { method: "POST", path, tablet, headers: { "if-match": `"${fence}"` } });
   }
 
-  /** @internal Makes one attempt to acquire the lock. */
+  /** @internal Makes one attempt to acquire the lock. `onCreated` is called once the key exists. */
   static async acquire(
-    transport: Transport, key: Buffer, options: LockOptions, value = lockValue(),
+    transport: Transport, key: Buffer, options: LockOptions, value = lockValue(), onCreated?: () => void,
   ): Promise<Lock | undefined> {
     const { ttl = DEFAULT_TTL, signal } = options;
     checkTtl(ttl);
@@ -189,6 +189,7 @@ export class Lock extends Renewable implements AsyncDisposable {
       signal,
     }, (response) => parseEtag(response.header("etag"))).catch(ignore("condition_failed"));
     if (fence === undefined) return undefined;
+    onCreated?.();
     const lock = new Lock(transport, key, fence, ttl);
     return (await lock.start(sentAt)) ? lock : undefined;
   }

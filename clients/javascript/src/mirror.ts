@@ -6,7 +6,7 @@
 import { EventEmitter, once } from "node:events";
 import type { Client } from "./client.js";
 import { keyId } from "./encoding.js";
-import { ClosedError, CompactedError, errorOf, ignore, UnavailableError } from "./errors.js";
+import { ClosedError, CompactedError, errorOf, ignore, isOutage } from "./errors.js";
 import { pause } from "./transport.js";
 import type { Change, Key, Range } from "./types.js";
 import type { Watch } from "./watch.js";
@@ -194,7 +194,7 @@ export class Mirror implements Iterable<[Buffer, Buffer]>, Disposable {
         await this.#followFromPosition();
         await this.#followFromPresent();
       } catch (error) {
-        if (!this.#watch || !(error instanceof CompactedError || error instanceof UnavailableError)) throw error;
+        if (!this.#watch || !(error instanceof CompactedError || isOutage(error, true))) throw error;
       }
       await pause(RELOAD_PAUSE_MS, this.#ending.signal);
     }

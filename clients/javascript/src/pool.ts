@@ -80,11 +80,15 @@ function readBody(stream: Readable): Promise<Buffer> {
 }
 
 /** Returns a stream of the body that ends, without an error, if the connection breaks or the reader falls behind. */
-function streamBody(body: Readable, socket: net.Socket, silenceMs: number): Readable {
+function streamBody(body: Readable, socket: net.Socket, silenceMs: number, onLoss: () => void): Readable {
   const disconnect = () => socket.destroy();
   socket.setTimeout(silenceMs, disconnect);
   const stream = new Readable({ highWaterMark: BACKLOG_BYTES_MAX, read() {} });
-  body.on("error", disconnect).on("close", () => stream.push(null)).on("data", (chunk) => {
+  const onClose = () => {
+    if (!stream.destroyed) onLoss(); // Otherwise the reader has ended the stream.
+    stream.push(null);
+  };
+  body.on("error", disconnect).on("close", onClose).on("data", (chunk) => {
     if (!stream.push(chunk)) disconnect();
   });
   return stream.on("error", disconnect).on("close", disconnect);
@@ -199,8 +203,11 @@ export class Pool {
     const highWaterMark = BODY_BYTES_MAX;
     const data = await http.request({ method, path, headers, body, highWaterMark });
     const response = new Response(this, data.statusCode, data.headers);
-    if (silenceMs && response.status === 200) response.stream = streamBody(data.body, socket, silenceMs(response));
-    else response.body = await readBody(data.body);
+    if (silenceMs && response.status === 200) {
+      response.stream = streamBody(data.body, socket, silenceMs(response), this.shared.onLoss);
+    } else {
+      response.body = await readBody(data.body);
+    }
     return response;
   }
 }

@@ -4,7 +4,7 @@
 
 import type { IHasher } from "hash-wasm";
 import type { Client } from "./client.js";
-import { CompactedError, hasCode, ignore, LostError, UnavailableError } from "./errors.js";
+import { CompactedError, hasCode, ignore, isOutage, LostError, TrilithError } from "./errors.js";
 import { checkTtl, DEFAULT_TTL, grantLease, Lock, lockValue } from "./leases.js";
 import { tabletOf, tagOf } from "./routes.js";
 import { type Call, pause, type Transport } from "./transport.js";
@@ -44,7 +44,6 @@ interface Place {
 
 /** One acquisition of a lock, which waits for its turn and through outages. */
 export class Waiter {
-  readonly #value = lockValue();
   readonly #lockTtl: number;
   readonly #ttl: number;
   readonly #signal?: AbortSignal;
@@ -54,8 +53,9 @@ export class Waiter {
   #group?: number;
   #place?: Place;
   #watch?: Watch;
-  /** True if a failed attempt may have created the lock's key. */
-  #mayExist = false;
+  /** The value with which a failed attempt may have created the lock's key. */
+  #pendingValue?: Buffer;
+  #hasReachedCluster = false;
 
   constructor(
     private readonly client: Client,
@@ -72,9 +72,14 @@ export class Waiter {
   async acquire(): Promise<Lock> {
     try {
       let hasTurn = await this.#retry(() => this.#arrive());
+      this.#hasReachedCluster = true;
       for (;;) {
         const lock = hasTurn && (await this.#retry(() => this.#tryToAcquire()));
-        if (lock) return lock;
+        this.#pendingValue = undefined;
+        if (lock) {
+          await this.#leave(); // This can take longer than the lock's TTL.
+          if (lock.held) return lock;
+        }
         hasTurn = await this.#retry(() => this.#advance());
       }
     } finally {
@@ -89,24 +94,28 @@ export class Waiter {
         return await step();
       } catch (error) {
         if (error instanceof LostError) await this.#leave();
-        else if (!(error instanceof UnavailableError || error instanceof CompactedError)) throw error;
+        else if (!(isOutage(error, this.#hasReachedCluster) || error instanceof CompactedError)) throw error;
       }
       await pause(PAUSE_MS, this.transport.closed);
-      this.transport.checkActive(this.#signal, this.#mayExist ? "unknown" : "not_executed");
+      this.transport.checkActive(this.#signal, this.#pendingValue ? "unknown" : "not_executed");
     }
   }
 
   async #tryToAcquire(): Promise<Lock | undefined> {
     const signal = this.#signal;
+    const earlier = this.#pendingValue;
+    // The value is chosen only now, so that copies of a waiting process cannot adopt each other's key.
+    const value = earlier ?? lockValue();
+    const keepValue = () => (this.#pendingValue = value);
     try {
-      const lock = await Lock.acquire(this.transport, this.key, { ttl: this.#lockTtl, signal }, this.#value);
-      if (lock || !this.#mayExist) return lock;
+      const lock = await Lock.acquire(this.transport, this.key, { ttl: this.#lockTtl, signal }, value, keepValue);
+      if (lock || !earlier) return lock;
     } catch (error) {
-      this.#mayExist = true;
+      if (error instanceof TrilithError && error.outcome === "unknown") keepValue();
       throw error;
     }
     const item = await this.client.getItem(this.key, { signal });
-    if (!item?.value.equals(this.#value)) return undefined;
+    if (!item?.value.equals(value)) return undefined;
     return Lock.adopt(this.transport, this.key, item.revision, this.#lockTtl);
   }
 
@@ -148,7 +157,7 @@ export class Waiter {
     if (!place.hasEntry) {
       const options = { lease: place.lease, contentType: "text/plain", ifExists: false, signal: this.#signal };
       // The entry exists already if the response to an earlier request was lost.
-      await this.client.put(concat(prefix, place.lease), this.#value, options).catch(ignore("condition_failed"));
+      await this.client.put(concat(prefix, place.lease), lockValue(), options).catch(ignore("condition_failed"));
       place.hasEntry = true;
     }
     const leases = await this.#readLeases(prefix);

@@ -20,7 +20,7 @@ export interface WriteId {
 }
 
 /** Returns a key from the kernel's random source if possible. The state of Node's generator is copied with the process. */
-function randomKey(): string {
+export function randomKey(): string {
   const bytes = Buffer.alloc(KEY_BYTES);
   let fd;
   try {

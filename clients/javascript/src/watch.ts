@@ -2,7 +2,7 @@
 
 import { addAbortSignal, type Readable } from "node:stream";
 import { decodeChange, type JsonEvent, parseJson, withQuery } from "./encoding.js";
-import { errorOf, TrilithError, UnavailableError } from "./errors.js";
+import { errorOf, isOutage, TrilithError, UnavailableError } from "./errors.js";
 import type { Response } from "./pool.js";
 import { pause, type Transport } from "./transport.js";
 import type { Change, WatchOptions } from "./types.js";
@@ -138,7 +138,7 @@ export class Watch implements AsyncIterable<Change>, Disposable {
         if (count > 0) await pause(RESUME_PAUSE_MS * (1 + Math.random()), signal);
         if (!isOpen && count === OPENINGS_MAX) throw new UnavailableError("unreachable", "no node serves the watch");
         const response = await this.#request(since).catch((error) => {
-          if (!signal.aborted && !(isOpen && error instanceof UnavailableError)) throw error;
+          if (!signal.aborted && !(isOpen && isOutage(error, true))) throw error;
         });
         if (!response) continue;
         for await (const line of readLines(response.stream!)) {

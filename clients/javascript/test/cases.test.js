@@ -36,7 +36,7 @@ test("escapes", async (t) => {
   for (const { bytes, escaped, in_query } of cases.escapes) {
     await db.get(Buffer.from(bytes));
     await db.deleteRange({ prefix: Buffer.from(bytes) });
-    const prefix = in_query ? "/v1/kv?key=" : "/v1/kv/";
+    const prefix = in_query ? "/v1/kv/?key=" : "/v1/kv/";
     assert.deepEqual(requests.splice(0).map(({ url }) => url), [prefix + escaped, `/v1/kv?prefix=${escaped}`]);
   }
 });
@@ -89,6 +89,16 @@ for (const { call, responses, result } of cases.retries) {
     const promise = call === "put" ? db.put("k", "v") : db.get("k");
     assert.equal(await promise.then(() => "ok", (error) => error.outcome), result);
     assert.deepEqual(writeIds(requests), responses.map(() => (call === "put" ? "a1" : "-")));
+  });
+}
+
+for (const { key, responses, targets } of cases.fallbacks) {
+  test(`fallbacks: ${key} with ${responses}`, async (t) => {
+    const { address, requests } = await serve(t, responses);
+    const db = await open(t, address);
+    assert.equal(await db.put(key, "v", { ttl: 5 }).then(() => true, () => false), responses.includes("ok"));
+    assert.deepEqual(requests.map(({ url }) => url), targets);
+    assert.deepEqual(writeIds(requests), targets.map(() => "a1"));
   });
 }
 

@@ -239,6 +239,27 @@ test("a watch outlasts an outage that is longer than the timeout", async (t) => 
   assert.equal((await collect(watch, 1)).length, 1);
 });
 
+test("a lost watch ends the sessions, but a closed watch does not", async (t) => {
+  const lasting = { body: line(1) + line(2, "a"), stays: true };
+  const { address, requests } = await serve(t, ["ok", lasting, "ok", { body: line(1) }, lasting, "ok"]);
+  const db = await open(t, address);
+  for (let i = 0; i < 3; i++) {
+    if (i > 0) await collect(await db.watch({}), 1);
+    await db.put("k", "v");
+  }
+  assert.equal(writeIds(requests).join(" "), "a1 - a2 - - b1");
+});
+
+test("a watch and a waiter outlast a TLS failure, unless it is their first result", async (t) => {
+  const { address } = await serve(t, [{ body: line(1) }, { body: line(1) + line(2, "a") }, NO_SHARDS, EMPTY_PAGE, "ok"]);
+  const db = await open(t, address);
+  const { mock } = t.mock.method(Transport.prototype, "call");
+  for (const index of [1, 3, 6]) mock.mockImplementationOnce(() => Promise.reject(new AccessError("tls_failed", "")), index);
+  await collect(await db.watch({}), 1);
+  await assert.rejects(db.lock("k"), AccessError);
+  assert((await db.lock("k", { ttl: 1000 })).held);
+});
+
 test("a watch is compacted only after every endpoint has said so", async (t) => {
   for (const reply of [COMPACTED, { body: line(1) + errorLine("compacted") }]) {
     const nodes = [await serve(t, [reply]), await serve(t, [reply])];
@@ -306,6 +327,24 @@ test("a lock whose response was lost is recognized and renewed", async (t) => {
   });
   const lock = await (await open(t, address)).lock("k", { ttl: 1000 });
   assert.deepEqual([lock.fence, requests.at(-1).headers["if-match"]], [7n, '"7"']);
+});
+
+test("a lock that is lost while it leaves the queue is acquired again, with a new value", async (t) => {
+  let now = 0;
+  t.mock.method(performance, "now", () => now);
+  const values = new Set();
+  const { address } = await serve(t, async (request) => {
+    const { method, url } = request;
+    if (method === "DELETE") now = 1_000_000;
+    if (url.startsWith("/v1/kv/k?")) values.add((await collect(request)).join(""));
+    if (url === "/v1/tablets") return NO_SHARDS;
+    if (url.startsWith("/v1/leases")) return { body: { lease: "8" } };
+    if (url.startsWith("/v1/kv?")) return { body: { items: [{ ...item("k~waiter~8"), lease: "8" }], next: null } };
+    if (url.startsWith("/v1/watch")) return { body: line(1), stays: true };
+    return method === "GET" ? { status: 404, body: errorLine("not_found") } : "ok";
+  });
+  const lock = await (await open(t, address)).lock("k", { ttl: 1000 });
+  assert.deepEqual([lock.held, values.size], [true, 2]);
 });
 
 test("the age of a lock counts from the request, and a late grant is confirmed first", async (t) => {

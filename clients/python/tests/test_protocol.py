@@ -145,7 +145,7 @@ class SharedCases(Base):
             db = self.client(server)
             await db.get(bytes_of(case["bytes"]))
             await db.delete_range(prefix=bytes_of(case["bytes"]))
-            prefix = "/v1/kv?key=" if case.get("in_query") else "/v1/kv/"
+            prefix = "/v1/kv/?key=" if case.get("in_query") else "/v1/kv/"
             self.assertEqual(server.targets(), [prefix + case["escaped"], f"/v1/kv?prefix={case['escaped']}"])
 
     def test_json(self):
@@ -192,6 +192,14 @@ class SharedCases(Base):
                 result = error.outcome
             self.assertEqual((result, len(server.requests)), (case["result"], len(case["responses"])), case)
             self.assertEqual([bool(key) for key in set(server.header("Idempotency-Key"))], [case["call"] == "put"])
+
+    async def test_fallbacks(self):
+        for case in CASES["fallbacks"]:
+            server = await self.server(*case["responses"])
+            with contextlib.nullcontext() if "ok" in case["responses"] else self.assertRaises(trilith.TrilithError):
+                await self.client(server).put(case["key"], "v", ttl=5)
+            self.assertEqual(server.targets(), case["targets"])
+            self.assertEqual(len(set(zip(server.header("Idempotency-Key"), server.header("Trilith-Sequence")))), 1)
 
     async def test_sessions(self):
         for case in CASES["sessions"]:
@@ -378,6 +386,14 @@ class Watches(Base):
                 await anext(self.client(*servers).watch(since="1"))
             self.assertEqual([len(server.requests) for server in servers], [1, 1])
 
+    async def test_a_lost_watch_ends_the_sessions(self):
+        server = await self.server("ok", stream(line(1), closes=True), stream(line(1), line(2, "a")), "ok")
+        db = self.client(server)
+        await db.put("k", "v")
+        await anext(db.watch())
+        await db.put("k", "v")
+        self.assertEqual(server.header("Trilith-Sequence"), ["1", "", "", "1"])
+
     async def test_an_abandoned_watch_disconnects(self):
         server = await self.server(stream(line(1), line(2, "a")))
         async for _ in self.client(server).watch():
@@ -456,6 +472,21 @@ class Locks(Base):
                                    "condition_failed", lambda: {**OK, "body": lock._value.decode()}, "ok")
         lock = self.client(server).lock("k", ttl=1000)
         self.assertEqual(((await lock).fence, server.header("If-Match")[-1]), (7, '"7"'))
+
+    async def test_the_value_of_a_refused_attempt_is_not_used_again(self):
+        def refuse():
+            values.append(lock._value)
+            self.skip_time(_transport, 300)
+            return "no_leader"
+
+        values, lock = [], self.client(await self.server(*self.EMPTY_QUEUE, refuse, "ok")).lock("k", ttl=1000)
+        self.assertNotEqual([(await lock)._value], values)
+
+    async def test_a_lock_that_is_lost_while_it_leaves_the_queue_is_acquired_again(self):
+        self.patch(_queue.Waiter, "leave", mock.AsyncMock(side_effect=lambda: self.skip_time(_leases, 1000)))
+        self.patch(_queue.Waiter, "wait_for_turn", mock.AsyncMock())
+        lock = await self.client(await self.server(*self.EMPTY_QUEUE, "ok", success(revision=9))).lock("k", ttl=1000)
+        self.assertEqual((lock.fence, lock.is_lost), (9, False))
 
     async def test_an_outage_ends_a_limited_wait(self):
         with self.assertRaises(trilith.Unavailable):

@@ -74,7 +74,7 @@ def target(path: str, key: bytes = b"", /, **parameters: Value | None) -> str:
 def key_target(key: bytes, /, **parameters: Value | None) -> str:
     """Returns the path and query of a request for one key."""
     if _UNSAFE_IN_PATH.search(key.decode(errors="surrogateescape")):
-        return target("/v1/kv", key=key, **parameters)
+        return target("/v1/kv/", key=key, **parameters)
     return target("/v1/kv/", key, **parameters)
 
 

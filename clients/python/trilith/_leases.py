@@ -21,6 +21,11 @@ from ._transport import Request, Transport, member
 T = TypeVar("T")
 
 
+def _lock_value() -> bytes:
+    """Returns a value that names this process, and by which a lock can recognize its key after a lost response."""
+    return f"{socket.gethostname()} {os.getpid()} {os.urandom(16).hex()}".encode()
+
+
 class Renewed(Resource):
     """Something that the cluster keeps for `ttl` seconds after the last successful request for it was first sent."""
 
@@ -140,11 +145,10 @@ class Lock(Renewed):
     def __init__(self, transport: Transport, key: Key, ttl: int, wait: float | None) -> None:
         self._store, self._key, self._wait = Store(transport), key_bytes(key), wait
         super().__init__(transport, ttl, tablet_of(self._key))
-        # The value is unique, so that the lock can recognize its key after a lost response.
-        self._value = f"{socket.gethostname()} {os.getpid()} {os.urandom(16).hex()}".encode()
-        self._may_exist = False         # true if a failed attempt may have created the key
+        self._value = b""               # the value of the latest attempt
+        self._may_exist = False         # true if an earlier attempt may have created the key
         self._has_reached_cluster = False
-        self._waiter = Waiter(transport, self._key, ttl, self._value)
+        self._waiter = Waiter(transport, self._key, ttl, _lock_value())
 
     async def close(self) -> None:
         """Releases the lock. If the cluster is unavailable, the lock is left to expire."""
@@ -157,8 +161,8 @@ class Lock(Renewed):
             if self._wait != 0 and not await self._outlast_outages(self._waiter.arrive, deadline):
                 await self._wait_for_turn(deadline)
             while not await self._outlast_outages(self._try_to_acquire, deadline):
+                self._may_exist = False
                 await self._wait_for_turn(deadline)
-            await self._waiter.leave()
         except (Exception, asyncio.CancelledError):
             await self.close()
             raise
@@ -189,14 +193,22 @@ class Lock(Renewed):
             await self._acquire()
         except (ConditionFailed, NotFound):
             return False
-        except TrilithError:
-            self._may_exist = True
-            raise
-        return True
+        await self._waiter.leave()      # This can take longer than the lock's TTL.
+        if self._renewer and self.is_lost:
+            self._renewer.cancel()
+            self._renewer = None
+        return self._renewer is not None
 
     async def _grant(self) -> None:
+        # The value is chosen only now, so that copies of a waiting process cannot adopt each other's key.
+        if not self._may_exist:
+            self._value = _lock_value()
         try:
             self.fence = await self._store.put(self._key, self._value, ttl=self._ttl, if_exists=False)
+            self._may_exist = True      # A renewal may still fail before the lock is acquired.
+        except OutcomeUnknown:
+            self._may_exist = True
+            raise
         except ConditionFailed:
             item = await self._store.get_item(self._key) if self._may_exist else None
             if item is None or item.value != self._value:

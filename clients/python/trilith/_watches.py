@@ -135,6 +135,7 @@ class Watch(Resource, AsyncIterator[Change]):
                 if self._is_closed:
                     break
                 self._disconnect()
+                self._transport.sessions.abandon()
                 self._transport.endpoints.avoid(connection.endpoint)
                 # Other lasting errors recur as the response to the next request, but this one may follow a first line.
                 if isinstance(error := error_of(200, line), Compacted):

@@ -12,7 +12,7 @@
 
 /* A scripted server that accepts one connection per response and records the requests. For a NULL
  * response it closes the connection without responding. */
-#define RESPONSES_MAX 13u
+#define RESPONSES_MAX 14u
 struct server {
     int listener;
     struct sockaddr_in address; /* all zeros for a free port of 127.0.0.1 */

@@ -123,7 +123,7 @@ Test(cases, tablets_escapes_etags_and_endpoints)
         struct client_kv_key key = key_of(row, "bytes");
         char *path = client_kv_path(key.data, key.bytes, "");
         const char *prefix =
-            json_is_true(json_object_get(row, "in_query")) ? "/v1/kv?key=" : "/v1/kv/";
+            json_is_true(json_object_get(row, "in_query")) ? "/v1/kv/?key=" : "/v1/kv/";
         cr_assert_eq(strncmp(path, prefix, strlen(prefix)), 0, "%s", path);
         cr_assert_str_eq(path + strlen(prefix), text_of(row, "escaped"));
         free(path);
@@ -182,6 +182,25 @@ Test(cases, retries)
             snprintf(keys + strlen(keys), sizeof keys - strlen(keys), " %s", is_put ? "a1" : "-");
         }
         expect_keys(&scene.servers[0], keys + 1);
+    }
+}
+
+Test(cases, fallbacks)
+{
+    static struct scene scene;
+    json_t *row;
+    for (size_t i = 0; (row = row_of("fallbacks", i)) != NULL; i++) {
+        scene_begin_row(&scene, row);
+        const char *key = text_of(row, "key");
+        (void)trilith_put(scene.client, key, strlen(key), "", 0,
+                          &(struct trilith_write_options){.ttl_s = 5}, &scene.response);
+        const json_t *targets = json_object_get(row, "targets");
+        cr_assert_eq(scene.response.attempts_count, json_array_size(targets), "row %zu", i);
+        scene_end(&scene);
+        for (uint32_t j = 0; j < json_array_size(targets); j++) {
+            expect_request(&scene.servers[0], j, json_string_value(json_array_get(targets, j)));
+        }
+        expect_keys(&scene.servers[0], json_array_size(targets) == 1 ? "a1" : "a1 a1");
     }
 }
 

@@ -608,6 +608,25 @@ Test(client, watch_leaves_a_silent_node, .timeout = 600)
     cr_assert_str_eq(scene.seen, "1 9* ");
 }
 
+Test(client, watch_ends_the_session_if_it_is_silent_but_not_if_it_is_closed, .timeout = 600)
+{
+    static const char written[] = HEAD("200") "Content-Length: 2\r\n\r\n{}";
+    static struct scene scene = {
+        .servers = {{.responses = {written, RESPONSE("200", EVENT("9", "put")), written,
+                                   RESPONSE("200", QUIET("1")), RESPONSE("200", EVENT("9", "put")),
+                                   written},
+                     .responses_count = 6,
+                     .lingers = true}}};
+    scene_begin(&scene, 1, 60000);
+    for (int i = 0; i < 3; i++) {
+        if (i > 0) cr_assert_eq(watch(&scene, NULL, 100), TRILITH_OK);
+        (void)trilith_put(scene.client, "k", 1, "", 0, NULL, &scene.response);
+        trilith_response_clear(&scene.response);
+    }
+    scene_end(&scene);
+    expect_keys(&scene.servers[0], "a1 - a2 - - b1");
+}
+
 Test(client, watch_with_a_progress_interval_hides_idle_lines_and_ends_silence_soon, .timeout = 600)
 {
     static struct scene scene = {
@@ -733,8 +752,8 @@ Test(client, waiter_keeps_its_place_after_an_outage_and_after_compacted, .timeou
                                    PAGE(ENTRY("6", "3") "," ENTRY("8", "4"), "null"),
                                    RESPONSE("200", QUIET("20")),
                                    PAGE(ENTRY("5", "5") "," ENTRY("8", "4"), "null"),
-                                   REVISION("201", "21", ""), LEASE},
-                     .responses_count = 13}}};
+                                   RESPONSE("404", ""), REVISION("201", "21", ""), LEASE},
+                     .responses_count = 14}}};
     struct trilith_lock lock = {.key = "k", .key_bytes = 1, .ttl_s = 600};
     scene_begin(&scene, 1, 60000);
     trilith_client_set_single_attempt(scene.client);
@@ -748,7 +767,7 @@ Test(client, waiter_keeps_its_place_after_an_outage_and_after_compacted, .timeou
     expect_request(&scene.servers[0], 6, "after=k~waiter~6&");
     expect_request(&scene.servers[0], 7, "key=k~waiter~6&keys_only=1&since=5 ");
     expect_request(&scene.servers[0], 9, "key=k~waiter~6&keys_only=1 ");
-    expect_request(&scene.servers[0], 12, "DELETE /v1/leases/8 ");
+    expect_request(&scene.servers[0], 13, "DELETE /v1/leases/8 ");
     scene_end(&scene);
 }
 
