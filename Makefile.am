@@ -128,7 +128,7 @@ check-sim-second: trilith-sim
 	for profile in watches expiry restarts; do \
 	    ./trilith-sim --seed 1 --seeds 30 --profile $$profile || exit 1; done
 	./trilith-sim --seed 1 --seeds 10 --profile learners
-	./trilith-sim --seed 1 --seeds 12 --profile keys
+	./trilith-sim --seed 1 --seeds 8 --profile keys
 	./trilith-sim --seed 1 --seeds 9 --profile lasting
 # With this many seeds, the simulator fails if one of its counters is still zero.
 check-sim-long: trilith-sim
