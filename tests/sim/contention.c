@@ -6,8 +6,8 @@
  * keys.
  *
  *   111  The contenders together commit at a rate that depends only on the links, even if they are
- *        too many for their timeout. Otherwise each of them gets its share, and the bystander is
- *        not delayed by their locks. Checkpoints succeed meanwhile.
+ *        too many for their timeout. Without timeouts and checkpoints, each gets its share.
+ *        The bystander is not delayed by their locks, and checkpoints succeed.
  */
 
 #include "contention.h"
@@ -61,11 +61,12 @@ void contention_check(struct sim *sim)
     const struct swarm *swarm = &sim->swarm;
     uint64_t trips_count = swarm->storm_ns / (2 * swarm->delay_min_ns);
     uint64_t total_min = trips_count / CONTENDER_TRIPS, total = 0;
+    /* A timeout or a checkpoint sends a client to the end of the queue. */
+    bool is_fair = swarm->request_timeout_ns > 5 * SIM_S && swarm->checkpoint_mean_ns == 0;
     for (uint32_t i = READER; i < swarm->clients_count; i++) {
         uint64_t count = sim->clients[i].responses_count;
         total += count;
-        if (swarm->is_undisturbed)
-            require(sim, "a contender", count, total_min / swarm->clients_count);
+        if (is_fair) require(sim, "a contender", count, total_min / swarm->clients_count);
     }
     require(sim, "all contenders", total, total_min);
     require(sim, "the bystander", sim->clients[BYSTANDER].responses_count,

@@ -775,7 +775,7 @@ static void profile_contention(struct swarm *swarm)
     swarm->shards_count = 0;
     swarm->replicas_count = 3;
     swarm->is_contended = true;
-    swarm->is_undisturbed = variant > 1;
+    swarm->is_undisturbed = false; /* a transfer to the preferred leader aborts waiting attempts */
     swarm->cross_ppm = 1000000;
     swarm->watchers_count = 0;
     swarm->storm_ns = 20 * SIM_S;

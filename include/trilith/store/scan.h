@@ -53,9 +53,6 @@ struct scan_page {
 /* Returns whether the range includes all keys, in either direction. */
 bool scan_range_is_all(const struct scan_range *range);
 
-/* Returns the smallest env key above all rows whose keys have this prefix. */
-struct bytes scan_prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES_MAX]);
-
 /* Reads a lease, even if it has ended. Errors are those of view_get(). */
 TL_MUST_CHECK enum tl_err scan_get_lease(struct view_reader *reader, uint64_t id,
                                          struct lease *out_lease, struct tl_fault *out_fault);

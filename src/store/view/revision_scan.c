@@ -18,7 +18,8 @@
 #include "trilith/store/revision_scan.h"
 
 #include "../memtable/memtable_internal.h"
-#include "trilith/store/scan.h"
+#include "trilith/wire/fetch.h"
+#include "view_internal.h"
 
 #define UNDO_ROW_OVERHEAD_BYTES 96u /* about the memory of a memtable's node and version */
 
@@ -51,7 +52,7 @@ static bool is_ahead(const struct revision_scan *scan, struct bytes key)
 static struct bytes rest_start(const struct revision_scan *scan, uint8_t space[ENV_KEY_BYTES_MAX])
 {
     struct bytes bound = scan->is_reverse ? scan->end : scan->start;
-    if (scan->is_last_folder && !scan->is_reverse) return scan_prefix_end(scan->last, space);
+    if (scan->is_last_folder && !scan->is_reverse) return rows_prefix_end(scan->last, space);
     if (scan->last.count > 0) bound = scan->last;
     if (bound.count > 0) return env_key_make(ENV_KEY_ROW, bound, space);
     space[0] = ENV_KEY_ROW + 1;

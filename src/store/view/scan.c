@@ -6,6 +6,8 @@
 
 #include "trilith/store/scan.h"
 
+#include "view_internal.h"
+
 #define STEPS_PER_CHECK 16u   /* keys visited between two calls of is_time_up() */
 #define LARGE_ROW_BYTES 2048u /* a row with pages of its own, after which the time is checked */
 
@@ -38,17 +40,6 @@ static struct bytes larger(struct bytes a, struct bytes b)
     return bytes_compare(a, b) < 0 ? b : a;
 }
 
-/* The result exists, because the first byte, the kind of key, is below 0xff. */
-struct bytes scan_prefix_end(struct bytes prefix, uint8_t buffer[ENV_KEY_BYTES_MAX])
-{
-    struct bytes end = env_key_make(ENV_KEY_ROW, prefix, buffer);
-    while (buffer[end.count - 1] == 0xff) end.count--;
-    TL_ASSERT(end.count >= 1);
-    buffer[end.count - 1]++;
-    TL_ASSERT(buffer[0] == ENV_KEY_ROW || end.count == 1);
-    return end;
-}
-
 static void set_bounds(struct walk_state *state, const struct scan_range *range,
                        struct bounds_space *space)
 {
@@ -57,10 +48,10 @@ static void set_bounds(struct walk_state *state, const struct scan_range *range,
     bool skips_folder = !range->is_reverse &&
                         key_is_folder(range->after, range->prefix.count, range->delimiter) &&
                         bytes_have_prefix(first, range->after);
-    state->low = skips_folder ? scan_prefix_end(range->after, space->low)
+    state->low = skips_folder ? rows_prefix_end(range->after, space->low)
                               : env_key_make(ENV_KEY_ROW, first, space->low);
 
-    state->high = scan_prefix_end(range->prefix, space->high);
+    state->high = rows_prefix_end(range->prefix, space->high);
     struct bytes last = range->end;
     if (range->is_reverse && range->after.count > 0 &&
         (last.count == 0 || bytes_compare(range->after, last) < 0)) {

@@ -285,14 +285,12 @@ Test(net_transport, silent_stranger_is_closed_after_a_second)
 Test(net_transport, strangers_are_bounded)
 {
     int fds[PUMP_STRANGERS_MAX + 10];
-    uv_update_time(&world_loop);
     uint64_t timeout_ms = uv_now(&world_loop) + PUMP_HELLO_TIMEOUT_MS;
     for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
         fds[i] = world_connect(ports[0]);
         world_run_for(1);
     }
-    struct wanted wanted = {low, 10};
-    cr_assert(world_run(has_refused, &wanted, 700));
+    cr_assert(world_run(has_refused, &(struct wanted){low, 10}, 700));
     /* On a slow machine, the first connections may also have been closed for their silence. */
     if (uv_now(&world_loop) < timeout_ms)
         cr_assert_eq(pump_get_metrics(low)->connections_refused_count, 10);

@@ -284,6 +284,11 @@ Test(node_fetch, page_omits_large_values)
 
 /* ---- long reads that yield to the event loop ---- */
 
+static bool is_between_slices(void *context)
+{
+    return ((struct query *)context)->fetch.seen != NULL;
+}
+
 Test(node_fetch, count_and_page_go_on_in_slices)
 {
     struct cluster *cluster = cluster_create(CLUSTER_NODES);
@@ -307,7 +312,12 @@ Test(node_fetch, count_and_page_go_on_in_slices)
             run(&query, site, fetch);
             cr_assert_eq(query.result.rows_count, is_reverse == 1 ? 99 : 100);
         }
-        if (is_remote == 0) cr_assert_gt(query.fetch.seen_bytes, 0, "it has had several slices");
+        if (is_remote == 0) {
+            const struct fetch count = {.kind = FETCH_COUNT, .prefix = bytes_of("k")};
+            cr_assert_eq(start(&query, site, count, 5 * CLUSTER_S), TL_OK);
+            cr_assert(cluster_run(cluster, 5 * CLUSTER_S, is_between_slices, &query));
+            expect_end(cluster, &query, TL_OK);
+        }
         /* Scan across so many deleted rows that the scan must yield to the event loop and
          * resume. */
         struct fetch fetch = {.kind = FETCH_PAGE,
