@@ -194,7 +194,7 @@ def operations(cluster, secured, isolated):
             lambda: wait_for(lambda: one.get("brief").status == 404, 20, "a key to expire", one),
             ask(200, "/v1/watch?since=1&previous=true"), ask(200, "/v1/watch?key=stone&keys_only=true", Last_Event_ID="1"),
             ask(200, "/v1/watch?prefix=a&start=a&end=b", at=sharded), ask(400, "/v1/watch?since=999999"),
-            ask(200, "/v1/watch", Trilith_Tie_Positions="true"), ask(410, "/v1/watch?since=1@0123456789abcdef"),
+            ask(200, "/v1/watch", Trilith_Tie_Positions="true", Trilith_Progress_Interval="5"), ask(410, "/v1/watch?since=1@0123456789abcdef"),
             ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=unformed)],
         "post /v1/checkpoints": [
             ask(201, "/v1/checkpoints"), ask(201, "/v1/checkpoints", Trilith_Tie_Positions="true"),

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3
 """Tests keys of up to 4,096 bytes in the APIs and tools, with and without shards.
 
 long_keys.py [--only PART] [--watches N]

@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3
 """Tests a rolling upgrade from the previous version and its rollback under load, with the programs of both versions.
 
 upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded|tokens|directories]

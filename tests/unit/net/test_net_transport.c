@@ -291,8 +291,7 @@ Test(net_transport, strangers_are_bounded)
         world_run_for(1);
     }
     cr_assert(world_run(has_refused, &(struct wanted){low, 10}, 700));
-    /* On a slow machine, the first connections may also have been closed for their silence. */
-    if (uv_now(&world_loop) < timeout_ms)
+    if (uv_now(&world_loop) < timeout_ms) /* later, connections are also closed for their silence */
         cr_assert_eq(pump_get_metrics(low)->connections_refused_count, 10);
     for (size_t i = 0; i < TL_COUNT_OF(fds); i++) (void)close(fds[i]);
 }
