@@ -24,6 +24,8 @@
 /* The longer recovery limit for runs that change members; a node whose disk was lost stays a member
  * for ten seconds. */
 #define RECOVER_MEMBERS_NS (60 * SIM_S)
+/* The pause after a checkpoint that has held the tablets for the longest time, which is 2 s. */
+#define CHECKPOINT_PAUSE_NS (38 * SIM_S)
 /* The downtime of the only node that keeps its data, in the test that empties all other disks. */
 #define MOST_ALONE_NS (12 * SIM_S)
 #define MOST_NS (30 * SIM_S)
@@ -155,6 +157,7 @@ static void check_recover(struct sim *sim)
     bool has_changes = swarm->operator_mean_ns > 0 || swarm->wipe_weight > 0 ||
                        swarm->rot_weight > 0 || swarm->replace_after_ns > 0;
     uint64_t recover_ns = has_changes ? RECOVER_MEMBERS_NS : RECOVER_NS;
+    if (swarm->checkpoint_mean_ns > 0) recover_ns += CHECKPOINT_PAUSE_NS;
     if (sim->now_ns - sim->liveness_stage_ns > recover_ns) {
         sim_fail(sim, "[28] %.0f s after all was healed, node %u %s (group %" PRIu32 ")",
                  (double)recover_ns / (double)SIM_S, node, missing, group - 1);
