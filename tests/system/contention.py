@@ -15,6 +15,7 @@ import argparse
 import contextlib
 import os
 import statistics
+import threading
 import time
 
 from lib.cluster import Cluster, run_trilith
@@ -29,6 +30,7 @@ class Repeater(Worker):
     def __init__(self, cluster, number, *request):
         super().__init__(cluster, number, 1)
         self.repeated = request
+        self.may_begin = threading.Event()
 
     def fail(self):
         """Pauses as a library would, and keeps the connection, because handshakes would dominate the load."""
@@ -36,6 +38,7 @@ class Repeater(Worker):
         time.sleep(0.2)
 
     def step(self):
+        self.may_begin.wait()
         response = self.request(*self.repeated, self.cluster.tokens["busy"])
         if response.status is None:
             self.hang_up()
@@ -93,6 +96,9 @@ def measure(cluster, name, clients, seconds, is_fair=True):
         assert node.request("GET", "/v1/kv?prefix=other/", None, cluster.tokens["other"]).status == 200
     bystander, started = Bystander(cluster), time.monotonic()
     with Workers(clients) as workers, Workers([bystander]) as watching:
+        watching.wait_progress(1)                   # The bystander connects before the burst of handshakes.
+        for client in clients:                      # Threads start slowly beside hundreds of busy threads.
+            client.may_begin.set()
         if is_fair:
             workers.wait_progress(1)
             at_most(f"contention: {name}: time until all have succeeded", time.monotonic() - started, 30, " s")
