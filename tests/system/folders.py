@@ -87,7 +87,7 @@ def check_interfaces(cluster, session):
 
 def measure(cluster, session, name, count):
     lines = (f'{{"key":"many/{folder}/{number}","value":"1"}}\n' for folder in range(100) for number in range(count))
-    done = run_trilith(cluster.nodes, "import", "-", input="".join(lines).encode(), timeout=1200)
+    done = run_trilith(cluster.nodes, "import", "-", input=("".join(lines) + f'{{"keys":{100 * count}}}\n').encode(), timeout=1200)
     assert done.returncode == 0, done
     times = {"prefix=many/&delimiter=/": [], "prefix=many/1/": []}
     for _ in range(200):
