@@ -393,6 +393,8 @@ enum tl_err log_commit_append(const struct log_commit *commit, const struct buf 
 
 /* ---- retention ---- */
 
+#define SHORT_LOG_SHARE 32u /* A group's log is short below this fraction of the retention. */
+
 /* Returns the retention that applies to entry `index`, which is larger if a snapshot transfer needs
  * the entry. The result saturates, so that an unlimited retention does not overflow. */
 static uint64_t retain_bytes_for(const struct log_store *store, const struct log_op *op,
@@ -470,7 +472,11 @@ static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op
     raft_index base_index_before = state->base.index;
     uint64_t retain_bytes = retain_bytes_for(commit->store, op, base_index_before + 1);
     uint64_t piece_bytes = log_piece_bytes(retain_bytes);
-    if (!exceeds_retention(commit->store, retain_bytes + piece_bytes, 0)) {
+    /* Long logs are shortened first. A quiet group would otherwise lose even its newest entries to
+     * the writes of a busy group, and its followers and the log archive could not catch up. */
+    bool is_short = state->pages_count * commit->store->page_bytes < retain_bytes / SHORT_LOG_SHARE;
+    uint64_t slack_bytes = piece_bytes + (is_short ? 2 * (retain_bytes / SHORT_LOG_SHARE) : 0);
+    if (!exceeds_retention(commit->store, retain_bytes + slack_bytes, 0)) {
         return TL_OK;
     }
     if (op->deletable > log_state_last_drained(state)) {

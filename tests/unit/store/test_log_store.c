@@ -592,6 +592,22 @@ Test(log_store, the_retention_counts_all_groups)
     model_assert_stored(small, "small");
 }
 
+Test(log_store, a_quiet_group_keeps_its_entries_beside_a_busy_one)
+{
+    const uint64_t retain_bytes = 4u << 20;
+    struct log_model *busy = model_create(1);
+    struct log_model *quiet = model_create(2);
+    reopen_with_retention(retain_bytes);
+    struct log_op op;
+    while (log_store_used_bytes(fixture_store) < retain_bytes + LOG_PIECE_BYTES_MAX + (64u << 10))
+        cr_assert_eq(append_and_delete(busy, 20, 1000, 0, &op), TL_OK);
+    model_append(quiet, 10, 300);
+    cr_assert_eq(append_and_delete(quiet, 1, 300, 10, &op), TL_OK);
+    cr_assert_eq(quiet->base.index, 0);
+    cr_assert_eq(append_and_delete(busy, 1, 300, busy->chain.last_index, &op), TL_OK);
+    cr_assert_gt(busy->base.index, 0);
+}
+
 /* The log's file must reuse freed pages, even with entries of mixed sizes and with reads in
  * between. */
 Test(log_store, the_data_file_stops_growing)
