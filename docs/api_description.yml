@@ -342,6 +342,7 @@ paths:
       tags: [values]
       summary: Returns the position of one moment of the whole cluster, for at and since
       parameters:
+        - {name: indexes, in: query, description: Asks for the field tablets in a cluster with shards, schema: {type: boolean}}
         - {name: Trilith-Tie-Positions, in: header, description: Asks for a position that another cluster refuses, schema: {type: string, enum: ['true']}}
       responses:
         '201':
@@ -353,6 +354,14 @@ paths:
                 required: [position]
                 properties:
                   position: {$ref: '#/components/schemas/Position'}
+                  tablets:
+                    type: array
+                    items:
+                      type: object
+                      required: [index, revision]
+                      properties:
+                        index: {type: integer, format: int64}
+                        revision: {type: integer, format: int64}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
@@ -1429,6 +1438,30 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/Log'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
+        '410': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '500': {$ref: '#/components/responses/Error'}
+        '503': {$ref: '#/components/responses/Retry'}
+  /v1/log/raw:
+    get:
+      operationId: readRawLog
+      tags: [node]
+      summary: Returns committed entries in their stored encoding, for the log archive
+      parameters:
+        - {name: group, in: query, schema: {type: integer, minimum: 0, default: 1}}
+        - {name: from, in: query, schema: {type: integer, format: int64, minimum: 1}}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+      responses:
+        '200':
+          description: A head of 64 bytes, and the entries
+          content:
+            application/octet-stream:
+              schema: {type: string, format: binary}
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}

@@ -4,7 +4,11 @@ trilith_literal_sources = src/trilith/literal/literal.c src/trilith/literal/lite
     src/trilith/common/text.c src/trilith/common/text.h
 load_sources = src/trilith/load/leaders.c src/trilith/load/leaders.h src/trilith/load/load.c \
     src/trilith/load/load.h src/trilith/load/protocol.c src/trilith/load/protocol.h
-EXTRA_DIST += src/trilith/backup/FORMAT.md
+archive_file_sources = src/trilith/archive/catalog.c src/trilith/archive/catalog.h \
+    src/trilith/archive/manifest.c src/trilith/archive/manifest.h src/trilith/archive/recovery.c \
+    src/trilith/archive/recovery.h src/trilith/archive/retention.c src/trilith/archive/segment.c \
+    src/trilith/archive/segment.h
+EXTRA_DIST += src/trilith/archive/FORMAT.md src/trilith/backup/FORMAT.md
 bin_PROGRAMS += trilith
 trilith_SOURCES = src/trilith/command.c src/trilith/command.h src/trilith/help.c \
     src/trilith/main.c src/trilith/node_config.c src/trilith/node_config.h \
@@ -37,6 +41,9 @@ trilith_SOURCES += src/trilith/backup/backup.c src/trilith/backup/backup.h \
     src/trilith/backup/restore_intents.c src/trilith/backup/restore_intents.h \
     src/trilith/backup/backup_etcd.c src/trilith/backup/backup_spool.c \
     src/trilith/backup/etcd_client.c src/trilith/backup/etcd_client.h
+trilith_SOURCES += src/trilith/archive/archive.c src/trilith/archive/archiver.c \
+    src/trilith/archive/archiver.h src/trilith/archive/log_source.c \
+    src/trilith/archive/log_source.h $(archive_file_sources)
 trilith_SOURCES += src/trilith/export/export.c src/trilith/export/import.c \
     src/trilith/export/export_backup.c src/trilith/export/export_backup.h \
     src/trilith/export/export_file.c src/trilith/export/export_file.h src/trilith/export/history.c \
@@ -69,6 +76,15 @@ tests_unit_test_backup_file_SOURCES = src/trilith/backup/backup_file.c \
 tests_unit_test_backup_file_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
     -I$(top_srcdir)/tests/lib $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_backup_file_LDADD = libstore.a libwire.a libbase.a $(XXHASH_LIBS) $(OPENSSL_LIBS) \
+    $(CRITERION_LIBS)
+check_PROGRAMS += tests/unit/test_archive
+tests_unit_test_archive_SOURCES = $(archive_file_sources) src/trilith/backup/backup_file.c \
+    src/trilith/backup/replay.c src/trilith/backup/replay_taint.c src/trilith/common/progress.c \
+    src/trilith/common/text.c tests/lib/tmpdir.c tests/lib/tmpdir.h \
+    tests/unit/trilith/test_catalog.c tests/unit/trilith/test_recovery.c
+tests_unit_test_archive_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/src/trilith \
+    -I$(top_srcdir)/tests/lib $(JANSSON_CFLAGS) $(OPENSSL_CFLAGS) $(CRITERION_CFLAGS)
+tests_unit_test_archive_LDADD = libkv.a $(STORE_LIBS) $(JANSSON_LIBS) $(XXHASH_LIBS) $(OPENSSL_LIBS) \
     $(CRITERION_LIBS)
 check_PROGRAMS += tests/unit/test_restore_intents
 tests_unit_test_restore_intents_SOURCES = src/trilith/backup/restore_intents.c \

@@ -8,6 +8,7 @@ libwire_a_SOURCES = src/wire/attempt.c include/trilith/wire/attempt.h \
     src/wire/inquiry.c include/trilith/wire/inquiry.h \
     src/wire/lease.c include/trilith/wire/lease.h \
     src/wire/event.c include/trilith/wire/event.h src/wire/token.c include/trilith/wire/token.h \
+    src/wire/log_page.c include/trilith/wire/log_page.h \
     src/wire/schedule.c include/trilith/wire/schedule.h \
     src/wire/tablet.c src/wire/txn.c include/trilith/wire/command.h \
     include/trilith/wire/conf_entry.h include/trilith/wire/digest_report.h \

@@ -53,7 +53,7 @@ STATUSES_NOT_TRIED = (
      "get /keys/{key}, get /key-value-store/{key}, get /kvs, "
      "get /kvs/get_number_of_keys, put /kvs/view_update, get /key-value-store-shard/shard-id-key-count/{id}, "
      "put /key-value-store-view, delete /key-value-store-view, "
-     "put /key-value-store-shard/reshard, get /v1/log, get /v1/log/verify, get /v1/debug/{name}, "
+     "put /key-value-store-shard/reshard, get /v1/log, get /v1/log/raw, get /v1/log/verify, get /v1/debug/{name}, "
      "post /v1/cluster/leader, post /v1/cluster/members, delete /v1/cluster/members/{address}, "
      "put /v1/cluster/members/{address}, "
      "post /v1/cluster/reshard, post /v1/cluster/pause-replacement, post /v1/cluster/upgrade, get /v1/snapshots/{id}/{number}, "
@@ -62,7 +62,7 @@ STATUSES_NOT_TRIED = (
     *((status, "another member would have to be down or silent", f"{LINK_FAULTS}, {OTHER_FAULTS}") for status in ("429", "503", "504")),
     ("200", "another member would have to end, as it does in overview.py", "post /v1/faults/fail-process"),
     ("202", "tablets would have to move between several nodes", "post /v1/cluster/reshard"),
-    ("500", "the log on the disk would have to be damaged", "get /v1/log, get /v1/debug/{name}"),
+    ("500", "the log on the disk would have to be damaged", "get /v1/log, get /v1/log/raw, get /v1/debug/{name}"),
     ("503", "the node would have to lose its quorum, for which this request waits up to its deadline",
      "get /key-value-store-shard/shard-id-key-count/{id}, put /key-value-store-shard/add-member/{id}"),
     ("200", "a sharded cluster would need a node to spare", "put /key-value-store-shard/add-member/{id}"),
@@ -198,6 +198,7 @@ def operations(cluster, secured, isolated):
             ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=unformed)],
         "post /v1/checkpoints": [
             ask(201, "/v1/checkpoints"), ask(201, "/v1/checkpoints", Trilith_Tie_Positions="true"),
+            ask(201, "/v1/checkpoints?indexes=true", at=sharded),
             ask(400, "/v1/checkpoints?at=1"), ask(201, "/v1/checkpoints", at=sharded), ask(503, "/v1/checkpoints", at=unformed)],
         "post /v1/leases": [
             ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"), ask(400, "/v1/leases"),
@@ -271,6 +272,10 @@ def operations(cluster, secured, isolated):
             ask(200, "/v1/log"), ask(200, "/v1/log?group=0&from=1&limit=1000"), ask(400, "/v1/log?limit=0"),
             ask(404, "/v1/log?group=9"), lambda: compact(small), ask(410, "/v1/log?from=1", at=small),
             ask(200, "/v1/log", at=empty), lambda: write_as_etcd(one), ask(200, "/v1/log"), ask(503, "/v1/log", at=unformed)],
+        "get /v1/log/raw": [
+            ask(200, "/v1/log/raw?group=0&from=1&limit=1000"), ask(400, "/v1/log/raw?from=0"), ask(404, "/v1/log/raw?group=9"),
+            ask(404, "/v1/log/raw?group=4294967295", at=sharded), ask(410, "/v1/log/raw?from=1", at=small),
+            ask(503, "/v1/log/raw", at=unformed)],
         "get /v1/log/verify": [
             ask(200, "/v1/log/verify?group=1"), ask(400, "/v1/log/verify?group=x"), ask(404, "/v1/log/verify?group=9"),
             ask(503, "/v1/log/verify", at=unformed)],

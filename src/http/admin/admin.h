@@ -71,6 +71,7 @@ void restore_end_serve(struct exchange *exchange);
 void tokens_serve(struct exchange *exchange);
 void token_serve(struct exchange *exchange);
 void log_serve(struct exchange *exchange);
+void log_raw_serve(struct exchange *exchange);
 void log_verify_serve(struct exchange *exchange);
 void faults_serve(struct exchange *exchange);
 /* Injects the fault in the body of an inquiry, and returns the payload of the reply. */

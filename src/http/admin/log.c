@@ -1,8 +1,10 @@
-/* log.c - /v1/log: shows the replicated log as a chain of blocks, and verifies the chain. */
+/* log.c - /v1/log: shows the replicated log as blocks or raw entries, and verifies its chain. */
 
 #include "admin.h"
 
 #include <time.h>
+
+#include "trilith/wire/log_page.h"
 
 #define LIMIT_DEFAULT 100u
 #define BLOCK_BYTES 512u /* initial capacity for the JSON of one block */
@@ -127,24 +129,109 @@ static bool take_number(struct exchange *exchange, const struct query_param *par
     return false;
 }
 
-void log_serve(struct exchange *exchange)
+/* Parses a request for entries. If it is invalid, responds with an error and returns false. */
+static bool take_query(struct exchange *exchange, struct node_log_query *out_query)
 {
     enum { GROUP, FROM, LIMIT };
     struct query_param params[] = {{.name = "group"}, {.name = "from"}, {.name = "limit"}};
-    if (!exchange_take_get(exchange, params, TL_COUNT_OF(params))) return;
+    if (!exchange_take_get(exchange, params, TL_COUNT_OF(params))) return false;
     uint64_t group = default_group(exchange);
     uint64_t from = 0;
     uint64_t limit = LIMIT_DEFAULT;
     if (!take_number(exchange, &params[GROUP], 0, UINT32_MAX, &group) ||
         !take_number(exchange, &params[FROM], 1, UINT64_MAX / 2, &from) ||
         !take_number(exchange, &params[LIMIT], 1, NODE_LOG_QUERY_ENTRIES_MAX, &limit)) {
-        return;
+        return false;
     }
-    const struct node_log_query query = {.group = (raft_group)group,
+    *out_query = (struct node_log_query){.group = (raft_group)group,
                                          .kind = NODE_LOG_ENTRIES,
                                          .from = from,
                                          .limit = (uint32_t)limit};
-    exchange_query_log(exchange, &query, on_entries);
+    return true;
+}
+
+void log_serve(struct exchange *exchange)
+{
+    struct node_log_query query;
+    if (take_query(exchange, &query)) exchange_query_log(exchange, &query, on_entries);
+}
+
+/* ---- /v1/log/raw ---- */
+
+_Static_assert(LOG_PAGE_ENTRIES_MAX == NODE_LOG_QUERY_ENTRIES_MAX, "a page is one query");
+
+struct raw_log_read {
+    struct node_log_query query;
+    struct log_page_head head;
+};
+
+static void on_raw_entries(struct exchange *exchange, enum tl_err err,
+                           const struct node_log_query *query)
+{
+    if (err != TL_OK) {
+        respond_log_failure(exchange, err, query);
+        return;
+    }
+    struct log_page_head *head = &exchange->raw_log_read->head;
+    if (query->entries_count > 0) head->previous_hash = query->previous_hash;
+    size_t bytes = LOG_PAGE_HEAD_BYTES;
+    for (uint32_t i = 0; i < query->entries_count; i++) bytes += query->entries[i]->count;
+    if (!exchange_reserve(exchange, bytes)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_FULL));
+        return;
+    }
+    uint8_t *body = exchange_alloc(exchange, bytes), *at = body + LOG_PAGE_HEAD_BYTES;
+    log_page_head_encode(head, body);
+    for (uint32_t i = 0; i < query->entries_count; i++)
+        at = mempcpy(at, query->entries[i]->data, query->entries[i]->count);
+    respond(exchange, 200, bytes_of("application/octet-stream"), bytes_make(body, bytes));
+}
+
+/* Limits the query to the applied entries. The limit is set before the entries are read, because an
+ * entry that is not committed yet may be replaced during the read. */
+static void on_raw_view(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
+{
+    (void)reader;
+    exchange->has_position = false;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+        return;
+    }
+    struct node_log_query *query = &exchange->raw_log_read->query;
+    struct node_group_status group;
+    struct node_status node;
+    node_get_group_status(exchange->server->node, query->group, &group);
+    node_get_status(exchange->server->node, &node);
+    const struct group_state *state = &group.state;
+    exchange->raw_log_read->head = (struct log_page_head){.first = group.raft.first,
+                                                          .commit = state->index,
+                                                          .revision = state->revision,
+                                                          .time_ms = node.clock_ms + 1,
+                                                          .digest = group_state_digest(state),
+                                                          .previous_hash = state->chain_hash};
+    if (query->from == 0 || query->from > state->index) {
+        on_raw_entries(exchange, TL_OK, query);
+        return;
+    }
+    query->limit = (uint32_t)TL_MIN(query->limit, state->index - query->from + 1);
+    exchange_query_log(exchange, query, on_raw_entries);
+}
+
+void log_raw_serve(struct exchange *exchange)
+{
+    struct node_log_query query;
+    if (!take_query(exchange, &query)) return;
+    exchange->raw_log_read = exchange_alloc(exchange, sizeof *exchange->raw_log_read);
+    exchange->raw_log_read->query = query;
+    exchange->group = query.group;
+    exchange->options.consistency = NODE_LINEARIZABLE;
+    if (!http_has_cluster(exchange->server)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_STARTING));
+    } else if (exchange_is_elsewhere(exchange)) {
+        respond_failure(exchange, failure_of_err(TL_ERR_NOT_FOUND));
+    } else {
+        exchange_view(exchange, on_raw_view);
+    }
 }
 
 /* ---- /v1/log/verify ---- */

@@ -457,6 +457,7 @@ struct exchange {
     enum exchange_waiting waiting;
     bool is_unlimited;   /* true if the wait has no deadline */
     bool is_client_gone; /* true after exchange_on_client_gone() */
+    bool wants_indexes;  /* true if the response to a checkpoint has the log indexes */
     enum command_type command_type;
     const struct txn *txn;
     struct txn_response *txn_response;
@@ -468,6 +469,7 @@ struct exchange {
     struct kvs_value *kvs_value;
     struct restore_step *restore_step;
     struct schedule_change *schedule_change;
+    struct raw_log_read *raw_log_read;
     struct token_change *token_change;
     struct inquiring *inquiring;
     uint64_t begun_ns;

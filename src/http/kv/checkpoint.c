@@ -5,8 +5,10 @@
 
 #define RESPONSE_BYTES 600u
 
-/* Responds with the position that consists of a revision for each data group. */
-static void respond_checkpoint(struct exchange *exchange, const uint64_t *revisions, uint32_t count)
+/* Responds with the position that consists of a revision for each data group, and with the
+ * tablets' log indexes unless `indexes` is NULL. */
+static void respond_checkpoint(struct exchange *exchange, const uint64_t *revisions,
+                               const raft_index *indexes, uint32_t count)
 {
     bool is_tied = false;
     (void)kv_take_tie(exchange, &is_tied); /* checkpoint_serve() has checked the header */
@@ -15,7 +17,12 @@ static void respond_checkpoint(struct exchange *exchange, const uint64_t *revisi
     struct text text = text_make(exchange->pool, RESPONSE_BYTES);
     text_add_string(&text, "{\"position\":\"");
     watch_position_add(&text, revisions, count, cluster);
-    text_add_string(&text, "\"}");
+    text_add_string(&text, indexes != NULL ? "\",\"tablets\":[" : "\"}");
+    for (uint32_t i = 0; i < count && indexes != NULL; i++) {
+        item_add_number(&text, "{\"index\":", indexes[i]);
+        item_add_number(&text, ",\"revision\":", revisions[i]);
+        text_add_string(&text, i + 1 < count ? "}," : "}]}");
+    }
     respond_json(exchange, 201, &text);
 }
 
@@ -30,7 +37,7 @@ static void on_revision(struct exchange *exchange, enum tl_err err, uint32_t at,
     exchange->has_position = true;
     exchange->revision = result->revision;
     exchange->causal_token_us = result->time_us;
-    respond_checkpoint(exchange, &result->revision, 1);
+    respond_checkpoint(exchange, &result->revision, NULL, 1);
 }
 
 static void on_checkpoint(struct exchange *exchange, enum tl_err err,
@@ -38,7 +45,8 @@ static void on_checkpoint(struct exchange *exchange, enum tl_err err,
 {
     struct checkpoint checkpoint;
     if (err == TL_OK && checkpoint_decode(result->results, &checkpoint)) {
-        respond_checkpoint(exchange, checkpoint.revisions, TABLETS_COUNT);
+        respond_checkpoint(exchange, checkpoint.revisions,
+                           exchange->wants_indexes ? checkpoint.indexes : NULL, TABLETS_COUNT);
         return;
     }
     respond_checkpoint_failure(exchange, err);
@@ -47,7 +55,9 @@ static void on_checkpoint(struct exchange *exchange, enum tl_err err,
 static const struct failure *check_request(struct exchange *exchange)
 {
     bool is_tied;
-    const struct failure *failure = exchange_parse_query(exchange, NULL, 0);
+    struct query_param indexes = {.name = "indexes"};
+    const struct failure *failure = exchange_parse_query(exchange, &indexes, 1);
+    if (failure == NULL) failure = kv_take_flag(exchange, &indexes, &exchange->wants_indexes);
     if (failure == NULL) failure = kv_take_tie(exchange, &is_tied);
     if (failure != NULL) return failure;
     if (!http_has_cluster(exchange->server)) return failure_of_err(TL_ERR_STARTING);

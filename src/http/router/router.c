@@ -91,6 +91,7 @@ static const struct route routes[] = {
     {"/v1/tokens", false, FAMILY_TOKENS, NEED_ADMIN, tokens_serve},
     {TOKENS_PREFIX, true, FAMILY_TOKENS, NEED_ADMIN, token_serve},
     {"/v1/log", false, FAMILY_LOG, NEED_ADMIN, log_serve},
+    {"/v1/log/raw", false, FAMILY_LOG, NEED_BACKUP, log_raw_serve},
     {"/v1/log/verify", false, FAMILY_LOG, NEED_ADMIN, log_verify_serve},
     {FAULTS_PREFIX, true, FAMILY_FAULTS, NEED_ADMIN, faults_serve},
     {DEBUG_PREFIX, true, FAMILY_FAULTS, NEED_ADMIN, debug_serve},

@@ -633,16 +633,6 @@ static int fetch_group(struct fetch *fetch, raft_group group, bool is_checkpoint
     }
 }
 
-static bool parse_cluster_id(const char *text, struct store_id *out_id)
-{
-    if (strspn(text, "0123456789abcdef") != 2 * sizeof out_id->bytes) return false;
-    for (size_t i = 0; i < sizeof out_id->bytes; i++) {
-        const char digits[] = {text[2 * i], text[2 * i + 1], '\0'};
-        out_id->bytes[i] = (uint8_t)strtoul(digits, NULL, 16);
-    }
-    return true;
-}
-
 static uint32_t count_data_groups(const struct cli_survey *survey)
 {
     return cli_is_sharded(survey->cluster) ? TABLETS_COUNT : 1;
@@ -683,7 +673,8 @@ static int fetch_groups(struct cli *cli, const struct cli_survey *survey, uint32
     struct backup_head head = {.data_groups_count = count_data_groups(survey)};
     head.groups = backup_all_groups(&head) & ~omitted;
     if (survey->members_count == 0 ||
-        !parse_cluster_id(cli->identity.cluster_id, &head.cluster_id)) {
+        !backup_parse_hex(bytes_of(cli->identity.cluster_id), head.cluster_id.bytes,
+                          sizeof head.cluster_id.bytes)) {
         (void)fprintf(stderr, "trilith: backup: the nodes have not formed a cluster yet\n");
         return TRILITH_UNAVAILABLE;
     }

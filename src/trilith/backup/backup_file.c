@@ -150,6 +150,18 @@ void backup_losses_clear(struct backup_losses *losses)
     for (size_t i = 0; i < BACKUP_GROUPS_MAX; i++) key_ranges_clear(&losses->skipped[i]);
 }
 
+bool backup_parse_hex(struct bytes text, uint8_t *out_bytes, size_t count)
+{
+    if (text.count != 2 * count) return false;
+    for (size_t i = 0; i < count; i++) {
+        int high = OPENSSL_hexchar2int(text.data[2 * i]);
+        int low = OPENSSL_hexchar2int(text.data[2 * i + 1]);
+        if (high < 0 || low < 0) return false;
+        out_bytes[i] = (uint8_t)(high << 4 | low);
+    }
+    return true;
+}
+
 uint64_t backup_keys_count(const struct backup_summary *summary)
 {
     uint64_t count = 0;
@@ -539,7 +551,18 @@ static enum tl_err read_chunk(struct stream *stream, struct buf *buffer,
     }
     err = read_hashed(stream, buffer->data, count);
     if (err != TL_OK) return err;
-    return take_chunk(stream, bytes_make(buffer->data, count), out_chunk);
+    buffer->count = count;
+    return take_chunk(stream, buf_bytes(buffer), out_chunk);
+}
+
+enum tl_err backup_reader_next_chunk(struct backup_reader *reader, struct bytes *out_chunk)
+{
+    *out_chunk = bytes_make(NULL, 0);
+    if (reader->stream.position.group == BACKUP_GROUPS_MAX) return read_end(&reader->stream);
+    struct snapshot_chunk chunk;
+    enum tl_err err = read_chunk(&reader->stream, reader->chunk, &chunk);
+    if (err == TL_OK) *out_chunk = buf_bytes(reader->chunk);
+    return err;
 }
 
 /* Returns a reader for the chunk's items. Chunk 0 has none. */

@@ -48,6 +48,9 @@ uint32_t backup_all_groups(const struct backup_head *head);
 void backup_hash_heads(const struct backup_head *heads, uint32_t heads_count,
                        char out_text[BACKUP_HASH_TEXT_BYTES]);
 
+/* Parses an id or a hash of exactly `count` bytes from hexadecimal digits. */
+bool backup_parse_hex(struct bytes text, uint8_t *out_bytes, size_t count);
+
 /* A description of the part of a backup that has been written or read so far. */
 struct backup_summary {
     struct backup_head head;
@@ -122,6 +125,11 @@ struct backup_item {
  * then is the whole file known to be intact. */
 TL_MUST_CHECK enum tl_err backup_reader_next(struct backup_reader *reader,
                                              struct backup_item *out_item, bool *out_is_end);
+
+/* Returns the next checked chunk instead of its items, borrowed until the next call. The chunk is
+ * empty at the end; only then is the whole file known to be intact. */
+TL_MUST_CHECK enum tl_err backup_reader_next_chunk(struct backup_reader *reader,
+                                                   struct bytes *out_chunk);
 
 /* Starts a second pass over the set `groups`, after the first pass has reached the end without an
  * error. The input is a regular file, in which the backup begins at the offset `start`.

@@ -22,7 +22,7 @@
 #define FLUSH_PAGES_MAX 16384u           /* LMDB keeps the pages of a flush in memory */
 #define READ_MAP_BYTES ((size_t)1 << 30) /* LMDB enlarges the map to the size of the file. */
 /* The address space for the growth of a copy while the log is applied. */
-#define COPY_HEADROOM_BYTES ((size_t)16 << 30)
+#define COPY_HEADROOM_BYTES ((size_t)64 << 30)
 #define READERS_MAX 8u
 #define CHUNK_LIMIT (1024u * 1024u)
 #define TABLES_MAX 1024u
@@ -43,6 +43,7 @@ struct replay {
     struct kv_table *rows;
     struct kv_state state;
     uint32_t batch_max; /* the number of entries to read at a time */
+    size_t memtable_bytes_max;
     /* These fields are used only by a salvage. */
     struct table_salvage salvage;
     struct taint taint;
@@ -151,14 +152,20 @@ static void read_group_0(const struct replay *replay)
 
 /* ---- copying the table ---- */
 
+struct snapshot_stage_options replay_stage_options(const char *dir,
+                                                   const struct snapshot_info *info)
+{
+    return (struct snapshot_stage_options){.dir = dir,
+                                           .group = info->group,
+                                           .map_bytes = SNAPSHOT_EXPANSION_MAX * info->bytes +
+                                                        COPY_HEADROOM_BYTES};
+}
+
 static enum tl_err stage_chunks(const struct replay *replay, struct snapshot *snapshot,
                                 const char *copy_dir)
 {
     const struct snapshot_info *info = snapshot_get_info(snapshot);
-    const struct snapshot_stage_options options = {
-        .dir = copy_dir,
-        .group = replay->group,
-        .map_bytes = SNAPSHOT_EXPANSION_MAX * info->bytes + COPY_HEADROOM_BYTES};
+    const struct snapshot_stage_options options = replay_stage_options(copy_dir, info);
     struct progress progress = progress_begin(0, "table %" PRIu32, replay->group);
     struct snapshot_stage *stage = NULL;
     enum tl_err err = TL_OK;
@@ -219,7 +226,7 @@ static enum tl_err flush(struct replay *replay)
     return TL_OK;
 }
 
-static enum tl_err apply_entry(struct replay *replay, const struct buf *entry)
+enum tl_err replay_apply(struct replay *replay, const struct buf *entry)
 {
     enum tl_err err = kv_table_begin(replay->rows);
     if (err == TL_OK) {
@@ -236,7 +243,8 @@ static enum tl_err apply_entry(struct replay *replay, const struct buf *entry)
         return err;
     }
     const struct memtable *active = views_active(replay->views);
-    bool is_full = memtable_is_full(active, 1000) || memtable_pages(active) >= FLUSH_PAGES_MAX;
+    bool is_full = memtable_is_full(active, 1000) || memtable_pages(active) >= FLUSH_PAGES_MAX ||
+                   memtable_bytes(active) >= replay->memtable_bytes_max;
     return is_full ? flush(replay) : TL_OK;
 }
 
@@ -264,7 +272,7 @@ static enum tl_err apply_batch(struct replay *replay)
                    "table and log disagree about the table's last entry");
     }
     for (uint32_t i = 0; i < count; i++) {
-        if (err == TL_OK) err = apply_entry(replay, entries[i]);
+        if (err == TL_OK) err = replay_apply(replay, entries[i]);
         buf_release(entries[i]);
     }
     return err;
@@ -292,9 +300,9 @@ static enum tl_err apply_log(struct replay *replay)
     return err == TL_OK ? flush(replay) : err;
 }
 
-static enum tl_err update_copy(struct replay *replay, const char *copy_dir,
-                               enum tl_err (*apply)(struct replay *replay))
+static enum tl_err open_copy(struct replay *replay, const char *copy_dir, size_t memtable_bytes_max)
 {
+    replay->memtable_bytes_max = memtable_bytes_max;
     enum tl_err err =
         replay_open_table(copy_dir, replay->group, false, &replay->copy, replay->fault);
     if (err != TL_OK) return err;
@@ -302,9 +310,16 @@ static enum tl_err update_copy(struct replay *replay, const char *copy_dir,
     err = kv_table_create(replay->views, &replay->rows);
     if (err != TL_OK) return fail_reader(copy_dir, replay->group, err, replay->fault);
     kv_state_init(&replay->state, table_state(replay->copy));
+    return TL_OK;
+}
+
+static enum tl_err update_copy(struct replay *replay, const char *copy_dir,
+                               enum tl_err (*apply)(struct replay *replay))
+{
+    enum tl_err err = open_copy(replay, copy_dir, MEMTABLE_BYTES_MAX);
+    if (err != TL_OK) return err;
     err = apply(replay);
     if (replay->group == 0) read_group_0(replay);
-    kv_state_deinit(&replay->state);
     return err;
 }
 
@@ -347,6 +362,7 @@ static enum tl_err replay_steps(struct replay *replay, const struct data_dir *di
 
 static void replay_deinit(struct replay *replay)
 {
+    kv_state_deinit(&replay->state);
     kv_table_destroy(replay->rows);
     views_destroy(replay->views);
     table_close(replay->copy);
@@ -364,6 +380,39 @@ enum tl_err replay_group(const struct data_dir *dir, raft_group group, const cha
     enum tl_err err = replay_steps(&replay, dir, copy_dir);
     replay_deinit(&replay);
     return err;
+}
+
+/* ---- entries from another source ---- */
+
+enum tl_err replay_open(const char *dir, const struct snapshot_info *info,
+                        size_t memtable_bytes_max, struct tl_fault *fault,
+                        struct replay **out_replay)
+{
+    struct replay *replay = *out_replay = calloc(1, sizeof *replay);
+    TL_ASSERT(replay != NULL);
+    replay->group = info->group;
+    replay->fault = fault;
+    replay->info.conf = buf_copy(bytes_make(info->conf, info->conf_bytes));
+    (void)snprintf(replay->log_dir, sizeof replay->log_dir, "the log of group %u", info->group);
+    return open_copy(replay, dir, memtable_bytes_max);
+}
+
+void replay_close(struct replay *replay)
+{
+    if (replay != NULL) replay_deinit(replay);
+    free(replay);
+}
+
+const struct group_state *replay_state(const struct replay *replay)
+{
+    return &replay->state.group;
+}
+
+enum tl_err replay_finish(struct replay *replay, struct snapshot **out_snapshot)
+{
+    enum tl_err err = flush(replay);
+    return err == TL_OK ? replay_cut(replay->copy, replay->group, out_snapshot, replay->fault)
+                        : err;
 }
 
 /* ---- salvage ---- */
@@ -396,7 +445,7 @@ static bool apply_salvaged_entry(void *context, struct bytes source)
     if (entry_index(entry) == 1 && genesis_decode(entry_payload(entry), &genesis) == TL_OK) {
         record_genesis(replay->result, &genesis);
     }
-    replay->err = apply_entry(replay, entry);
+    replay->err = replay_apply(replay, entry);
     buf_release(entry);
     return replay->err == TL_OK;
 }

@@ -54,4 +54,25 @@ TL_MUST_CHECK enum tl_err replay_find_table(const struct data_dir *dir, raft_gro
 TL_MUST_CHECK enum tl_err replay_cut(struct table *table, raft_group group,
                                      struct snapshot **out_snapshot, struct tl_fault *out_fault);
 
+/* Returns the options for building a table from this snapshot in `dir`, which is borrowed. */
+struct snapshot_stage_options replay_stage_options(const char *dir,
+                                                   const struct snapshot_info *info);
+
+/* ---- applying entries from another source ---- */
+
+struct replay;
+
+/* Opens the table that was built from this snapshot. The caller closes *out_replay in any case.
+ * `fault` is borrowed until then, and describes the errors of all functions below. */
+TL_MUST_CHECK enum tl_err replay_open(const char *dir, const struct snapshot_info *info,
+                                      size_t memtable_bytes_max, struct tl_fault *fault,
+                                      struct replay **out_replay);
+void replay_close(struct replay *replay); /* accepts NULL */
+/* Returns the state after the last applied entry. The pointer is valid until replay_close(). */
+const struct group_state *replay_state(const struct replay *replay);
+/* Applies the entry that directly follows replay_state(). */
+TL_MUST_CHECK enum tl_err replay_apply(struct replay *replay, const struct buf *entry);
+/* Flushes the applied entries, and creates a snapshot like replay_cut(). */
+TL_MUST_CHECK enum tl_err replay_finish(struct replay *replay, struct snapshot **out_snapshot);
+
 #endif

@@ -129,6 +129,7 @@ int cli_import(struct cli *cli);
 int cli_backup(struct cli *cli);
 int cli_schedule(struct cli *cli);
 int cli_verify(struct cli *cli);
+int cli_archive(struct cli *cli);
 int cli_restore(struct cli *cli);
 int cli_upgrade(struct cli *cli);
 int cli_scrub(struct cli *cli);

@@ -6,6 +6,7 @@
 
 #include "http_client.h"
 #include "trilith/wire/conf_entry.h"
+#include "trilith/wire/log_page.h"
 #include "trilith/wire/txn.h"
 
 #define ENTRIES_COUNT 6u
@@ -283,4 +284,42 @@ Test(http_log, a_break_is_named_by_index)
     cr_assert_str_eq(text_in(member(page, "error"), "code"), "log_damaged");
     cr_assert_eq(number_in(member(page, "error"), "index"), 44);
     json_decref(page);
+}
+
+/* Returns the head of a raw page, and leaves the reader at its entries. */
+static struct log_page_head get_raw(const char *target, struct reader *out_reader)
+{
+    const struct response *response = request("GET", target, "", NULL);
+    cr_assert_eq(response->status, 200);
+    *out_reader = reader_make(bytes_make(body_of(response), response->body_bytes));
+    struct log_page_head head;
+    cr_assert(log_page_head_read(out_reader, &head));
+    return head;
+}
+
+Test(http_log, a_raw_page_has_only_committed_entries)
+{
+    fake.group.state.index = 42;
+    fake.group.state.chain_hash = entry_hash(entries[1]);
+    fake.log.entries_count = 2;
+    struct reader reader;
+    struct log_page_head head = get_raw("/v1/log/raw?from=41", &reader);
+    cr_assert_eq(fake.seen_log_query.limit, 2);
+    cr_assert(hash_equal(head.digest, group_state_digest(&fake.group.state)));
+    struct log_chain chain = {1, 40, head.previous_hash};
+    struct bytes entry;
+    while (reader_left(&reader) > 0) cr_assert(log_chain_read(&chain, &reader, &entry));
+    cr_assert_eq(chain.index, head.commit);
+
+    head = get_raw("/v1/log/raw?from=43", &reader);
+    cr_assert(reader_is_done(&reader) && hash_equal(head.previous_hash, chain.hash));
+    cr_assert_eq(fake.log_queries_count, 1);
+}
+
+Test(http_log, a_raw_page_has_the_wall_clock_and_not_the_log_time)
+{
+    fake.status.clock_ms = 9000000;
+    fake.group.state.time_us = 5000;
+    struct reader reader;
+    cr_assert_eq(get_raw("/v1/log/raw", &reader).time_ms, 9000001);
 }

@@ -1,0 +1,41 @@
+/* recovery.h - applies segments to a backup, and writes the result as an ordinary backup.
+ *
+ * Role:       Builds a table for each group with its whole state, including intents, commit
+ *             records, the fence and the hold, and runs the nodes' state machine on it. It trusts
+ *             no manifest: it follows the hash chain from the backup, and compares the digests.
+ * Errors:     After a function has returned false, `error` has the reason, and only
+ *             recovery_deinit() may be called.
+ * Thread:     one.
+ */
+
+#ifndef TRILITH_RECOVERY_H
+#define TRILITH_RECOVERY_H
+
+#include "../backup/replay.h"
+#include "segment.h"
+
+struct recovery {
+    /* These fields are set by the caller, and all others are zero at first. */
+    const char *dir;        /* an existing directory for the tables; borrowed */
+    struct log_span target; /* the restore point to end at */
+    uint64_t revision;      /* without shards, an earlier revision to end at, or 0 */
+
+    char error[1024];
+    /* These fields are private. */
+    struct replay *tables[BACKUP_GROUPS_MAX];
+    /* The id of the checkpoint that each tablet is at, or 0; CHECKPOINT_ANY at the backup. */
+    uint64_t checkpoints[BACKUP_GROUPS_MAX];
+    struct tl_fault fault;
+};
+
+/* Reads and verifies the backup to begin from. */
+bool recovery_load(struct recovery *recovery, FILE *backup);
+/* Applies the entries of a checked segment that are new and not after the target. */
+bool recovery_apply(struct recovery *recovery, const struct segment *segment);
+/* Checks that the target is reached, and only then writes the backup. Equal targets give equal
+ * files, so an interrupted restore can be repeated. */
+bool recovery_write(struct recovery *recovery, FILE *out);
+/* Closes and deletes the tables. */
+void recovery_deinit(struct recovery *recovery);
+
+#endif
