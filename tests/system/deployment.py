@@ -171,6 +171,18 @@ def test_cron_job(directory):
         env={**variables, "BACKUP_DESTINATION": directory})
 
 
+def test_archiver():
+    """Checks that the archiver's pod is the backup pod with another command, and that only its Deployment selects it."""
+    job = yaml.safe_load(read("deploy/kubernetes-backup.yml"))["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    spec = yaml.safe_load(read("deploy/kubernetes-archive.yml"))["spec"]
+    pod, labels = spec["template"]["spec"], spec["template"]["metadata"]["labels"]
+    [spread], [container] = pod.pop("topologySpreadConstraints"), job["containers"]
+    assert spec["selector"]["matchLabels"] == spread["labelSelector"]["matchLabels"] == labels == {"app.kubernetes.io/name": "trilith-archive"}
+    del job["restartPolicy"]
+    container.update(name="archive", command=["trilith-backup", "archive"], env=[{"name": "BACKUP_CONTINUOUS", "value": "yes"}, *container["env"]])
+    assert pod == job
+
+
 def rate_unit(directory, name, text):
     """Verifies a systemd unit and returns its security rating. The program is replaced by /bin/true, because
     `systemd-analyze verify` requires it to exist."""
@@ -192,9 +204,22 @@ def test_units(directory):
 
 
 def test_backup_units(directory):
-    rate_unit(directory, "trilith-backup.service", read("debian/trilith.trilith-backup.service"))
-    timer = write(directory, "trilith-backup.timer", read("debian/trilith.trilith-backup.timer"))
-    assert "trilith-backup" not in (output := run("systemd-analyze", "verify", "--man=no", timer)), output
+    """Checks the units of backups and of the log archive, for the first destination and for a further one."""
+    def derive(script, text):
+        return run("sed", "-f", f"{ROOT}/debian/{script}-unit.sed", write(directory, "source", text))
+
+    backup = read("debian/trilith.trilith-backup.service")
+    units = backup, derive("archive", backup), read("debian/trilith.trilith-backup.timer")
+    templates = [derive("destination", unit) for unit in units]
+    for instance, (backup, archive, timer) in (("", units), ("@far", templates)):
+        assert rate_unit(directory, f"trilith-archive{instance}.service", archive) == rate_unit(directory, f"trilith-backup{instance}.service", backup)
+        assert {"Type=exec", "Restart=on-failure", "WantedBy=multi-user.target"} <= set(archive.splitlines()) and "Wants=" not in archive
+        output = run("systemd-analyze", "verify", "--man=no", write(directory, f"trilith-backup{instance}.timer", timer))
+        assert "trilith-backup" not in output, output
+    config = "/etc/trilith/backup-%i.conf"
+    for verb, template in zip(("run", "archive"), templates):
+        assert {f"ConditionPathExists={config}", f"ExecStart=/usr/bin/trilith-backup {verb} --config {config}"} <= set(template.splitlines())
+    assert "Wants=trilith-archive@%i.service" in templates[0].splitlines()
 
 
 def main():
@@ -207,6 +232,7 @@ def main():
         rating = test_units(cluster.dir)
         test_backup_units(cluster.dir)
         test_cron_job(cluster.dir)
+        test_archiver()
     print(f"deployment: the notifications, the configuration and the manifests are right, and the unit has an exposure of {rating}")
 
 

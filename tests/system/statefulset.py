@@ -225,7 +225,9 @@ def check_backup(page):
            *(f"--env={key}={value}" for key, value in environment_of(container, "backup", NAMESPACE, {}).items()),
            f"--user={user['runAsUser']}:{user['runAsGroup']}", "--entrypoint=", kubelet.image, *container["command"])
     page.plane.wait_for(lambda: "store:backups/trilith" in page.client("status"), 30, "the record of the backup")
-    page.run("kubectl -n trilith delete -f backup.yml")
+    # The API server validates the archiver's Deployment. deployment.py shows that its pod is like the one above.
+    page.follow("The log archive")
+    page.run("kubectl -n trilith delete -f backup.yml -f archive.yml")
 
 
 def check_growth(page):
