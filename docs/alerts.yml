@@ -119,13 +119,25 @@ groups:
           description: "Damage in data that no client reads stays hidden. Look for scrub_delayed in the node's log, and run `trilith scrub`."
 
       - alert: TrilithBackupOverdue
-        # The age is infinite in a cluster that has never recorded a backup.
-        expr: min by (job) (trilith_backup_age_seconds) > 2 * max by (job) (trilith_backup_interval_seconds)
+        # An age is infinite until the first backup. The second condition covers a cluster without any destination.
+        expr: >-
+          min by (job, destination) (trilith_backup_destination_age_seconds)
+            > 2 * max by (job, destination) (trilith_backup_destination_interval_seconds)
+          or on (job) min by (job) (trilith_backup_age_seconds) > 2 * max by (job) (trilith_backup_interval_seconds)
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The cluster has no backup from the last two intervals"
-          description: "Backups fail, or are not set up. See `Backups on a schedule` in docs/operations/backup.md."
+          summary: "The cluster has no backup from the last two intervals{{ with $labels.destination }} in {{ . }}{{ end }}"
+          description: "Backups fail, or are not set up. See `Backups on a schedule` in docs/operations/backup.md. For a retired destination, run `trilith schedule forget NAME`."
+
+      - alert: TrilithArchiveOverdue
+        # The age is infinite if an archiver has started, but has never succeeded.
+        expr: min by (job, destination) (trilith_archive_age_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The log archive in {{ $labels.destination }} is more than five minutes behind"
+          description: "Newer writes cannot be restored from the archive. Read the log of trilith-archive. For a retired archive, run `trilith schedule forget NAME --archive`."
 
       - alert: TrilithLeaderChangesOften
         expr: max by (job, group) (increase(trilith_raft_leader_changes_total[15m])) > 5

@@ -1673,17 +1673,9 @@ paths:
                   served_by: {type: string}
                   placement_epoch: {type: integer}
                   placement_applied: {type: boolean, description: Whether every member that is up knows placement_epoch}
-                  last_backup:
-                    type: object
-                    nullable: true
-                    description: The last backup that was recorded; null if there is none
-                    required: [time_ms, age_s, bytes, destination, interval_s]
-                    properties:
-                      time_ms: {type: integer, format: int64, description: Unix time in milliseconds at which the backup began}
-                      age_s: {type: integer}
-                      bytes: {type: integer, format: int64}
-                      destination: {type: string}
-                      interval_s: {type: integer}
+                  last_backup: {$ref: '#/components/schemas/LastBackup'}
+                  backups: {type: array, items: {$ref: '#/components/schemas/BackupSchedule'}}
+                  archives: {type: array, items: {$ref: '#/components/schemas/ArchiveSchedule'}}
                   replacement:
                     type: object
                     description: The automatic replacement of unhealthy members. Except on the leader of group 0, only paused_until_ms is ever set
@@ -2208,6 +2200,8 @@ paths:
               required: [holder]
               additionalProperties: false
               properties:
+                name: {$ref: '#/components/schemas/ScheduleName'}
+                archive: {type: boolean, default: false, description: Selects the destination's log archive; requires name}
                 holder: {type: string, pattern: '^[A-Za-z0-9._:@-]{1,64}$'}
                 ttl: {type: integer, minimum: 1, maximum: 3600, default: 60}
                 interval: {type: integer, minimum: 1, maximum: 31536000, description: Refuses the claim if the present interval of so many seconds has a backup}
@@ -2222,6 +2216,7 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
         '412': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
@@ -2242,6 +2237,7 @@ paths:
               required: [destination, bytes]
               additionalProperties: false
               properties:
+                name: {$ref: '#/components/schemas/ScheduleName'}
                 destination: {type: string, minLength: 1, maxLength: 512}
                 bytes: {type: integer, format: int64, minimum: 0}
                 duration: {type: integer, minimum: 0, maximum: 31536000, default: 0, description: Seconds since the backup began}
@@ -2257,6 +2253,40 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/schedule/archived:
+    post:
+      operationId: recordArchive
+      tags: [backup]
+      summary: Records the newest moment in a log archive
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [name, time_ms]
+              additionalProperties: false
+              properties:
+                name: {$ref: '#/components/schemas/ScheduleName'}
+                time_ms: {type: integer, format: int64, minimum: 1, description: Unix time in milliseconds by the clocks of the cluster}
+      responses:
+        '200':
+          description: The schedule is stored
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/ScheduleChange'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '409': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
@@ -2276,6 +2306,8 @@ paths:
               required: [holder]
               additionalProperties: false
               properties:
+                name: {$ref: '#/components/schemas/ScheduleName'}
+                archive: {type: boolean, default: false, description: Selects the destination's log archive; requires name}
                 holder: {type: string, pattern: '^[A-Za-z0-9._:@-]{1,64}$'}
       responses:
         '200':
@@ -2288,6 +2320,38 @@ paths:
         '400': {$ref: '#/components/responses/Error'}
         '401': {$ref: '#/components/responses/Unauthenticated'}
         '403': {$ref: '#/components/responses/Forbidden'}
+        '421': {$ref: '#/components/responses/UnknownHost'}
+        '429': {$ref: '#/components/responses/Retry'}
+        '503': {$ref: '#/components/responses/Retry'}
+        '504': {$ref: '#/components/responses/Error'}
+        '507': {$ref: '#/components/responses/Error'}
+  /v1/schedule/forget:
+    post:
+      operationId: forgetSchedule
+      tags: [backup]
+      summary: Removes the schedules of a destination, or only that of its log archive
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              additionalProperties: false
+              properties:
+                name: {$ref: '#/components/schemas/ScheduleName'}
+                archive: {type: boolean, default: false, description: Selects the destination's log archive; requires name}
+      responses:
+        '200':
+          description: The schedule is removed
+          headers:
+            Server-Timing: {$ref: '#/components/headers/ServerTiming'}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/ScheduleChange'}
+        '400': {$ref: '#/components/responses/Error'}
+        '401': {$ref: '#/components/responses/Unauthenticated'}
+        '403': {$ref: '#/components/responses/Forbidden'}
+        '404': {$ref: '#/components/responses/Error'}
         '421': {$ref: '#/components/responses/UnknownHost'}
         '429': {$ref: '#/components/responses/Retry'}
         '503': {$ref: '#/components/responses/Retry'}
@@ -3678,6 +3742,39 @@ components:
         certificate: {type: boolean, default: false, description: The token belongs to a client certificate with this name}
         expires_in: {type: integer, minimum: 1, maximum: 315360000, description: Seconds until the token expires; by default it never does}
     TokenExpiry: {type: integer, format: int64, description: Unix time in milliseconds at which the token expires; absent if it never does}
+    LastBackup:
+      type: object
+      nullable: true
+      description: The last backup that was recorded; null if there is none
+      required: [time_ms, age_s, bytes, destination, interval_s]
+      properties:
+        time_ms: {type: integer, format: int64, description: Unix time in milliseconds at which the backup began}
+        age_s: {type: integer}
+        bytes: {type: integer, format: int64}
+        destination: {type: string}
+        interval_s: {type: integer}
+    BackupSchedule:
+      type: object
+      required: [name, overdue, last]
+      properties:
+        name: {type: string, description: Empty for the unnamed schedule}
+        overdue: {type: boolean}
+        last: {$ref: '#/components/schemas/LastBackup'}
+    ArchiveSchedule:
+      type: object
+      required: [name, overdue, last]
+      properties:
+        name: {type: string}
+        overdue: {type: boolean}
+        last:
+          type: object
+          nullable: true
+          description: The newest archived moment; null if there is none
+          required: [time_ms, age_s]
+          properties:
+            time_ms: {type: integer, format: int64}
+            age_s: {type: integer}
+    ScheduleName: {type: string, pattern: '^[ -~]{1,400}$', description: Identifies a destination; requests without a name share one schedule}
     ScheduleChange:
       type: object
       required: [cluster_id, time_ms]

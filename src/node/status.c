@@ -178,8 +178,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
             1000000000,
         .defrag = node->snapshots.defrag,
         .clock_ms = node_clock_us(node) / 1000,
-        .schedule = node->membership.schedule,
-        .schedule_revision = node->membership.schedule_revision,
+        .schedules = &node->membership.schedules,
         .replacement = node->replacement.status,
         .has_set_aside = data_dir_has_set_aside(node->store.data_dir),
     };

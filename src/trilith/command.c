@@ -83,6 +83,8 @@ const struct argp_option command_options[] = {
     {"interval", OPTION_INTERVAL, "TIME", 0, "the time between two backups (for record: 1d)", 0},
     {"duration", OPTION_DURATION, "TIME", 0, "the time since the backup began (0)", 0},
     {"bytes", OPTION_BYTES, "N", 0, "the size of the stored backup", 0},
+    {"name", OPTION_NAME, "NAME", 0, "the name of the destination's schedule", 0},
+    {"archive", OPTION_ARCHIVE, NULL, 0, "the destination's log archive, not its backups", 0},
     {"nodes", OPTION_NODES, "N", 0, "how many nodes to start (3 for each shard)", 0},
     {"shards", OPTION_SHARDS, "N", 0, "form a cluster with N shards (none)", 0},
     {"secure", OPTION_SECURE, NULL, 0, "create a secret, and require TLS and tokens", 0},
@@ -279,6 +281,7 @@ static void set_flag(struct cli *cli, int key)
     cli->scan.keys_only |= key == OPTION_KEYS_ONLY;
     cli->count |= key == OPTION_COUNT;
     cli->has_backup |= key == OPTION_BACKUP;
+    cli->schedule.is_archive |= key == OPTION_ARCHIVE;
     cli->is_salvaging |= key == OPTION_SALVAGE;
     cli->allows_missing |= key == OPTION_ALLOW_MISSING;
     cli->is_unrouted |= key == OPTION_NO_ROUTING;
@@ -457,6 +460,9 @@ static void set_own_option(struct command *command, int key, const struct value 
         break;
     case OPTION_BYTES:
         cli->schedule.bytes = parse_number(value, 1, SCHEDULE_BACKUP_BYTES_MAX);
+        break;
+    case OPTION_NAME:
+        cli->schedule.name = value->text;
         break;
     case OPTION_ZONE:
         cli->zone = value->text;

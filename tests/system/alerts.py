@@ -19,6 +19,7 @@ import re
 import shutil
 import string
 import tempfile
+import time
 
 import yaml
 
@@ -49,7 +50,8 @@ CAUSES = {
     "TrilithDiskDamaged": {r"^trilith_pages_rewritten_total\{": RISES},
     "TrilithTableNotRepaired": {r"^trilith_damaged_tables\{": ONE},
     "TrilithScrubTooOld": {r"^trilith_scrub_age_seconds\{": f"300000x{STEPS}"},
-    "TrilithBackupOverdue": {r"^trilith_backup_age_seconds\{": f"200000x{STEPS}"},
+    "TrilithBackupOverdue": {r"^trilith_backup_destination_age_seconds\{": f"200000x{STEPS}"},
+    "TrilithArchiveOverdue": {r"^trilith_archive_age_seconds\{": f"400x{STEPS}"},
     "TrilithLeaderChangesOften": {r"_leader_changes_total\{": RISES},
     "TrilithRestartsOften": {r"_uptime_seconds\{": "0 120 240 " * (STEPS // 3)},
     "TrilithDiskSlow": {r"_log_commit_seconds_bucket\{.*le=\"\+Inf\"": RISES},
@@ -125,7 +127,9 @@ def measure(directory):
     with cluster:
         left, *others = cluster.nodes
         assert left.put("stone", "granite").status == 201
-        assert left.request("POST", "/v1/schedule/record", '{"destination":"/backups","bytes":1}').status == 200
+        archived = json.dumps({"name": "near", "time_ms": int(time.time() * 1000)})
+        assert left.request("POST", "/v1/schedule/archived", archived).status == 200
+        assert left.request("POST", "/v1/schedule/record", '{"name":"near","destination":"/backups","bytes":1}').status == 200
         wait_for(lambda: left.metrics()["trilith_backup_size_bytes"] == 1, 20, "the record of the backup")
         for node in others:
             node.kill()

@@ -40,7 +40,7 @@ FORM = "application/x-www-form-urlencoded"
 VALUE_BYTES_MAX = 65536
 RESTORE_STEPS = ", ".join(f"post /v1/restore/{step}" for step in ("begin", "rows", "seal", "token", "end"))
 TOKEN_CHANGES = "post /v1/tokens, post /v1/tokens/{name}/rotate, delete /v1/tokens/{name}"
-SCHEDULE_CHANGES = ", ".join(f"post /v1/schedule/{action}" for action in ("claim", "record", "release"))
+SCHEDULE_CHANGES = ", ".join(f"post /v1/schedule/{action}" for action in ("claim", "record", "archived", "release", "forget"))
 LINK_FAULTS = "post /v1/faults/fail-link, post /v1/faults/fix-link"
 OTHER_FAULTS = ", ".join(f"post /v1/faults/{name}" for name in ("pause", "slow-disk", "full-disk", "fail-process"))
 # These routes belong to etcd's API, so the OpenAPI file omits them.
@@ -71,6 +71,9 @@ STATUSES_NOT_TRIED = (
      "put /v1/cluster/members/{address}, "
      f"post /v1/cluster/reshard, post /v1/cluster/pause-replacement, post /v1/cluster/upgrade, {RESTORE_STEPS}, {TOKEN_CHANGES}, {SCHEDULE_CHANGES}"),
     ("503", "the request would have to arrive while the node reads the tokens after a start", "get /v1/tokens"),
+    ("409", "the cluster would need 16 schedules, as in schedules.py",
+     "post /v1/schedule/claim, post /v1/schedule/record, post /v1/schedule/archived"),
+    ("507", "the node with the full disk would need a schedule", "post /v1/schedule/forget"),
     ("409", "a member would have to run an older version", "post /v1/cluster/upgrade"),
     ("507", "an older version would have to form the cluster", "post /v1/cluster/upgrade"),
     ("503", "the cut would have to take longer than the request timeout", "get /v1/snapshots/{id}/{number}"),
@@ -496,9 +499,14 @@ def schedule(sharded, unformed, full):
         return {f"post {path}": [ask(200, path, body, sharded), *(ask(412, path, each, sharded) for each in refused),
                                  ask(400, path, {**body, "other": 1}), ask(503, path, body, unformed), ask(507, path, body, full)]}
 
+    forget, retired = "/v1/schedule/forget", {"name": "retired", "archive": True}
+    assert sharded.request("POST", "/v1/schedule/claim", json.dumps({**retired, "holder": "a"})).status == 200
     return {**requests("claim", {"holder": "a", "ttl": 3600, "interval": 60}, {"holder": "b"}),
             **requests("record", {"destination": "/backups", "bytes": 1, "duration": 0, "interval": 60}),
-            **requests("release", {"holder": "a"})}
+            **requests("archived", {"name": "far", "time_ms": 1}),
+            **requests("release", {"holder": "a"}),
+            f"post {forget}": [ask(200, forget, retired, sharded), ask(404, forget, retired, sharded),
+                               ask(400, forget, {"other": 1}), ask(503, forget, retired, unformed)]}
 
 
 def on_full_disk(request):

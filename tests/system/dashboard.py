@@ -696,6 +696,13 @@ def check_large_cluster(browser, cluster):
         record = json.dumps({"destination": "<b>s3:", "bytes": 2048, "duration": age_s})
         wait_for(lambda: cluster.nodes[0].request("POST", "/v1/schedule/record", record).status == 200, 20, "the record")
         browser.wait_summary(kind, text)
+    for action, fields, kind, text in (("claim", {"holder": "a", "archive": True}, "warn", "Nothing has been archived for <b>far."),
+                                       ("archived", {"time_ms": 1}, "warn", "The log archive for <b>far is overdue"),
+                                       ("claim", {"holder": "a"}, "warn", "No backup has been recorded for <b>far."),
+                                       ("forget", {}, "good", "All nodes are up")):
+        body = json.dumps({"name": "<b>far", **fields})
+        wait_for(lambda: cluster.nodes[0].request("POST", f"/v1/schedule/{action}", body).status in (200, 404), 20, action)
+        browser.wait_summary(kind, text)
     browser.wait_count("#zones tr", 3)
     browser.wait_count("#nodes tr", 8)
     browser.wait("#charts", "median node", "worst node")

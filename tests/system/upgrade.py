@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Tests a rolling upgrade from the previous version and its rollback under load, with the programs of both versions.
 
-upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded|tokens|directories]
+upgrade.py [--old DIR] [--revision REV] [--rounds N] [--only single|sharded|tokens|directories|schedules]
 
 Two clusters are tested at the same time: three nodes without shards, and six nodes with two shards. Each starts with the
 old version, is upgraded, rolled back, and upgraded again. Clients meanwhile send increments with safe retries, and values
@@ -13,6 +13,7 @@ Keys of more than 480 bytes and transactions of more than four levels are refuse
 
 The part `tokens` shows that the tokens of a secured cluster work with both versions. In the part `directories`, the new version
 opens the directories of an old node that waits to join, and of an old node that was killed before its first flush.
+The part `schedules` shows that backups are claimed and recorded with a name while the versions are mixed.
 
 --old names a directory with the old trilithd and trilith. Without it, they are built from a revision of this repository,
 in a directory that is kept for the next run.
@@ -332,6 +333,34 @@ def upgrade_tokens(old):
     print("upgrade: tokens: ok", flush=True)
 
 
+def upgrade_schedules(old):
+    def back_up(node, message, age):
+        for words in (("claim", "a", "--interval", "1h"), ("record", f"/near/{age}", "--bytes", "1", "--duration", age), ("release", "a")):
+            expect(0, message, [node], "schedule", *words, "--name", "near")
+
+    def listed(node):
+        return [(each["name"], each["overdue"]) for each in node.request("GET", "/v1/cluster").json()["backups"]]
+
+    with Cluster(2, start=False) as c:
+        first, second = c.nodes
+        for node in c.nodes:
+            node.program = os.path.join(old, "trilithd")
+            node.start()
+        c.wait_ready()
+        back_up(first, "until the node is upgraded", "9d")
+        expect(0, "in /near/9d", [first], "status")
+        expect(1, "no log archive", [first], "schedule", "claim", "a", "--archive", "--name", "near")
+        expect(3, "no log archive", [first], "schedule", "archived", "1", "--name", "near")
+        replace(c, [first], cluster.program("trilithd"))
+        wait_for(lambda: listed(first) == [("", True)], 10, "the old record")
+        back_up(first, "", "1s")
+        back_up(second, "until the node is upgraded", "8d")
+        replace(c, [second], cluster.program("trilithd"))
+        wait_for(lambda: listed(first) == listed(second) == [("near", False)], 10, "the name to replace the old record")
+        wait_equal(c)
+    print("upgrade: schedules: ok", flush=True)
+
+
 def inspect(node):
     return json.loads(expect(0, "", [node], "-o", "json", "inspect", node.dir))
 
@@ -373,7 +402,7 @@ def upgrade_directories(old):
 
 
 def main():
-    parts = {"tokens": upgrade_tokens, "directories": upgrade_directories}
+    parts = {"tokens": upgrade_tokens, "directories": upgrade_directories, "schedules": upgrade_schedules}
     parser = argparse.ArgumentParser(description=__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--old", help="directory of the old trilithd and trilith")

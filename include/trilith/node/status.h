@@ -138,8 +138,7 @@ struct node_status {
     uint64_t scrub_age_s; /* seconds since the last scrub ended, or since an early start */
     struct node_defrag_status defrag;
     uint64_t clock_ms; /* the Unix time, within a second of the median of the voters' clocks */
-    struct schedule schedule;
-    uint64_t schedule_revision; /* the revision of the schedule's row; 0 if there is no row */
+    const struct schedules *schedules; /* the backup schedules, borrowed until the next turn */
     struct node_replacement_status replacement;
     uint64_t placement_epoch;
     bool is_placement_applied; /* true if every member that is up has applied the placement */

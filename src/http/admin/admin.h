@@ -63,6 +63,8 @@ void snapshot_serve(struct exchange *exchange);
 void schedule_claim_serve(struct exchange *exchange);
 void schedule_release_serve(struct exchange *exchange);
 void schedule_record_serve(struct exchange *exchange);
+void schedule_archived_serve(struct exchange *exchange);
+void schedule_forget_serve(struct exchange *exchange);
 void restore_begin_serve(struct exchange *exchange);
 void restore_rows_serve(struct exchange *exchange);
 void restore_seal_serve(struct exchange *exchange);

@@ -1,6 +1,6 @@
-/* schedule.c - /v1/schedule: the claim to make the next backup, and the record of the last backup.
+/* schedule.c - /v1/schedule: the claims and the records of backups and log archives.
  *
- * Each request reads the row `schedule` of group 0, changes it, and writes it on the condition that
+ * Each request reads a schedule's row of group 0, changes it, and writes it on the condition that
  * it is unchanged. After a conflict the request begins again, until its deadline.
  */
 
@@ -9,34 +9,87 @@
 #include <jansson.h>
 
 struct schedule_change {
-    /* the function that changes the schedule, or returns why the request is refused */
-    enum refusal (*apply)(struct schedule_change *change, struct schedule *schedule);
+    /* the function that starts the write of a row, or responds */
+    void (*execute)(struct exchange *exchange, const struct schedules *schedules);
+    struct schedule_id id;
     struct backup_claim claim;
     struct backup_record record;
     uint32_t interval_s; /* the interval in which a claim requires no backup so far, or 0 */
     uint32_t duration_s; /* the time since the recorded backup began */
     uint64_t now_ms;     /* the cluster's clock at the last read */
     struct store_id cluster_id;
+    bool has_found; /* true once a request to forget has found a row */
 };
 
-/* ---- reading and writing the row ---- */
+/* ---- reading and writing rows ---- */
 
-static void read_schedule(struct exchange *exchange);
+static void read_schedules(struct exchange *exchange);
+
+static void respond_done(struct exchange *exchange)
+{
+    json_t *root = json_object();
+    json_put_store_id(root, "cluster_id", &exchange->schedule_change->cluster_id);
+    json_put_u64(root, "time_ms", exchange->schedule_change->now_ms);
+    respond_document(exchange, 200, root);
+}
+
+static void read_again(struct exchange *exchange)
+{
+    if (http_now_ns() < exchange_deadline(exchange)) {
+        exchange_sleep(exchange, read_schedules);
+    } else {
+        respond_failure(exchange, failure_of_err(TL_ERR_TIMEOUT));
+    }
+}
+
+/* Returns a command for the slot's row, with the condition that the row is unchanged. */
+static struct command command_for(struct exchange *exchange, enum command_type type,
+                                  const struct schedules *schedules, uint32_t slot)
+{
+    char key[SCHEDULE_KEY_BYTES];
+    schedule_key(slot, key);
+    return (struct command){
+        .type = type,
+        .condition = schedules->revisions[slot] != 0 ? CONDITION_REVISION : CONDITION_ABSENT,
+        .condition_revision = schedules->revisions[slot],
+        .key = respond_copy(exchange, bytes_of(key)),
+    };
+}
 
 static void on_written(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
 {
     if (err != TL_OK) {
         respond_failure(exchange, failure_of_err(err));
-    } else if (result->status != KV_CONDITION_FAILED) {
-        json_t *root = json_object();
-        json_put_store_id(root, "cluster_id", &exchange->schedule_change->cluster_id);
-        json_put_u64(root, "time_ms", exchange->schedule_change->now_ms);
-        respond_document(exchange, 200, root);
-    } else if (http_now_ns() < exchange_deadline(exchange)) {
-        exchange_sleep(exchange, read_schedule);
+    } else if (result->status == KV_CONDITION_FAILED) {
+        read_again(exchange);
     } else {
-        respond_failure(exchange, failure_of_err(TL_ERR_TIMEOUT));
+        respond_done(exchange);
     }
+}
+
+/* Writes a schedule to its slot, or to a free slot if the schedule is new. */
+static void write_schedule(struct exchange *exchange, const struct schedules *schedules,
+                           const struct schedule *schedule)
+{
+    uint32_t slot = schedules_find(schedules, &schedule->id);
+    if (slot == SCHEDULE_SLOT_NONE) slot = schedules_find_free(schedules);
+    if (slot == SCHEDULE_SLOT_NONE) {
+        respond_refusal(exchange, REFUSAL_SCHEDULES_FULL);
+        return;
+    }
+    struct command command = command_for(exchange, COMMAND_PUT, schedules, slot);
+    struct buf *value = schedule_encode(schedule);
+    command.value = respond_copy(exchange, buf_bytes(value));
+    buf_release(value);
+    exchange_write_group_once(exchange, 0, &command, on_written);
+}
+
+/* Returns a copy of the schedule with this id, or a new schedule. */
+static struct schedule copy_schedule(const struct schedules *schedules,
+                                     const struct schedule_id *id)
+{
+    uint32_t slot = schedules_find(schedules, id);
+    return slot != SCHEDULE_SLOT_NONE ? schedules->slots[slot] : (struct schedule){.id = *id};
 }
 
 static void on_read(struct exchange *exchange, enum tl_err err, struct view_reader *reader)
@@ -52,26 +105,14 @@ static void on_read(struct exchange *exchange, enum tl_err err, struct view_read
     node_get_status(exchange->server->node, &status);
     change->now_ms = status.clock_ms;
     change->cluster_id = status.cluster_id;
-    enum refusal refusal = node_is_restoring(exchange->server->node)
-                               ? REFUSAL_RESTORING
-                               : change->apply(change, &status.schedule);
-    if (refusal != REFUSAL_NONE) {
-        respond_refusal(exchange, refusal);
-        return;
+    if (node_is_restoring(exchange->server->node)) {
+        respond_refusal(exchange, REFUSAL_RESTORING);
+    } else {
+        change->execute(exchange, status.schedules);
     }
-    struct buf *value = schedule_encode(&status.schedule);
-    struct command command = {
-        .type = COMMAND_PUT,
-        .condition = status.schedule_revision != 0 ? CONDITION_REVISION : CONDITION_ABSENT,
-        .condition_revision = status.schedule_revision,
-        .key = bytes_of(SCHEDULE_KEY),
-        .value = respond_copy(exchange, buf_bytes(value)),
-    };
-    buf_release(value);
-    exchange_write_group_once(exchange, 0, &command, on_written);
 }
 
-static void read_schedule(struct exchange *exchange)
+static void read_schedules(struct exchange *exchange)
 {
     exchange->group = 0;
     exchange->options.consistency = NODE_LINEARIZABLE;
@@ -103,6 +144,21 @@ static bool take_seconds(json_t *root, const char *name, uint32_t least, uint32_
     return json_object_del(root, name) == 0;
 }
 
+/* Parses the optional flag `archive`. */
+static bool take_archive(json_t *root, struct schedule_id *id)
+{
+    const json_t *field = json_object_get(root, "archive");
+    id->is_archive = json_is_true(field);
+    return field == NULL || (json_is_boolean(field) && json_object_del(root, "archive") == 0);
+}
+
+/* Parses `name`, which only an archive requires. */
+static bool take_name(json_t *root, struct schedule_id *id)
+{
+    if (json_object_get(root, "name") == NULL) return !id->is_archive;
+    return take_text(root, "name", schedule_name_is_valid, id->name);
+}
+
 static void serve(struct exchange *exchange,
                   bool (*parse)(json_t *root, struct schedule_change *out_change),
                   enum refusal refusal)
@@ -110,10 +166,15 @@ static void serve(struct exchange *exchange,
     if (!admin_take_post(exchange)) return;
     exchange->schedule_change = exchange_alloc(exchange, sizeof *exchange->schedule_change);
     json_t *root = json_parse_unique(exchange->request.body);
-    bool is_valid = parse(root, exchange->schedule_change) && json_object_size(root) == 0;
+    bool is_valid = json_is_object(root) && parse(root, exchange->schedule_change);
+    if (is_valid && !take_name(root, &exchange->schedule_change->id)) {
+        refusal = REFUSAL_SCHEDULE_NAME;
+    } else if (is_valid && json_object_size(root) == 0) {
+        refusal = REFUSAL_NONE;
+    }
     json_decref(root);
-    if (is_valid) {
-        read_schedule(exchange);
+    if (refusal == REFUSAL_NONE) {
+        read_schedules(exchange);
     } else {
         respond_refusal(exchange, refusal);
     }
@@ -121,23 +182,33 @@ static void serve(struct exchange *exchange,
 
 /* ---- POST /v1/schedule/claim ---- */
 
-static enum refusal apply_claim(struct schedule_change *change, struct schedule *schedule)
+static void execute_claim(struct exchange *exchange, const struct schedules *schedules)
 {
+    struct schedule_change *change = exchange->schedule_change;
+    struct schedule schedule = copy_schedule(schedules, &change->id);
     change->claim.time_ms = change->now_ms;
-    if (schedule_is_taken(schedule, &change->claim)) return REFUSAL_BACKUP_RUNNING;
-    if (change->interval_s != 0 && !schedule_is_due(schedule, change->now_ms, change->interval_s))
-        return REFUSAL_BACKUP_NOT_DUE;
-    schedule->claim = change->claim;
-    return REFUSAL_NONE;
+    if (schedule_is_taken(&schedule, &change->claim)) {
+        respond_refusal(exchange,
+                        change->id.is_archive ? REFUSAL_ARCHIVE_RUNNING : REFUSAL_BACKUP_RUNNING);
+        return;
+    }
+    if (change->interval_s != 0 &&
+        !schedule_is_due(&schedule, change->now_ms, change->interval_s)) {
+        respond_refusal(exchange, REFUSAL_BACKUP_NOT_DUE);
+        return;
+    }
+    schedule.claim = change->claim;
+    write_schedule(exchange, schedules, &schedule);
 }
 
 static bool parse_claim(json_t *root, struct schedule_change *out_change)
 {
-    *out_change =
-        (struct schedule_change){.apply = apply_claim, .claim = {.ttl_s = SCHEDULE_TTL_S_DEFAULT}};
+    *out_change = (struct schedule_change){.execute = execute_claim,
+                                           .claim = {.ttl_s = SCHEDULE_TTL_S_DEFAULT}};
     return take_text(root, "holder", token_name_is_valid, out_change->claim.holder) &&
            take_seconds(root, "ttl", 1, SCHEDULE_TTL_S_MAX, &out_change->claim.ttl_s) &&
-           take_seconds(root, "interval", 1, SCHEDULE_INTERVAL_S_MAX, &out_change->interval_s);
+           take_seconds(root, "interval", 1, SCHEDULE_INTERVAL_S_MAX, &out_change->interval_s) &&
+           take_archive(root, &out_change->id);
 }
 
 void schedule_claim_serve(struct exchange *exchange)
@@ -147,17 +218,25 @@ void schedule_claim_serve(struct exchange *exchange)
 
 /* ---- POST /v1/schedule/release ---- */
 
-static enum refusal apply_release(struct schedule_change *change, struct schedule *schedule)
+static void execute_release(struct exchange *exchange, const struct schedules *schedules)
 {
-    if (strcmp(schedule->claim.holder, change->claim.holder) == 0)
-        schedule->claim = (struct backup_claim){.ttl_s = 0};
-    return REFUSAL_NONE;
+    const struct schedule_change *change = exchange->schedule_change;
+    /* A release must not bring back a forgotten schedule. */
+    if (schedules_find(schedules, &change->id) == SCHEDULE_SLOT_NONE) {
+        respond_done(exchange);
+        return;
+    }
+    struct schedule schedule = copy_schedule(schedules, &change->id);
+    if (strcmp(schedule.claim.holder, change->claim.holder) == 0)
+        schedule.claim = (struct backup_claim){.ttl_s = 0};
+    write_schedule(exchange, schedules, &schedule);
 }
 
 static bool parse_release(json_t *root, struct schedule_change *out_change)
 {
-    *out_change = (struct schedule_change){.apply = apply_release};
-    return take_text(root, "holder", token_name_is_valid, out_change->claim.holder);
+    *out_change = (struct schedule_change){.execute = execute_release};
+    return take_text(root, "holder", token_name_is_valid, out_change->claim.holder) &&
+           take_archive(root, &out_change->id);
 }
 
 void schedule_release_serve(struct exchange *exchange)
@@ -167,17 +246,19 @@ void schedule_release_serve(struct exchange *exchange)
 
 /* ---- POST /v1/schedule/record ---- */
 
-static enum refusal apply_record(struct schedule_change *change, struct schedule *schedule)
+static void execute_record(struct exchange *exchange, const struct schedules *schedules)
 {
+    const struct schedule_change *change = exchange->schedule_change;
+    struct schedule schedule = copy_schedule(schedules, &change->id);
     uint64_t duration_ms = change->duration_s * UINT64_C(1000);
-    schedule->last = change->record;
-    schedule->last.time_ms = change->now_ms > duration_ms ? change->now_ms - duration_ms : 1;
-    return REFUSAL_NONE;
+    schedule.last = change->record;
+    schedule.last.time_ms = change->now_ms > duration_ms ? change->now_ms - duration_ms : 1;
+    write_schedule(exchange, schedules, &schedule);
 }
 
 static bool parse_record(json_t *root, struct schedule_change *out_change)
 {
-    *out_change = (struct schedule_change){.apply = apply_record,
+    *out_change = (struct schedule_change){.execute = execute_record,
                                            .record = {.interval_s = SCHEDULE_INTERVAL_S_DEFAULT}};
     struct backup_record *record = &out_change->record;
     const json_t *bytes = json_object_get(root, "bytes");
@@ -191,4 +272,66 @@ static bool parse_record(json_t *root, struct schedule_change *out_change)
 void schedule_record_serve(struct exchange *exchange)
 {
     serve(exchange, parse_record, REFUSAL_RECORD_BODY);
+}
+
+/* ---- POST /v1/schedule/archived ---- */
+
+/* Accepts an earlier time too, because the stored time may come from clocks that were ahead. */
+static void execute_archived(struct exchange *exchange, const struct schedules *schedules)
+{
+    const struct schedule_change *change = exchange->schedule_change;
+    struct schedule schedule = copy_schedule(schedules, &change->id);
+    schedule.last = change->record;
+    write_schedule(exchange, schedules, &schedule);
+}
+
+static bool parse_archived(json_t *root, struct schedule_change *out_change)
+{
+    *out_change = (struct schedule_change){.execute = execute_archived, .id = {.is_archive = true}};
+    uint64_t *time_ms = &out_change->record.time_ms;
+    return admin_take_number(json_object_get(root, "time_ms"), TOKEN_TIME_MS_MAX, time_ms) &&
+           *time_ms != 0 && json_object_del(root, "time_ms") == 0;
+}
+
+void schedule_archived_serve(struct exchange *exchange)
+{
+    serve(exchange, parse_archived, REFUSAL_ARCHIVED_BODY);
+}
+
+/* ---- POST /v1/schedule/forget: deletes one row at a time, until none is left ---- */
+
+static void on_deleted(struct exchange *exchange, enum tl_err err, const struct kv_result *result)
+{
+    (void)result;
+    if (err != TL_OK) {
+        respond_failure(exchange, failure_of_err(err));
+    } else {
+        read_again(exchange);
+    }
+}
+
+static void execute_forget(struct exchange *exchange, const struct schedules *schedules)
+{
+    struct schedule_change *change = exchange->schedule_change;
+    uint32_t slot = schedules_find_to_forget(schedules, &change->id);
+    if (slot != SCHEDULE_SLOT_NONE) {
+        change->has_found = true;
+        struct command command = command_for(exchange, COMMAND_DELETE, schedules, slot);
+        exchange_write_group_once(exchange, 0, &command, on_deleted);
+    } else if (change->has_found) {
+        respond_done(exchange);
+    } else {
+        respond_refusal(exchange, REFUSAL_NO_SUCH_SCHEDULE);
+    }
+}
+
+static bool parse_forget(json_t *root, struct schedule_change *out_change)
+{
+    *out_change = (struct schedule_change){.execute = execute_forget};
+    return take_archive(root, &out_change->id);
+}
+
+void schedule_forget_serve(struct exchange *exchange)
+{
+    serve(exchange, parse_forget, REFUSAL_FORGET_BODY);
 }

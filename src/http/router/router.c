@@ -83,6 +83,8 @@ static const struct route routes[] = {
     {"/v1/schedule/claim", false, FAMILY_BACKUP, NEED_BACKUP, schedule_claim_serve},
     {"/v1/schedule/release", false, FAMILY_BACKUP, NEED_BACKUP, schedule_release_serve},
     {"/v1/schedule/record", false, FAMILY_BACKUP, NEED_BACKUP, schedule_record_serve},
+    {"/v1/schedule/archived", false, FAMILY_BACKUP, NEED_BACKUP, schedule_archived_serve},
+    {"/v1/schedule/forget", false, FAMILY_BACKUP, NEED_BACKUP, schedule_forget_serve},
     {"/v1/restore/begin", false, FAMILY_RESTORE, NEED_ADMIN, restore_begin_serve},
     {"/v1/restore/rows", false, FAMILY_RESTORE, NEED_ADMIN, restore_rows_serve},
     {"/v1/restore/seal", false, FAMILY_RESTORE, NEED_ADMIN, restore_seal_serve},

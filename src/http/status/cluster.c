@@ -303,19 +303,42 @@ static void put_replacement(json_t *root, const struct node_replacement_status *
     json_put_string(object, "advice", status->advice);
 }
 
-static void put_last_backup(json_t *root, const struct node_status *node)
+/* Adds the schedule's record, or null. */
+static void put_record(json_t *parent, const char *name, const struct schedule *schedule,
+                       uint64_t now_ms)
 {
-    const struct backup_record *last = &node->schedule.last;
+    const struct backup_record *last = &schedule->last;
     if (last->time_ms == 0) {
-        json_put_string(root, "last_backup", NULL);
+        json_put_string(parent, name, NULL);
         return;
     }
-    json_t *object = json_put_object(root, "last_backup");
+    json_t *object = json_put_object(parent, name);
     json_put_u64(object, "time_ms", last->time_ms);
-    json_put_u64(object, "age_s", schedule_age_s(&node->schedule, node->clock_ms));
+    json_put_u64(object, "age_s", schedule_age_s(schedule, now_ms));
+    if (schedule->id.is_archive) return;
     json_put_u64(object, "bytes", last->bytes);
     json_put_string(object, "destination", last->destination);
     json_put_u64(object, "interval_s", last->interval_s);
+}
+
+static void add_schedules(json_t *array, const struct node_status *node, bool is_archive)
+{
+    const struct schedule *list[SCHEDULE_SLOTS_COUNT];
+    uint32_t count = schedules_list(node->schedules, is_archive, list);
+    for (uint32_t i = 0; i < count; i++) {
+        json_t *object = json_add_object(array);
+        json_put_string(object, "name", list[i]->id.name);
+        json_put_bool(object, "overdue", schedule_is_overdue(list[i], node->clock_ms));
+        put_record(object, "last", list[i], node->clock_ms);
+    }
+}
+
+static void put_backups(json_t *root, const struct node_status *node)
+{
+    const struct schedule *newest = schedules_newest(node->schedules, node->clock_ms);
+    put_record(root, "last_backup", newest, node->clock_ms);
+    add_schedules(json_put_array(root, "backups"), node, false);
+    add_schedules(json_put_array(root, "archives"), node, true);
 }
 
 static const char *mode_of(const struct node_status *node)
@@ -342,7 +365,7 @@ json_t *cluster_describe(const struct http_server *server, bool is_brief)
         put_members(root, &node);
         put_shards(root, server, &node);
         put_obstacles(root, server);
-        put_last_backup(root, &node);
+        put_backups(root, &node);
         json_put_zone_survival(root, node_get_zone_survival(server->node));
     }
     put_replacement(root, &node.replacement);

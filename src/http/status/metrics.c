@@ -290,19 +290,69 @@ static void add_node(struct text *text, const struct http_server *server,
               node->replacement.obstacle != NULL);
 }
 
+/* Ends a sample with the age of the schedule's record. */
+static void add_age(struct text *text, const struct schedule *schedule, uint64_t now_ms)
+{
+    if (schedule->last.time_ms != 0) {
+        text_printf(text, " %llu\n", (unsigned long long)schedule_age_s(schedule, now_ms));
+    } else {
+        text_add_string(text, " +Inf\n");
+    }
+}
+
 static void add_last_backup(struct text *text, const struct node_status *node)
 {
-    const struct backup_record *last = &node->schedule.last;
+    const struct schedule *newest = schedules_newest(node->schedules, node->clock_ms);
     add_head(text, "backup_age_seconds", "gauge",
              "Time since the last recorded backup began; +Inf if there is none.");
-    if (last->time_ms != 0) {
-        add_line(text, "backup_age_seconds", "", schedule_age_s(&node->schedule, node->clock_ms));
-    } else {
-        text_add_string(text, "trilith_backup_age_seconds +Inf\n");
-    }
+    text_add_string(text, "trilith_backup_age_seconds");
+    add_age(text, newest, node->clock_ms);
     add_gauge(text, "backup_interval_seconds",
-              "Intended time between two backups; 0 if none is recorded.", last->interval_s);
-    add_gauge(text, "backup_size_bytes", "Size of the last recorded backup.", last->bytes);
+              "Intended time between two backups; 0 if none is recorded.", newest->last.interval_s);
+    add_gauge(text, "backup_size_bytes", "Size of the last recorded backup.", newest->last.bytes);
+}
+
+/* Begins a sample whose label is the name of the schedule. */
+static void add_destination(struct text *text, const char *name, const struct schedule *schedule)
+{
+    text_printf(text, "trilith_%s{destination=\"", name);
+    for (const char *at = schedule->id.name; *at != '\0'; at++) {
+        if (*at == '"' || *at == '\\') text_add_string(text, "\\");
+        text_add(text, bytes_make(at, 1));
+    }
+    text_add_string(text, "\"}");
+}
+
+static void add_backup_schedules(struct text *text, const struct node_status *node)
+{
+    const struct schedule *list[SCHEDULE_SLOTS_COUNT];
+    uint32_t count = schedules_list(node->schedules, false, list);
+    if (count == 0) return;
+    add_head(text, "backup_destination_age_seconds", "gauge",
+             "Time since the destination's last backup began; +Inf if there is none.");
+    for (uint32_t i = 0; i < count; i++) {
+        add_destination(text, "backup_destination_age_seconds", list[i]);
+        add_age(text, list[i], node->clock_ms);
+    }
+    add_head(text, "backup_destination_interval_seconds", "gauge",
+             "Intended time between two backups in the destination; 0 if none is recorded.");
+    for (uint32_t i = 0; i < count; i++) {
+        add_destination(text, "backup_destination_interval_seconds", list[i]);
+        text_printf(text, " %u\n", list[i]->last.interval_s);
+    }
+}
+
+static void add_archives(struct text *text, const struct node_status *node)
+{
+    const struct schedule *list[SCHEDULE_SLOTS_COUNT];
+    uint32_t count = schedules_list(node->schedules, true, list);
+    if (count == 0) return;
+    add_head(text, "archive_age_seconds", "gauge",
+             "Age of the newest moment in the destination's log archive; +Inf if there is none.");
+    for (uint32_t i = 0; i < count; i++) {
+        add_destination(text, "archive_age_seconds", list[i]);
+        add_age(text, list[i], node->clock_ms);
+    }
 }
 
 static void add_snapshots(struct text *text, const struct http_server *server,
@@ -788,6 +838,8 @@ static void add_maintenance(struct text *text, const struct http_server *server,
     add_counter(text, "backup_bytes_total", "Bytes of backup snapshots that clients have read.",
                 metrics->backup_bytes_count);
     add_last_backup(text, node);
+    add_backup_schedules(text, node);
+    add_archives(text, node);
     add_gauge(text, "format_version", "Format version that the cluster has enabled.",
               node->formats);
 }

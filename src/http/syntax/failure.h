@@ -182,12 +182,27 @@ struct failure {
       "this request needs the new formats; upgrade all members, and run `trilith upgrade finish`") \
     X(REFUSAL_CLAIM_BODY, 400, "bad_request",                                                      \
       "the body must be a JSON object with holder (1 to 64 of the characters A-Za-z0-9._:@-), "    \
-      "and optionally ttl (1 to 3600 seconds) and interval (1 to 31536000 seconds)")               \
+      "and optionally name, archive, ttl (1 to 3600 seconds) and interval (1 to "                  \
+      "31536000 seconds)")                                                                         \
     X(REFUSAL_RELEASE_BODY, 400, "bad_request",                                                    \
-      "the body must be a JSON object with holder (1 to 64 of the characters A-Za-z0-9._:@-)")     \
+      "the body must be a JSON object with holder (1 to 64 of the characters A-Za-z0-9._:@-), "    \
+      "and optionally name and archive")                                                           \
     X(REFUSAL_RECORD_BODY, 400, "bad_request",                                                     \
       "the body must be a JSON object with destination (1 to 512 bytes without control "           \
-      "characters) and bytes, and optionally duration and interval (up to 31536000 seconds)")      \
+      "characters) and bytes, and optionally name, duration and interval (up to 31536000 "         \
+      "seconds)")                                                                                  \
+    X(REFUSAL_ARCHIVED_BODY, 400, "bad_request",                                                   \
+      "the body must be a JSON object with name and time_ms (a Unix time in milliseconds)")        \
+    X(REFUSAL_FORGET_BODY, 400, "bad_request",                                                     \
+      "the body must be a JSON object, optionally with name and archive")                          \
+    X(REFUSAL_SCHEDULE_NAME, 400, "bad_request",                                                   \
+      "name must have 1 to 400 printable ASCII characters, and is required for an archive")        \
+    X(REFUSAL_SCHEDULES_FULL, 409, "too_many_schedules",                                           \
+      "the cluster has 16 schedules of backups and archives; remove a destination with "           \
+      "`trilith schedule forget`")                                                                 \
+    X(REFUSAL_NO_SUCH_SCHEDULE, 404, "not_found",                                                  \
+      "there is no such schedule; `trilith status` shows the names")                               \
+    X(REFUSAL_ARCHIVE_RUNNING, 412, "backup_running", "another holder is archiving the log")       \
     X(REFUSAL_BACKUP_RUNNING, 412, "backup_running", "another holder is making a backup")          \
     X(REFUSAL_BACKUP_NOT_DUE, 412, "backup_not_due", "the present interval already has a backup")  \
     X(REFUSAL_RESTORING, 503, "restoring",                                                         \

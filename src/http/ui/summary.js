@@ -252,13 +252,22 @@ function describeZones({survivesZoneLoss}, isTroubled) {
         : ["warn", "There is a zone whose loss the cluster does not survive."];
 }
 
-function describeBackup({lastBackup}) {
-    if (lastBackup === null) return ["note", "No backup has been recorded."];
-    const {age_s: ageS, interval_s: intervalS, bytes, destination} = lastBackup;
+function describeBackup({name, last}) {
+    const suffix = name && ` for ${name}`;
+    if (last === null) return [name ? "warn" : "note", `No backup has been recorded${suffix}.`];
+    const {age_s: ageS, interval_s: intervalS, bytes, destination} = last;
     const age = duration(1000 * ageS);
     return ageS > 2 * intervalS
-        ? ["warn", `Backups are overdue: the last backup is ${age} old.`]
-        : ["note", `The last backup is ${age} old (${size(bytes)}, in ${destination}).`];
+        ? ["warn", `Backups${suffix} are overdue: the last backup is ${age} old.`]
+        : ["note", `The last backup${suffix} is ${age} old (${size(bytes)}, in ${destination}).`];
+}
+
+function describeArchive({name, last, overdue}) {
+    if (last === null) return ["warn", `Nothing has been archived for ${name}.`];
+    const age = duration(1000 * last.age_s);
+    return overdue
+        ? ["warn", `The log archive for ${name} is overdue: its newest moment is ${age} old.`]
+        : ["note", `The newest moment in the log archive for ${name} is ${age} old.`];
 }
 
 function describeElection(cluster, elections) {
@@ -296,7 +305,8 @@ function collectFindings(cluster, elections) {
         describeZones(cluster, isTroubled()),
         describeMissingZones(cluster),
         describeElection(cluster, elections),
-        describeBackup(cluster),
+        ...cluster.backups.map(describeBackup),
+        ...cluster.archives.map(describeArchive),
     );
     return findings.filter(Boolean).sort(([a], [b]) => KINDS.indexOf(a) - KINDS.indexOf(b));
 }

@@ -149,17 +149,17 @@ static enum tl_err load_restore(struct node_group *group, struct tl_fault *out_f
     return load_failed(group, "the row of the restore does not decode", out_fault);
 }
 
-/* Loads the backup schedule. A row that does not decode counts as empty, and the next backup
- * replaces it. */
-static enum tl_err load_schedule(struct node_group *group, struct tl_fault *out_fault)
+static enum tl_err load_schedules(struct node_group *group, struct tl_fault *out_fault)
 {
-    struct node_membership *membership = &group->node->membership;
-    struct bytes value;
-    enum tl_err err =
-        read_row(group, SCHEDULE_KEY, &membership->schedule_revision, &value, out_fault);
-    if (err != TL_OK) return err == TL_ERR_NOT_FOUND ? TL_OK : err;
-    if (schedule_decode(value, &membership->schedule) != TL_OK)
-        membership->schedule = (struct schedule){.last = {.time_ms = 0}};
+    for (uint32_t slot = 0; slot < SCHEDULE_SLOTS_COUNT; slot++) {
+        char key[SCHEDULE_KEY_BYTES];
+        schedule_key(slot, key);
+        uint64_t revision = 0;
+        struct bytes value = bytes_of("");
+        enum tl_err err = read_row(group, key, &revision, &value, out_fault);
+        if (err != TL_OK && err != TL_ERR_NOT_FOUND) return err;
+        schedules_load(&group->node->membership.schedules, slot, revision, value);
+    }
     return TL_OK;
 }
 
@@ -195,7 +195,7 @@ enum tl_err node_member_load(struct node *node, struct tl_fault *out_fault)
     }
     node->membership.placement_index = group->state.group.index;
     err = load_restore(group, out_fault);
-    if (err == TL_OK) err = load_schedule(group, out_fault);
+    if (err == TL_OK) err = load_schedules(group, out_fault);
     if (err == TL_OK) err = load_placement(group, out_fault);
     kv_table_end(group->storage.kv);
     return err;

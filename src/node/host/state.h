@@ -933,8 +933,7 @@ struct node_membership {
     /* the metadata group's applied index when the cluster layout was last read from that group */
     raft_index placement_index;
     struct restore restore; /* the progress of restoring the cluster from a backup */
-    struct schedule schedule;
-    uint64_t schedule_revision; /* the revision of the schedule's row; 0 if there is no row */
+    struct schedules schedules;
     /* a newer cluster layout from another member, not yet applied; or NULL */
     struct placement *hint;
     bool is_writing;

@@ -5,23 +5,91 @@
 #include <time.h>
 
 #include "backup.h"
+#include "trilith/wire/schedule.h"
+#include "trilith/wire/token.h"
 
-/* Returns the body of the request, which the caller frees, or NULL if the argument is not UTF-8. */
-static char *describe_request(const struct cli *cli)
+static bool is_action(const struct cli *cli, const char *action)
 {
-    bool is_record = strcmp(cli->args[0], "record") == 0;
-    json_t *root = json_pack("{s:s}", is_record ? "destination" : "holder", cli->args[1]);
-    if (root == NULL) return NULL;
-    const struct cli_schedule *options = &cli->schedule;
-    if (is_record) {
-        cli_json_put(root, "bytes", json_integer(options->bytes));
-        cli_json_put(root, "duration", json_integer(options->duration_s));
+    return strcmp(cli->args[0], action) == 0;
+}
+
+/* Adds the schedule's name to the body of the request. Returns what is wrong, or NULL. */
+static const char *put_name(json_t *body, const struct cli *cli)
+{
+    const char *name = cli->schedule.name;
+    if (is_action(cli, "forget") && cli->args_count > 1) name = cli->args[1];
+    if (name == NULL) {
+        bool is_archive = cli->schedule.is_archive || is_action(cli, "archived");
+        return is_archive ? "the name of the archive is missing" : NULL;
     }
-    if (options->interval_s != 0) cli_json_put(root, "interval", json_integer(options->interval_s));
-    if (cli->write.ttl_s != 0) cli_json_put(root, "ttl", json_integer(cli->write.ttl_s));
-    char *body = json_dumps(root, JSON_COMPACT);
-    json_decref(root);
-    return body;
+    if (!schedule_name_is_valid(bytes_of(name)))
+        return "the name must have 1 to 400 printable ASCII characters";
+    cli_json_put(body, "name", json_string(name));
+    return NULL;
+}
+
+/* Fills in the body of the request. Returns what is wrong with the arguments, or NULL. */
+static const char *describe_request(json_t *body, const struct cli *cli)
+{
+    const struct cli_schedule *options = &cli->schedule;
+    if (is_action(cli, "archived")) {
+        uint64_t time_ms;
+        if (!cli_parse_positive(cli->args[1], TOKEN_TIME_MS_MAX, &time_ms))
+            return "the argument must be a Unix time in milliseconds";
+        cli_json_put(body, "time_ms", json_integer((json_int_t)time_ms));
+    } else if (!is_action(cli, "forget")) {
+        json_t *text = json_string(cli->args[1]);
+        if (text == NULL) return "the argument must be text in UTF-8";
+        cli_json_put(body, is_action(cli, "record") ? "destination" : "holder", text);
+    }
+    if (is_action(cli, "record")) {
+        cli_json_put(body, "bytes", json_integer(options->bytes));
+        cli_json_put(body, "duration", json_integer(options->duration_s));
+    }
+    if (options->is_archive) cli_json_put(body, "archive", json_true());
+    if (options->interval_s != 0) cli_json_put(body, "interval", json_integer(options->interval_s));
+    if (cli->write.ttl_s != 0) cli_json_put(body, "ttl", json_integer(cli->write.ttl_s));
+    return put_name(body, cli);
+}
+
+static enum trilith_status post(const struct cli *cli, const json_t *body,
+                                struct trilith_response *out_response)
+{
+    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
+    char path[32];
+    (void)snprintf(path, sizeof path, "/v1/schedule/%s", cli->args[0]);
+    char *text = json_dumps(body, JSON_COMPACT);
+    TL_ASSERT(text != NULL);
+    enum trilith_status status =
+        trilith_request(cli->client, "POST", path, text, strlen(text), headers, true, out_response);
+    free(text);
+    return status;
+}
+
+/* Returns whether a node has refused the request because its version has no named schedules. Such a
+ * node lacks the route, or lists the fields that it expects without mentioning `name`. */
+static bool is_from_old_node(const struct cli *cli, const struct trilith_response *response)
+{
+    return strcmp(response->code, "no_route") == 0 ||
+           (cli->schedule.name != NULL && response->http_status == 400 &&
+            strstr(response->message, "a JSON object") != NULL &&
+            strstr(response->message, "name") == NULL);
+}
+
+/* Sends the request. An older node gets a request for backups again without the name, so that
+ * backups continue during a rolling upgrade. */
+static enum trilith_status send_request(const struct cli *cli, json_t *body,
+                                        struct trilith_response *out_response)
+{
+    enum trilith_status status = post(cli, body, out_response);
+    if (!is_from_old_node(cli, out_response)) return status;
+    (void)fputs("trilith: schedule: until the node is upgraded, it has one schedule for all "
+                "destinations, and no log archive\n",
+                stderr);
+    if (out_response->http_status != 400 || cli->schedule.is_archive) return status;
+    trilith_response_clear(out_response);
+    (void)json_object_del(body, "name");
+    return post(cli, body, out_response);
 }
 
 /* Prints a name for the claimed backup, which consists of the cluster's time and id. */
@@ -42,24 +110,22 @@ static int print_name(const json_t *claim)
 
 int cli_schedule(struct cli *cli)
 {
-    static const struct trilith_header headers[] = {{"Content-Type", "application/json"}, {0}};
-    char *body = describe_request(cli);
-    if (body == NULL) {
-        (void)fputs("trilith: schedule: the argument must be text in UTF-8\n", stderr);
+    json_t *body = json_object();
+    const char *mistake = describe_request(body, cli);
+    if (mistake != NULL) {
+        json_decref(body);
+        (void)fprintf(stderr, "trilith: schedule: %s\n", mistake);
         return TRILITH_USAGE;
     }
-    char path[32];
-    (void)snprintf(path, sizeof path, "/v1/schedule/%s", cli->args[0]);
     struct trilith_response response;
-    enum trilith_status status =
-        trilith_request(cli->client, "POST", path, body, strlen(body), headers, true, &response);
-    free(body);
+    enum trilith_status status = send_request(cli, body, &response);
+    json_decref(body);
     json_t *root = NULL;
     int code = status == TRILITH_OK ? TRILITH_OK : cli_report(&response, status, "schedule");
     if (code == TRILITH_OK) root = cli_parse_json(&response);
     if (root != NULL && cli->format == CLI_FORMAT_JSON) {
         cli_print_json(root);
-    } else if (code == TRILITH_OK && strcmp(cli->args[0], "claim") == 0) {
+    } else if (code == TRILITH_OK && is_action(cli, "claim")) {
         code = print_name(root);
     }
     json_decref(root);

@@ -440,21 +440,50 @@ static void print_problems(const struct cli_survey *survey, bool is_brief)
     }
 }
 
-/* Prints the last recorded backup. A node without a cluster has no such information. */
-static void print_last_backup(const struct cli_survey *survey)
+/* Prints the last backup of a schedule, whose name may be empty. */
+static void print_backup(const char *name, const json_t *last)
 {
-    const json_t *last = json_object_get(survey->cluster, "last_backup");
-    if (last == NULL || survey->members_count == 0) return;
-    if (json_is_null(last)) {
-        (void)puts("No backup has been recorded.");
+    const char *before_name = name[0] != '\0' ? " for " : "";
+    if (!json_is_object(last)) {
+        (void)printf("No backup has been recorded%s%s.\n", before_name, name);
         return;
     }
     unsigned long long age_s = cli_json_number(last, "age_s");
-    (void)printf("Last backup: ");
+    (void)printf("Last backup%s%s: ", before_name, name);
     cli_print_duration(age_s);
     (void)printf(" ago%s, %.1f MB, in %s\n",
                  age_s > 2 * cli_json_number(last, "interval_s") ? " (overdue)" : "",
                  (double)cli_json_number(last, "bytes") / 1e6, cli_json_text(last, "destination"));
+}
+
+static void print_archive(const json_t *archive)
+{
+    const json_t *last = json_object_get(archive, "last");
+    (void)printf("Log archive for %s: ", cli_json_text(archive, "name"));
+    if (json_is_object(last)) {
+        (void)printf("the newest moment is ");
+        cli_print_duration(cli_json_number(last, "age_s"));
+        (void)puts(json_is_true(json_object_get(archive, "overdue")) ? " old (overdue)." : " old.");
+    } else {
+        (void)puts("nothing has been archived.");
+    }
+}
+
+/* Prints the backups and archives of all destinations. A node without a cluster has no such
+ * information, and a node of an older version has only `last_backup`. */
+static void print_backups(const struct cli_survey *survey)
+{
+    const json_t *last = json_object_get(survey->cluster, "last_backup");
+    if (last == NULL || survey->members_count == 0) return;
+    const json_t *backups = json_object_get(survey->cluster, "backups");
+    if (json_array_size(backups) == 0) print_backup("", last);
+    for (size_t i = 0; i < json_array_size(backups); i++) {
+        const json_t *schedule = json_array_get(backups, i);
+        print_backup(cli_json_text(schedule, "name"), json_object_get(schedule, "last"));
+    }
+    const json_t *archives = json_object_get(survey->cluster, "archives");
+    for (size_t i = 0; i < json_array_size(archives); i++)
+        print_archive(json_array_get(archives, i));
 }
 
 /* Adds the rows and the notes of a member. With zones, the table's last column is the zone. */
@@ -562,7 +591,7 @@ static int print_table(const struct cli *cli, const struct cli_survey *survey)
     print_problems(survey, is_brief);
     cli_print_zone_survival(cluster);
     cli_print_replacement(cluster);
-    print_last_backup(survey);
+    print_backups(survey);
     cli_print_limiting_groups(cluster);
     cli_print_can_lose(cluster);
     return TRILITH_OK;

@@ -39,6 +39,8 @@ struct cli_rights {
 
 /* The options of schedule. Each is 0 if it is not given. */
 struct cli_schedule {
+    const char *name;
+    bool is_archive;
     uint32_t interval_s;
     uint32_t duration_s;
     int64_t bytes;

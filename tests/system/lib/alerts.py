@@ -1,6 +1,7 @@
 """Evaluates the alerting rules of docs/alerts.yml with promtool."""
 
 import json
+import math
 import os
 import re
 import subprocess
@@ -21,9 +22,14 @@ def run(promtool, *arguments, text_in=None):
         sys.exit(f"promtool {' '.join(arguments)}:\n{done.stdout}")
 
 
+def constant(value):
+    """Returns the samples of a constant time series. promtool's short notation does not accept infinity."""
+    return " ".join(["Inf"] * (STEPS + 1)) if math.isinf(value) else f"{value!r}x{STEPS}"
+
+
 def case(name, series, causes, alerts, metrics):
     """Returns a test case for `promtool test rules` that expects exactly `alerts` to fire at the end."""
-    values = {s: f"{value!r}x{STEPS}" for s, value in series.items() if s.split("{")[0] in metrics}
+    values = {s: constant(value) for s, value in series.items() if s.split("{")[0] in metrics}
     for pattern, changed in causes.items():
         found = [s for s in values if re.search(pattern, s)]
         assert found, f"{name}: no node has a series {pattern}"
@@ -41,11 +47,11 @@ def test_rules(promtool, directory, rules, cases):
     run(promtool, "test", "rules", path)
 
 
-def expect_alert(metrics, is_firing):
-    """Evaluates the alert rules on a node's metrics about backups."""
-    names = {name for name in metrics if name.startswith("trilith_backup_")}
-    series = {f'{name}{{job="trilith"}}': metrics[name] for name in names}
-    overdue = case("backups", series, {}, ["TrilithBackupOverdue"] if is_firing else [], names)
+def expect_alert(metrics, is_firing, alert="TrilithBackupOverdue"):
+    """Evaluates the alert rules on a node's metrics about backups, or about log archives for TrilithArchiveOverdue."""
+    prefix = {"TrilithBackupOverdue": "trilith_backup_", "TrilithArchiveOverdue": "trilith_archive_"}[alert]
+    series = {name: value for name, value in metrics.items() if name.startswith(prefix)}
+    overdue = case(alert, series, {}, [alert] if is_firing else [], {name.split("{")[0] for name in series})
     with tempfile.TemporaryDirectory() as directory:
         test_rules("promtool", directory, RULES, [overdue])
 
