@@ -187,7 +187,12 @@ static void execute_claim(struct exchange *exchange, const struct schedules *sch
     struct schedule_change *change = exchange->schedule_change;
     struct schedule schedule = copy_schedule(schedules, &change->id);
     change->claim.time_ms = change->now_ms;
-    if (schedule_is_taken(&schedule, &change->claim)) {
+    bool is_taken = schedule_is_taken(&schedule, &change->claim);
+    /* Archivers repeat their requests every few seconds, so only a new holder is audited. */
+    if (change->id.is_archive &&
+        (is_taken || strcmp(schedule.claim.holder, change->claim.holder) == 0))
+        exchange->is_audited = false;
+    if (is_taken) {
         respond_refusal(exchange,
                         change->id.is_archive ? REFUSAL_ARCHIVE_RUNNING : REFUSAL_BACKUP_RUNNING);
         return;
@@ -281,6 +286,7 @@ static void execute_archived(struct exchange *exchange, const struct schedules *
 {
     const struct schedule_change *change = exchange->schedule_change;
     struct schedule schedule = copy_schedule(schedules, &change->id);
+    if (schedule.claim.holder[0] != '\0') exchange->is_audited = false;
     schedule.last = change->record;
     write_schedule(exchange, schedules, &schedule);
 }
