@@ -94,7 +94,7 @@ def test_restart_and_restore(node):
     with Cluster(1) as new:
         expect(0, "Restored", new.nodes, "restore", path)
         assert overdue(new.nodes[0]) == overdue(new.nodes[0], "archives") == {}
-    node.stop()
+    node.kill()
     node.cluster.wait_ready([node.start()])
     wait_for(lambda: (overdue(node), overdue(node, "archives")) == ({"near": False, FAR: False}, {FAR: False}), 20, "the schedules")
 
