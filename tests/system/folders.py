@@ -85,16 +85,18 @@ def check_interfaces(cluster, session):
         expect(ask(node, token, "GET", "/v1/kv?" + path), status)
 
 
-def measure(cluster, session, name, count):
+def measure(cluster, name, count):
     lines = (f'{{"key":"many/{folder}/{number}","value":"1"}}\n' for folder in range(100) for number in range(count))
     done = run_trilith(cluster.nodes, "import", "-", input=("".join(lines) + f'{{"keys":{100 * count}}}\n').encode(), timeout=1200)
     assert done.returncode == 0, done
     times = {"prefix=many/&delimiter=/": [], "prefix=many/1/": []}
-    for _ in range(200):
-        for query, samples in times.items():
-            began = time.monotonic()
-            expect(session.request("GET", "/v1/kv?" + query), 200)
-            samples.append(1000 * (time.monotonic() - began))
+    # The node would close a connection that is idle during the import.
+    with Session(cluster.nodes[0], cluster.tls, cluster.headers) as session:
+        for _ in range(200):
+            for query, samples in times.items():
+                began = time.monotonic()
+                expect(session.request("GET", "/v1/kv?" + query), 200)
+                samples.append(1000 * (time.monotonic() - began))
     folders_ms, keys_ms = map(statistics.median, times.values())
     print(f"folders: {name}: 100 folders in {folders_ms:.2f} ms, 100 keys in {keys_ms:.2f} ms", flush=True)
     at_most(f"folders: {name}: 100 folders against 100 keys", folders_ms / keys_ms, 5)
@@ -118,7 +120,7 @@ def main():
             check_listings(session, past, at=position)
             check_interfaces(cluster, session)
             if args.keys:
-                measure(cluster, session, name, args.keys)
+                measure(cluster, name, args.keys)
 
 
 if __name__ == "__main__":
