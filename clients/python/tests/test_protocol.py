@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import gc
 import json
 import os
 import pathlib
@@ -10,6 +11,7 @@ import socket
 import tempfile
 import traceback
 import unittest
+import weakref
 from types import SimpleNamespace
 from unittest import mock
 
@@ -270,6 +272,16 @@ class Requests(Base):
         server.requests[0].connection.write_eof()       # The event loop does not run before the next write.
         await db.put("k", "v")
         self.assertEqual(server.header("Trilith-Sequence"), ["1", "1"])
+
+    async def test_a_closed_connection_does_not_keep_its_socket(self):
+        server = await self.server("ok")
+        connection = _http.Connection(_http.Endpoint(f"http://{server.address}"), SimpleNamespace(tls=None, token=None))
+        await connection.request("GET", "/", {}, None, 300)
+        transport = weakref.ref(connection._connector.socket)
+        await connection.close()
+        await server.has_disconnected.wait()
+        gc.collect()
+        self.assertIsNone(transport())
 
     async def test_a_name_is_resolved_again_after_a_failure(self):
         self.enterContext(mock.patch("trilith._endpoints.LOOKUP_PAUSE_SECONDS", 0))

@@ -174,6 +174,8 @@ class Connection:
         if self._response is not None:
             self._response.close()
         await self._session.close()
+        # Tracebacks keep this object until a garbage collection, and a TLS socket has a buffer of 256 KiB.
+        self._connector.socket = None
 
 
 class Pool:
