@@ -9,7 +9,7 @@ never killed. That check needs ten minutes; a shorter run only prints the figure
 
 A service has its name as its argument, and does three things at once:
 - It waits for the lock `leader`, and keeps it for a second. Meanwhile it prints `held FENCE NANOSECONDS` with times
-  of CLOCK_MONOTONIC at which it has the lock.
+  of CLOCK_MONOTONIC at which it has the lock. A language with a garbage collector then collects, and prints `heap SIZE`.
 - It moves 1 between two of the accounts bank/0 to bank/7, and increments transfers/NAME in the same transaction. It
   prints `moved`, `not_executed` or `unknown` for each transfer. After the input `stop`, it stops and prints `stopped`.
 - It mirrors the accounts. After the input `mirror`, it prints `mirror` and the balances.
@@ -35,7 +35,8 @@ ACCOUNTS_COUNT, BALANCE = 8, 1000
 HISTORY_MIB = 16
 FAULT_S, OUTAGE_S = 12, 60              # A fault outlasts both the lock's TTL and the timeout of a request.
 JUDGED_MINUTES_MIN = 10
-MEMORY_SLACK, MEMORY_SLACK_KIB = 1.05, 512
+MEMORY_SLACK, MEMORY_SLACK_KIB = 1.03, 128
+HEAP_SLACKS = {"python": (600, "blocks"), "javascript": (200, "KiB")}
 # The number of open connections depends on the nodes that the last failovers have led to.
 CLIENT_DESCRIPTORS_SLACK, NODE_DESCRIPTORS_SLACK = 4, 16
 
@@ -127,9 +128,21 @@ class Soak:
         self.cluster.put("end", "reached")
         self.cluster.wait_for(lambda: "reached" in "".join(self.watch.lines), "the watch")
 
+    def grown_heaps(self):
+        """Yields the services whose smallest live heap is larger in the last quarter of the run than in the second. A small
+        leak does not show in the memory of a process, because it first fills the free memory of the allocator."""
+        for name, service in self.services.items():
+            if name[:-1] in HEAP_SLACKS:
+                slack, unit = HEAP_SLACKS[name[:-1]]
+                sizes = [int(size) for [size] in lines_of(service, "heap")]
+                least = [min(sizes[len(sizes) * i // 4:len(sizes) * (i + 1) // 4]) for i in range(4)]
+                print(f"{name}: live heap in each quarter: {least} {unit}")
+                if least[3] > least[1] + slack:
+                    yield f"the heap of {name}"
+
     def check_growth(self):
-        """Compares the median of the last three rounds with the maximum up to the middle of the run."""
-        grown = []
+        """Checks the heaps, and compares the median usage of the last three rounds with the maximum up to the middle of the run."""
+        grown = list(self.grown_heaps())
         for name, usages in self.usages.items():
             kib_before, count_before = map(max, zip(*usages[:len(usages) // 2 + 1]))
             kib, count = map(statistics.median_high, zip(*usages[-3:]))
@@ -154,7 +167,8 @@ def main():
         # V8 would enlarge its young generation and compile code for longer than the test lasts.
         commands = {"javascript": ["node", "--expose-gc", "--max-semi-space-size=1", "--no-opt", "--liftoff-only",
                                    project / "service.mjs"],
-                    "python": [sys.executable, f"{ROOT}/clients/python/tests/service.py"],
+                    # By default glibc keeps the freed buffers of TLS sockets, so each new peak of connections would look like growth.
+                    "python": ["env", "MALLOC_MMAP_THRESHOLD_=131072", sys.executable, f"{ROOT}/clients/python/tests/service.py"],
                     "c": [program("tests/system/client_service")]}
         with NamedCluster(3, options) as cluster:
             soak = Soak(cluster, commands)

@@ -22,6 +22,7 @@ async function lead() {
       if (!(error instanceof LostError || error instanceof UnavailableError)) throw error;
     });
     globalThis.gc?.(); // Garbage must not count as growth.
+    console.log(`heap ${process.memoryUsage().heapUsed >> 10}`);
   }
 }
 

@@ -28,6 +28,7 @@ def lead():
                 report(f"held {lock.fence} {moment}")
                 time.sleep(0.2)
         gc.collect()                    # Garbage must not count as growth.
+        report(f"heap {sys.getallocatedblocks()}")
 
 
 def move(t):
