@@ -23,7 +23,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from lib.cluster import Cluster, Fake, base_directory, free_ports, program, trusting, wait_for
-from lib.named_cluster import check_follower
+from lib.named_cluster import NamedCluster, check_follower
 from lib.namespaces import enter
 from lib.secured import Certificate, ask, curve, wait_logged
 
@@ -548,6 +548,34 @@ def test_demo(scratch):
 
 def test_watch_under_one_name(_):
     check_follower([program("trilith"), "watch", "--prefix", "services/"])
+
+
+def test_bench_with_new_credentials(_):
+    def wait_for_writes():
+        def revision():
+            time.sleep(0.1)
+            return max((row["revision"] for row in node.rows("trilith-bench/")), default=0)
+
+        before = revision()
+        cluster.wait_for(lambda: revision() > before + 20, "writes of the benchmark")
+
+    command = [program("trilith"), "bench", "--mode", "put", "--seconds", "600", "--keys", "2", "--connections", "1"]
+    with NamedCluster(1) as cluster:
+        node = cluster.nodes[0]
+        bench = cluster.start_client(command)
+        wait_for_writes()
+        for change in (cluster.rotate_token, cluster.replace_secret):
+            change()
+            wait_for_writes()
+        time.sleep(1)                   # A benchmark that ends within its warm-up fails.
+        bench.process.terminate()
+        bench.finish()                  # The deletion of the keys needs a new connection, and thus the new CA.
+        assert not list(node.rows("trilith-bench/"))
+        cluster.clients.remove(bench)
+        bench = cluster.start_client(command)
+        wait_for_writes()
+        cluster.administer("token", "remove", "app")
+        assert bench.process.wait(PATIENCE_S) == 1
 
 
 def main():

@@ -40,6 +40,7 @@
 #define LEADERS_MAX 128u                            /* the most leader addresses that are used */
 #define CONNECTIONS_MAX (8u * LOAD_CONNECTIONS_MAX) /* the limit for all leaders together */
 #define OTHER_FILES_MAX 24u
+#define MILLISECOND_NS 1000000ull
 #define SECOND_NS 1000000000ull
 #define WARMUP_NS SECOND_NS
 /* The time after which a silent connection is dropped; twice a node's default request timeout. */
@@ -47,6 +48,7 @@
 #define ABORT_NS 30000000000ull /* the time without any response that aborts the load */
 #define SAMPLES_MAX (64u * 1024u * 1024u)
 #define FAILURES_MAX 100000u
+#define REFUSAL_PAUSE_US 100000u /* keeps retries of refused credentials below FAILURES_MAX */
 /* The size limit of a transaction's body, which must fit into REQUEST_HEAD_BYTES_MAX with the
  * headers. */
 #define TRANSFER_BYTES_MAX 256u
@@ -104,6 +106,9 @@ static struct {
     int epoll;
     struct prng prng;
     struct target targets[TARGETS_MAX];
+    struct trilith_credentials *credentials; /* an owned copy that follows its files, or NULL */
+    uint64_t files_hash; /* the version of the credentials in `trust` and `authorization` */
+    uint64_t refused_ns; /* the time of the last 401 response or TLS failure */
     /* The trusted certificate authorities, or NULL if no target uses TLS. */
     struct tls_trust *trust;
     char authorization[TOKEN_TEXT_BYTES + 32]; /* the Authorization header line, or "" */
@@ -289,7 +294,9 @@ static struct connection *hand_over(struct connection *c, struct target *target)
 
 static void use_credentials(void)
 {
-    const struct trilith_credentials *credentials = bench.settings->credentials;
+    const struct trilith_credentials *credentials = bench.credentials;
+    if (credentials != NULL) bench.files_hash = credentials->files_hash;
+    tls_trust_destroy(TL_TAKE(&bench.trust));
     bench.authorization[0] = '\0';
     if (credentials != NULL && credentials->token[0] != '\0') {
         (void)snprintf(bench.authorization, sizeof bench.authorization,
@@ -304,6 +311,36 @@ static void use_credentials(void)
             errx(1, "the client certificate has a key or a signature that is too weak");
         }
     }
+}
+
+/* Reads the files of the credentials again if that is due, and adopts their changes. */
+static void refresh_credentials(uint64_t now_ns)
+{
+    if (bench.credentials == NULL) return;
+    uint64_t now_ms = now_ns / MILLISECOND_NS;
+    if (now_ms >= bench.credentials->check_ms) client_credentials_reload(bench.credentials, now_ms);
+    if (bench.credentials->files_hash != bench.files_hash) use_credentials();
+}
+
+static void begin_credentials(void)
+{
+    if (bench.settings->credentials != NULL) {
+        bench.credentials = client_credentials_copy(bench.settings->credentials);
+        if (bench.credentials == NULL) err(1, "malloc");
+    }
+    use_credentials();
+    refresh_credentials(clock_ns());
+}
+
+/* Records a 401 response or a TLS failure, and returns whether the load may continue. */
+static bool tolerate_refusal(bool is_tls_failure)
+{
+    if (bench.credentials == NULL) return false;
+    bench.refused_ns = clock_ns();
+    bool may_retry = client_credentials_may_retry(bench.credentials, is_tls_failure,
+                                                  bench.refused_ns / MILLISECOND_NS);
+    refresh_credentials(bench.refused_ns);
+    return may_retry;
 }
 
 static bool has_idempotency_key(const struct connection *c)
@@ -591,6 +628,10 @@ static void count_response(struct connection *c)
     int status = c->response.status;
     bench.responded_ns = now;
     bench.result.responses_count++;
+    /* The responses of other nodes must not prolong the grace period of a node that refuses. */
+    bool is_accepted = status != 401 && status < 500 && now > bench.refused_ns + SECOND_NS;
+    if (is_accepted && bench.credentials != NULL)
+        client_credentials_record_success(bench.credentials);
     if (status == 200 || status == 201) {
         if (bench.settings->is_once || c->sent_ns >= bench.start_ns + WARMUP_NS) {
             bench.result.ok_count++;
@@ -600,7 +641,7 @@ static void count_response(struct connection *c)
         }
     } else if (status == 404) {
         bench.result.not_found_count++;
-    } else if (status == 401 || status == 403) {
+    } else if (status == 403 || (status == 401 && !tolerate_refusal(false))) {
         bench.result.failed_count++;
         note_denial(c);
     } else {
@@ -664,6 +705,8 @@ static void continue_handshake(struct connection *c, struct bytes received)
     const char *reason = tls_failure(c->tls);
     if (received.count >= 5 && memcmp(received.data, "HTTP/", 5) == 0) {
         deny(c, "the node has no TLS", reason, CLIENT_ADVICE_PLAIN);
+    } else if (tolerate_refusal(true)) {
+        connect_again(c);
     } else {
         deny(c, "the TLS handshake has failed", reason, client_certificate_advice(reason));
     }
@@ -743,6 +786,7 @@ static bool run(void)
     bench.end_ns = bench.start_ns + WARMUP_NS + bench.settings->seconds * SECOND_NS;
     begin_connections();
     while (bench.busy_count > 0) {
+        uint64_t refused_before_ns = bench.refused_ns;
         struct epoll_event events[256];
         /* epoll_wait() returns -1 after a signal. */
         int count = epoll_wait(bench.epoll, events, 256, 1000);
@@ -761,6 +805,8 @@ static bool run(void)
         if (bench.result.failed_count > FAILURES_MAX || bench.result.denial[0] != '\0')
             return false;
         if (now > bench.responded_ns + ABORT_NS) return false;
+        if (bench.refused_ns != refused_before_ns) (void)usleep(REFUSAL_PAUSE_US);
+        refresh_credentials(now);
     }
     return true;
 }
@@ -835,6 +881,7 @@ static void free_all(void)
     free(bench.connections);
     (void)close(bench.epoll);
     tls_trust_destroy(TL_TAKE(&bench.trust));
+    trilith_credentials_destroy(TL_TAKE(&bench.credentials));
     free(bench.body);
     free(bench.latencies_us);
     TL_ASSERT(bench.busy_count == 0);
@@ -862,7 +909,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
         err(1, "malloc");
     }
     resolve_targets();
-    use_credentials();
+    begin_credentials();
     begin_routing();
     bool is_complete = run();
     sum_up(out_result);
