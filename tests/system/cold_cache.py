@@ -215,17 +215,36 @@ def compared_range(table):
         assert response.json().get("succeeded"), response
 
 
-def scan(table, reverse=False):
+def scan(table, reverse=False, prefix="row/", restart=True):
     found, after = [], ""
-    with table.measured():
+    with table.measured(restart=restart):
         while after is not None:
             query = "&reverse" * reverse + (after and f"&after={quote(after)}")
-            response = table.nodes[0].request("GET", f"/v1/kv?prefix=row/&limit=1000{query}")
+            response = table.nodes[0].request("GET", f"/v1/kv?prefix={prefix}&limit=1000{query}")
             assert response.status == 200, response
             page = response.json()
             found += [(item["key"], item["value"]) for item in page["items"]]
             after = page["next"]
-        assert found == sorted((row for row in table.rows.items() if row[0].startswith("row/")), reverse=reverse), "wrong rows"
+        assert found == sorted((row for row in table.rows.items() if row[0].startswith(prefix)), reverse=reverse), "wrong rows"
+
+
+def long_keys(table):
+    """Tests keys that a table stores in segments. Half of them differ in the first segment, and half in the last."""
+    keys = ["long/" + pad(f"{n:04}", (600, 1500, 4091)[n % 3], "k") for n in range(KEYS // 2) for pad in (str.ljust, str.rjust)]
+
+    def put(node, key):
+        table.put(node, key, size=len(key))
+
+    table.each(put, keys)
+    with table.measured(KEYS // 3):
+        table.each(table.get, [key[:-1] + "x" if n % 5 == 0 else key for n, key in enumerate(keys)])
+    for reverse in (False, True):
+        table.restart()
+        # A node prefetches only after its first page fault, and the first long keys of a scan need many pages.
+        table.each(lambda node, key: table.get(node, key, "?consistency=local"), table.sample(3))
+        scan(table, reverse, "long/", restart=False)
+    with table.measured(KEYS):
+        table.each(put, keys)
 
 
 def range_deletion(table):
@@ -285,6 +304,7 @@ PARTS = {
     "compared_range": compared_range,
     "scan": scan,
     "reverse_scan": lambda table: scan(table, reverse=True),
+    "long_keys": long_keys,
     "expiry": expiry,
     "range_deletion": range_deletion,
     "after_idling": after_idling,

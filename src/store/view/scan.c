@@ -18,7 +18,7 @@ struct walk_state {
     struct bytes high; /* exclusive upper bound, as an env key */
     size_t bytes;      /* total size of the keys and values in the page */
     uint64_t steps_count;
-    bool was_large;      /* true if the previous row was large, or a folder */
+    bool was_large;      /* true after a large row, a long key or a folder */
     struct bytes folder; /* the folder at which the walk has stopped for a seek, or empty */
     enum tl_err err;
 };
@@ -218,7 +218,8 @@ static bool on_item(void *context, struct bytes env_key, struct bytes row)
         return false;
     }
     state->steps_count++;
-    state->was_large = row.count + key_excess_bytes(key.count) >= LARGE_ROW_BYTES;
+    /* Each segment of a long key needs a seek, which may wait for the disk. */
+    state->was_large = row.count >= LARGE_ROW_BYTES || key.count > SHORT_KEY_BYTES_MAX;
     set_next(page, key);
     if (!is_row) return true;
     if (folder.count > 0) {

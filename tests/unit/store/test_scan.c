@@ -343,6 +343,21 @@ Test(scan, deleted_keys_take_time_but_are_not_seen)
     cr_assert(bytes_equal(bytes_make(page.next, page.next_bytes), bytes_of("k47")));
 }
 
+Test(scan, time_is_checked_after_each_long_key)
+{
+    char key[600] = "";
+    for (int letter = 'a'; letter <= 'b'; letter++) {
+        memset(key, letter, sizeof key - 1);
+        put(key, "v");
+    }
+    struct scan_page page = page_of((struct scan_range){.prefix = {0}}, 10);
+    page.is_time_up = is_time_up;
+    seen.looks_count = 0;
+    seen.looks_max = 1;
+    run(&page);
+    cr_assert(page.is_cut && page.rows_count == 1);
+}
+
 Test(scan, other_kinds_of_keys_are_not_rows)
 {
     raft_index index = views_applied(views) + 1;
