@@ -144,6 +144,7 @@ def check_mixed(c, upgraded):
         check_equal_increments([node], f"mixed/{node.port}")
         check_old_record(node)
         check_attempts(node)
+    check_key_in_query(old, new)
     check_short_keys_only(new, is_sharded=len(c.nodes) == KINDS["sharded"][0])
     if len(c.nodes) == KINDS["single"][0]:
         check_shallow_txns_only(new)
@@ -159,6 +160,22 @@ def check_attempts(node):
     txn = json.dumps({"then": [{"op": "put", "key": key, "value": "1"} for key in ("a", "stone")]})
     expect(0, "", [node], "checkpoint")
     expect(0, "", [node], "txn", txn)
+
+
+def check_key_in_query(old, new):
+    """Checks that the C library repeats a request whose key an old node refuses in the query, and that the shared cases of
+    all libraries contain the real refusal."""
+    with open(os.path.join(cluster.ROOT, "clients/cases.json"), "rb") as file:
+        case = json.load(file)["responses"]["unknown_key_parameter"]
+    refusal = old.request("PUT", "/v1/kv/?key=/a&ttl=5", "v")
+    assert (refusal.status, refusal.json()) == (case["status"], case["body"]), refusal
+    for key in ("/a&b?", "a//b+c", "a/../b", ".."):
+        expect(0, "", [old], "put", key, "40", "--ttl", "600")
+        expect(0, "42", [old], "incr", key, "--by", "2")
+        for node in (old, new):
+            expect(0, "42", [node], "get", key)
+        expect(0, "", [old], "del", key)
+        expect(3, "", [new], "get", key)
 
 
 def long_key_errors(node):

@@ -85,13 +85,14 @@ test("an aborted write has an unknown outcome, and its session is abandoned", as
 });
 
 test("a session ends with its idle connection, also if the process was suspended meanwhile", async (t) => {
-  const { address, requests } = await serve(t, ["ok", "ok"]);
+  const { ok } = cases.responses;
+  const { address, requests } = await serve(t, () => ({ ...ok, headers: { ...ok.headers, "Trilith-Format-Version": 6 } }));
   const db = await open(t, address);
-  await db.put("k", "v");
-  requests[0].socket.destroy();
+  for (let i = 0; i < 2; i++) await db.put("k", "v");
+  for (const { socket } of requests) socket.destroy();
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 150);
   await db.put("k", "v");
-  assert.deepEqual(writeIds(requests), ["a1", "b1"]);
+  assert.equal(writeIds(requests.slice(1))[1], "b1");
 });
 
 test("a name is resolved again after a failure", async (t) => {

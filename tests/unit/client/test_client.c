@@ -894,12 +894,16 @@ Test(client, child_of_a_fork_has_its_own_session, .timeout = 600)
 
 Test(client, session_ends_with_its_idle_connection, .timeout = 600)
 {
-    static struct scene scene = {.servers = {{.responses = {ok_response}, .responses_count = 1}}};
+    static const char ok[] =
+        "HTTP/1.1 200 OK\r\nTrilith-Format-Version: 6\r\nContent-Length: 0\r\n\r\n";
+    static struct scene scene = {.servers = {{.responses = {ok}, .responses_count = 1}}};
     scene_begin(&scene, 1, 60000);
     cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
-    cr_assert_eq(pthread_join(scene.threads[0], NULL), 0); /* The connection is closed now. */
-    cr_assert_eq(pthread_create(&scene.threads[0], NULL, serve, &scene.servers[0]), 0);
-    cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    for (uint32_t i = 0; i < 2; i++) {
+        cr_assert_eq(pthread_join(scene.threads[0], NULL), 0); /* The connection is closed now. */
+        cr_assert_eq(pthread_create(&scene.threads[0], NULL, serve, &scene.servers[0]), 0);
+        cr_assert_eq(increment(&scene, NULL), TRILITH_OK);
+    }
     scene_end(&scene);
     expect_request(&scene.servers[0], 0, "Trilith-Sequence: 1\r");
 }
