@@ -98,7 +98,7 @@ takes()
 }
 own_options=$("$build_dir/trilith" --usage | grep -o -e '--[a-z0-9-]*=\?' | sort |
     grep -vxE -e '--(timeout|config|token-file|ca|secret-file|client-cert|client-key|endpoints|output)=|--(usage|help|version)')
-[[ $(wc -w <<<"$own_options") == 53 ]] || { echo "options: $own_options"; failures=1; }
+[[ $(wc -w <<<"$own_options") == 55 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'history k' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
     'inspect /nowhere' shell demo bench 'members list' 'members add a' 'members remove a' \
