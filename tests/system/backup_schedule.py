@@ -4,27 +4,25 @@
 Faults come from scripts that replace one call of a program. backup_s3.py tests the timer, a full disk and a real S3 server.
 """
 
+import argparse
 import contextlib
 import os
 import shutil
 import signal
 import subprocess
-import tempfile
 
 from pathlib import Path
 
 from lib.alerts import expect_alert, is_overdue
-from lib.cluster import BUILD, ROOT, Cluster, run_trilith, wait_for
+from lib.backup_site import IN_STORE, KEEP_NOTHING, NOTE_HOLDER, WRITE_ONCE, Site, finish, replaced
+from lib.backups import read, rows_of_export
+from lib.cluster import Cluster, wait_for
 
-TIMEOUT = 180
-KEEP_NOTHING = {f"BACKUP_KEEP_{period}": "0" for period in ("HOURLY", "DAILY", "WEEKLY")}
+WARNING = "trilith-backup: warning: "
 OTHER_CLUSTER = "0123456789abcdef"
-# An injected fault is (program, pattern for its arguments, shell commands that replace the call). In the commands,
-# `real` runs the original program.
 PASS_PART = "dd bs=100K count=1 iflag=fullblock status=none"
 PAUSE = ("zstd", "-q", f"{{ {PASS_PART}; touch paused; while [ -e paused ]; do sleep 0.1; done; cat; }} | real")
 SLOW = ("dd", "*status=progress", f"{{ for _ in {{1..14}}; do {PASS_PART}; [ -e slowed ] || sleep 0.5; done; touch slowed; cat; }} | real")
-NOTE_HOLDER = ("trilith", "schedule\\ claim*", 'echo -n "$3" >holder; real')
 FAILURES = (
     ("File too large", ("dd", "of=*", "trap '' XFSZ; ulimit -f 100; real")),
     ("the upload has failed", ("dd", "of=*", f"{PASS_PART} | real; if read -rn 1; then kill -KILL $$; fi")),
@@ -36,71 +34,37 @@ FAILURES = (
 )
 
 
-def finish(process, code=0, message=""):
-    """Checks the exit code and the error message of a command, and returns its output."""
-    output, errors = process.communicate(timeout=TIMEOUT)
-    assert process.returncode == code and message in errors.decode(), (process.args, process.returncode, output[:500], errors.decode())
-    assert b"hunter2" not in errors, errors
-    return output
+@contextlib.contextmanager
+def paused_run(site, **settings):
+    """Starts trilith-backup and yields its process. The upload is paused midway until the `with` block ends."""
+    process = site.start("run", "--force", faults=[PAUSE, NOTE_HOLDER], **KEEP_NOTHING, **settings)
+    wait_for((site.dir / "paused").exists, 30, "the upload to begin")
+    yield process
+    (site.dir / "paused").unlink()
 
 
-class Site:
-    """A single-node cluster with the token, configuration and destination directory for trilith-backup."""
+@contextlib.contextmanager
+def unchanged(site):
+    before = site.files(), site.last_backup()
+    yield
+    assert (site.files(), site.last_backup()) == before, (before, site.files())
 
-    def __init__(self, cluster):
-        self.cluster, self.node, self.dir = cluster, cluster.nodes[0], Path(cluster.dir)
-        self.store = self.dir / "the backups"
-        self.store.mkdir()
-        (self.dir / "token").write_bytes(self.trilith("token", "add", "saver", "--backup"))
-        (self.dir / "backup.conf").write_text(f"# A comment\n\nBACKUP_DESTINATION={self.store}\nBACKUP_TOKEN_FILE=token\n"
-                                              f"BACKUP_INTERVAL=8760h\nTRILITH_CA={cluster.keys.ca_file}")
-        (self.dir / "rclone.conf").write_text("[disk]\ntype = local\n")
-        self.remote = {"BACKUP_DESTINATION": f"disk:{self.store}", "RCLONE_CONFIG": "rclone.conf"}
 
-    def trilith(self, *words):
-        return run_trilith([self.node], "--secret-file", self.cluster.keys.secret_file, *words, check=True).stdout
+def with_manifests(*paths):
+    return {path.name + suffix for path in paths for suffix in ("", ".manifest")}
 
-    def start(self, *words, faults=(), **settings):
-        scripts = Path(tempfile.mkdtemp(dir=self.dir))
-        path = f"{os.path.abspath(BUILD)}:{os.environ['PATH']}"
-        for name, pattern, commands in faults:
-            (scripts / name).write_text(f'#!/bin/bash\nPATH="{path}" words=("$@")\nreal() {{ {name} "${{words[@]}}"; }}\n'
-                                        f'case "$*" in {pattern}) {commands} ;; *) exec {name} "$@" ;; esac\n')
-            (scripts / name).chmod(0o755)
-        variables = {"PATH": f"{scripts}:{path}", "TMPDIR": self.dir, "TRILITH_ENDPOINTS": self.node.address, **settings}
-        return subprocess.Popen([f"{ROOT}/scripts/trilith-backup", "--config", "backup.conf", *words], cwd=self.dir, env=variables,
-                                stdout=subprocess.PIPE, stderr=subprocess.PIPE)
 
-    def files(self):
-        return {path.name for path in self.store.iterdir()}
+def back_up_value(site, value, **options):
+    assert site.node.put("stone", value).status in (200, 201)
+    return site.back_up(**options)
 
-    def last_backup(self):
-        found = self.node.request("GET", "/v1/cluster").json()["last_backup"]
-        return found and (found["destination"], found["bytes"], found["time_ms"])
 
-    def back_up(self, **options):
-        """Runs trilith-backup, and returns the backup file's path from the cluster's record of its last backup."""
-        before = self.last_backup()
-        finish(self.start("run", "--force", **options))
-        destination, size, _ = after = self.last_backup()
-        path = Path(destination.removeprefix("disk:"))
-        assert after != before and path.stat().st_size == size and path.stat().st_mode & 0o777 == 0o600
-        return path
+def restored_value(site, *words, **settings):
+    backup = finish(site.start("cat", *words, **settings))
+    return rows_of_export(site.trilith("export", "--backup", "-", input=backup))["stone"]
 
-    @contextlib.contextmanager
-    def paused_run(self, **settings):
-        """Starts trilith-backup and yields its process. The upload is paused midway until the `with` block ends."""
-        process = self.start("run", "--force", faults=[PAUSE, NOTE_HOLDER], **KEEP_NOTHING, **settings)
-        wait_for((self.dir / "paused").exists, 30, "the upload to begin")
-        yield process
-        (self.dir / "paused").unlink()
 
-    @contextlib.contextmanager
-    def unchanged(self):
-        before = self.files(), self.last_backup()
-        yield
-        assert (self.files(), self.last_backup()) == before, (before, self.files())
-
+# ---- tests that share a cluster and its backups ----
 
 def test_mistakes(site):
     """Checks that wrong settings are reported before the cluster makes a snapshot, and no message repeats a
@@ -108,14 +72,17 @@ def test_mistakes(site):
     (site.dir / "fstab").write_text(f"server:/backups {site.dir.resolve()} nfs defaults 0 0\n")
     (site.dir / "wrong.token").write_text("trl_" + "0" * 64)
     (site.dir / "quoted.conf").write_text('RCLONE_CONFIG_PASS="hunter2"')
-    with site.unchanged():
+    with unchanged(site):
         for name, *values in (("DESTINATION", "", "relative", ":s3,secret_access_key=hunter2:b", "s3://me:hunter2@host/b"),
                               ("INTERVAL", "daily", "8761h"), ("KEEP_DAILY", "-1"),
-                              ("RECIPIENTS", "AGE-SECRET-KEY-hunter2"), ("RECIPIENT", "age1")):
+                              ("RECIPIENTS", "AGE-SECRET-KEY-hunter2"), ("RECIPIENT", "age1"),
+                              ("APPEND_ONLY", "maybe"), ("CONTINUOUS", "maybe"), ("SEGMENT_INTERVAL", "0s")):
             for value in values:
                 finish(site.start("run", **{f"BACKUP_{name}": value}), 2, f"BACKUP_{name} ")
         finish(site.start("run", "--config", "quoted.conf"), 2, "line 1")
         finish(site.start("list", "--force"), 2, "an option of run")
+        finish(site.start("archive"))
+        finish(site.start("cat", "--until", "some day"), 2, "--until")
         finish(site.start("restore"), 1, "has no backup")
         finish(site.start("run", BACKUP_DESTINATION=site.dir / "missing"), 1, "does not exist")
         finish(site.start("run", faults=[("findmnt", "*", 'findmnt --tab-file fstab "$@"')]), 1, "is not mounted")
@@ -126,27 +93,27 @@ def test_mistakes(site):
 
 def test_one_of_several_runs(site):
     outputs = [finish(process) for process in [site.start("run") for _ in range(3)]] + [finish(site.start("run"))]
-    assert b"".join(outputs).count(b"Stored") == len(site.files()) == 1, outputs
+    assert b"".join(outputs).count(b"Stored") == 1 and site.files() == with_manifests(Path(site.last_backup()[0])), outputs
     expect_alert(site.node.metrics(), False)
 
 
 def test_retention(site):
     """Checks which backups the retention rules keep. The new backup counts as the latest hour, day and week. 30
     December 2019 is the Monday of the first week of 2020."""
-    [first] = site.files()
-    (site.store / first).unlink()
-    cluster = first[17:33]
+    cluster = min(site.files())[17:33]
+    for name in site.files():
+        (site.store / name).unlink()
     kept = ["29990101T0000", "20200108T1230", "20200108T1200", "20200108T0900", "20200107T2300", "20200101T0000", "20191229T2359"]
     expired = ["20200108T0800", "20200107T2200", "20200106T0000", "20191230T0000", "20191223T0000", "20191222T0000"]
     kept, expired = ({f"{time}00Z-{cluster}.backup.zst" for time in times} for times in (kept, expired))
     kept |= {"notes", f"{min(expired)}.saved", f"20100101T000000Z-{OTHER_CLUSTER}.backup.zst", f"20100101T000000Z-{OTHER_CLUSTER}.1.partial"}
     empty = f"20200107T233000Z-{cluster}.backup.zst"
-    kept.add(empty)
+    expired.add(empty)
     for settings in ({}, site.remote):
         for name in (*kept, *expired, f"20200101T000000Z-{cluster}.1.partial"):
             (site.store / name).write_text("" if name == empty else "data")
         new = site.back_up(BACKUP_KEEP_HOURLY="3", BACKUP_KEEP_DAILY="3", **settings)
-        assert site.files() == kept | {new.name}, site.files() ^ kept
+        assert site.files() == kept | with_manifests(new), site.files() ^ kept
         for name in site.files():
             (site.store / name).unlink()
 
@@ -156,24 +123,24 @@ def test_failures(site):
     the lock that excludes other backups."""
     site.back_up(BACKUP_INTERVAL="1s")
     for message, fault in FAILURES:
-        with site.unchanged():
+        with unchanged(site):
             finish(site.start("run", "--force", faults=[fault], **KEEP_NOTHING), 1, message)
-    with site.unchanged(), site.paused_run(BACKUP_STALL_TIMEOUT="4s") as process:
+    with unchanged(site), paused_run(site, BACKUP_STALL_TIMEOUT="4s") as process:
         finish(process, 1, "the upload has made no progress")
-    with site.unchanged(), site.paused_run() as process:
+    with unchanged(site), paused_run(site) as process:
         process.terminate()
         finish(process, 1, "interrupted")
-    with site.unchanged():
-        with site.paused_run() as process:
+    with unchanged(site):
+        with paused_run(site) as process:
             site.node.kill()
             site.cluster.wait_ready([site.node.start()])
         finish(process, 1, "the upload has failed")
-    with site.unchanged():
-        with site.paused_run() as process:
-            site.trilith("schedule", "release", (site.dir / "holder").read_text())
-            site.trilith("schedule", "claim", "rival")
+    with unchanged(site):
+        with paused_run(site) as process:
+            site.schedule("release", (site.dir / "holder").read_text())
+            site.schedule("claim", "rival")
         finish(process, 1, "another run has taken over")
-        site.trilith("schedule", "release", "rival")
+        site.schedule("release", "rival")
     assert not list(site.dir.glob("trilith-backup.*"))
     wait_for(lambda: is_overdue(site.node.metrics()), 20, "two intervals to pass")
     expect_alert(site.node.metrics(), True)
@@ -183,15 +150,15 @@ def test_takeover(site):
     """Checks that the partial upload of a killed backup never gets its final name. To save a minute, the test makes the
     dead process's backup lock expire early."""
     before = site.files()
-    with site.paused_run() as process:
+    with paused_run(site) as process:
         process.kill()
     finish(process, -signal.SIGKILL)
     [left] = site.files() - before
     assert left.endswith(".partial")
-    finish(site.start("run", "--force"), 1, "has not granted the claim")
-    site.trilith("schedule", "claim", (site.dir / "holder").read_text(), "--ttl", "1s")
+    finish(site.start("run", "--force"), 4, "has not granted the claim")
+    site.schedule("claim", (site.dir / "holder").read_text(), "--ttl", "1s")
     wait_for(lambda: b"Stored" in finish(site.start("run", BACKUP_INTERVAL="1s", **KEEP_NOTHING)), 30, "another run to take over")
-    assert site.files() == {os.path.basename(site.last_backup()[0])}
+    assert site.files() == with_manifests(Path(site.last_backup()[0]))
 
 
 def test_slow_upload(site):
@@ -203,47 +170,167 @@ def test_restore(site):
     for key in ("first.key", "second.key", "wrong.key"):
         subprocess.run(["age-keygen", "-o", site.dir / key], check=True, capture_output=True)
     recipients = [subprocess.check_output(["age-keygen", "-y", site.dir / key], text=True).strip() for key in ("first.key", "second.key")]
-    plain = site.store / max(site.files())
+    plain = Path(site.last_backup()[0])
     assert site.node.put("stone", "granite").status == 201
     newest = site.back_up(BACKUP_RECIPIENTS=" ".join(recipients), **site.remote)
     assert finish(site.start("list")).decode().endswith(f"{newest.name} {newest.stat().st_size}\n")
     content = finish(site.start("cat", "--identity", "first.key"))
     assert b"granite" in content
 
-    with Cluster(1, ["--await-restore"], start=False, secured=True) as new:
-        def restore(*words, **settings):
-            return site.start("restore", *words, TRILITH_ENDPOINTS=new.view, TRILITH_CA=new.keys.ca_file,
-                              TRILITH_TOKEN_FILE=new.keys.token_file, **settings)
-
-        node = new.nodes[0].start()
-        wait_for(lambda: "event=listening" in node.log_text(), 20, "the node to listen", node)
+    with site.new_node() as (node, restore):
         finish(restore(), 2, "is encrypted")
         finish(restore("--identity", "wrong.key"), 1, "decoding")
         finish(restore("../token"), 1, "has no backup")
         # A damaged backup must be rejected before any data is restored, because a partly restored cluster refuses every
         # other backup.
         plain.write_bytes(subprocess.check_output(["zstd"], input=finish(site.start("cat", plain.name))[:-1]))
+        finish(restore(plain.name), 1, "is damaged")
+        os.unlink(f"{plain}.manifest")
         finish(restore(plain.name), 1, "trilith: restore")
         os.truncate(plain, plain.stat().st_size // 2)
         finish(restore(plain.name), 1, "decoding")
         foreign = shutil.copy(plain, site.store / f"29990101T000000Z-{OTHER_CLUSTER}.backup.zst")
-        finish(restore(), 2, f"each cluster:\n{newest.name}")
-        future = Path(foreign).rename(site.store / f"2999{plain.name[4:]}")
-        finish(restore(), 2, "is dated in the future")
-        future.unlink()
+        finish(restore(), 2, f"--cluster {newest.name[17:33]}: {newest.name}")
+        os.unlink(foreign)
         finish(restore("--identity", "second.key", **site.remote))
         assert list(node.rows("")) == list(site.node.rows(""))
 
 
+# ---- tests that each have a new cluster ----
+
+def test_life_cycle(site):
+    for i in range(20):                     # Write far more data than `trilith backup` buffers when it reads ahead.
+        assert site.node.put(f"key{i}", os.urandom(400_000)).status == 201
+    for test in (test_mistakes, test_one_of_several_runs, test_retention, test_failures, test_takeover, test_slow_upload, test_restore):
+        test(site)
+        print("ok", test.__name__, flush=True)
+
+
+def test_full_destination(site):
+    """Checks that a lower retention frees the space for the next backup."""
+    oldest, _ = site.back_up(), site.back_up()
+    full = [("dd", f"of={IN_STORE}", f"[ ! -e '{oldest}' ] && real")]
+    with unchanged(site):
+        finish(site.start("run", "--force", faults=full), 1)
+    assert with_manifests(site.back_up(faults=full, **KEEP_NOTHING)) == site.files()
+
+
+def test_locked_files(site):
+    """Checks that files that cannot be deleted stop neither the backup nor the deletion of other files."""
+    cluster = site.back_up().name[17:33]
+    names = [f"2020010{day}T000000Z-{cluster}.{suffix}" for day in "123" for suffix in ("backup.zst", "1.partial")]
+    locks = [("rm", "*20200102*", "false"), ("rclone", "delete*20200102*", "false")]
+    for settings in ({}, site.remote):
+        for name in names:
+            (site.store / name).write_text("data")
+        new = site.back_up(WARNING, faults=locks, **KEEP_NOTHING, **settings)
+        assert site.files() == with_manifests(new) | set(names[2:4]), site.files()
+
+
+def test_refused_operations(site):
+    """Checks that a backup needs neither a listing nor a flush of the directory."""
+    for program, pattern, settings in (("find", IN_STORE, {}), ("sync", "*", {}), ("rclone", "lsf*", site.remote)):
+        back_up_value(site, program, message=WARNING, faults=[(program, pattern, "false")], **settings)
+        assert restored_value(site) == program
+
+
+def test_append_only(site):
+    """Checks that the mode neither renames nor deletes, and that the files of failed uploads are not taken for backups."""
+    finish(site.start("run", faults=WRITE_ONCE), 1)
+    (site.dir / "refused").unlink()
+    site.settings |= {"BACKUP_APPEND_ONLY": "yes", **KEEP_NOTHING}
+    paths = [back_up_value(site, "complete", faults=WRITE_ONCE, **settings) for settings in ({}, site.remote)]
+    assert site.node.put("stone", "incomplete").status == 200
+    for fault in (("dd", "of=*.backup.zst\\ *", "head -c 100 | real"), ("trilith", "verify*", "real; false"),
+                  ("dd", "of=*.manifest\\ *", "real </dev/null; false")):
+        before = site.files()
+        finish(site.start("run", "--force", faults=[fault, *WRITE_ONCE]), 1)
+        [left] = [name for name in site.files() - before if name.endswith(".zst")]
+        finish(site.start("cat", left), 1)
+        assert finish(site.start("list")).decode().split()[::2] == [path.name for path in paths]
+        assert restored_value(site) == "complete"
+    assert not (site.dir / "refused").exists()
+
+
+def test_two_destinations(site):
+    """Checks that each destination has its own claim, schedule and alert."""
+    def overdue():
+        return [each["name"] for each in site.node.request("GET", "/v1/cluster").json()["backups"] if each["overdue"]]
+
+    (far := site.dir / "far").mkdir()
+    site.back_up()
+    site.schedule("claim", "near")
+    assert [b"Stored" in finish(site.start("run", BACKUP_DESTINATION=far)) for _ in range(2)] == [True, False]
+    site.schedule("release", "near")
+    expect_alert(site.node.metrics(), False)
+    site.back_up(BACKUP_DESTINATION=far, BACKUP_INTERVAL="1s")
+    site.back_up()
+    wait_for(lambda: overdue() == [str(far)], 20, "two intervals to pass")
+    expect_alert(site.node.metrics(), True)
+    site.trilith("schedule", "forget", far)
+    expect_alert(site.node.metrics(), False)
+
+
+def test_clocks_ahead(site):
+    clock = site.control_clock()
+    clock.set(8 * 3600)
+    ahead = back_up_value(site, "older")
+    clock.set(0)
+    assert back_up_value(site, "newer").name < ahead.name and restored_value(site) == "newer"
+    finish(site.start("run", "--force", faults=[("trilith", "backup*", "false")], **KEEP_NOTHING), 1)
+    assert restored_value(site) == "newer"
+
+
+def test_signatures(site):
+    def files(path, content, manifest):
+        return {path: content, f"{path}.manifest": manifest}
+
+    signing, intruder = site.create_signing_key("signing"), site.create_signing_key("intruder")
+    public = {"BACKUP_PUBLIC_KEYS": "signing.pub"}
+    old, new = (back_up_value(site, value, **signing) for value in ("old", "new"))
+    assert restored_value(site, **public) == restored_value(site, **signing) == "new"
+    old_manifest, renamed = read(f"{old}.manifest"), old.with_name(f"2999{old.name[4:]}")
+    for path, manifest in ((new, read(f"{new}.manifest")), (new, old_manifest), (new, None), (renamed, old_manifest),
+                           (renamed, old_manifest.replace(old.name.encode(), renamed.name.encode()))):
+        with replaced(files(path, read(old), manifest)):
+            for words in ([], [path.name]):
+                assert not finish(site.start("cat", *words, **public), 1, path.name)
+    for settings in ({}, intruder):
+        planted = back_up_value(site, "planted", **settings)
+        for words, keys in (([], public), ([], signing), ([planted.name], public)):
+            assert not finish(site.start("cat", *words, **keys), 1, "sign")
+    finish(site.start("run", "--force", faults=[("trilith", "backup*", "false")], **KEEP_NOTHING, **signing), 1)
+    assert restored_value(site, new.name, **public) == "new"
+    (site.dir / "both.pub").write_bytes(read(site.dir / "signing.pub") + read(site.dir / "intruder.pub"))
+    back_up_value(site, "second key", **intruder)
+    assert restored_value(site, BACKUP_PUBLIC_KEYS="both.pub") == "second key"
+
+
+def test_without_manifests(site):
+    """Checks that the backups of older versions are ordered by their names."""
+    old = back_up_value(site, "old")
+    os.unlink(f"{old}.manifest")
+    old = old.rename(old.with_name(f"2020{old.name[4:]}"))
+    new = back_up_value(site, "new")
+    for _ in ("with one manifest", "without manifests"):
+        assert finish(site.start("list")).decode().split()[::2] == [old.name, new.name]
+        assert (restored_value(site, old.name), restored_value(site)) == ("old", "new")
+        Path(f"{new}.manifest").unlink(missing_ok=True)
+    old.rename(old.with_name(f"2999{old.name[4:]}"))
+    finish(site.start("cat"), 1, "is dated in the future")
+
+
 def main():
-    with Cluster(1, secured=True) as cluster:
-        site = Site(cluster)
-        for i in range(20):                 # Write far more data than `trilith backup` buffers when it reads ahead.
-            assert site.node.put(f"key{i}", os.urandom(400_000)).status == 201
-        for test in (test_mistakes, test_one_of_several_runs, test_retention, test_failures, test_takeover, test_slow_upload, test_restore):
-            test(site)
-            print("ok", test.__name__, flush=True)
-    print("backup_schedule: only complete backups got a name, failures deleted nothing, and the newest backup was restored")
+    tests = {test.__name__.removeprefix("test_"): test for test in (
+        test_life_cycle, test_full_destination, test_locked_files, test_refused_operations, test_append_only, test_two_destinations,
+        test_clocks_ahead, test_signatures, test_without_manifests)}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", nargs="+", choices=tests, default=tests, help="run only these tests")
+    for name in parser.parse_args().only:
+        with Cluster(1, secured=True) as cluster:
+            tests[name](Site(cluster))
+        print("ok", name, flush=True)
+    print("backup_schedule: only complete backups counted, no failure stopped later backups, and the newest backup was restored")
 
 
 if __name__ == "__main__":

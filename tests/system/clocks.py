@@ -12,45 +12,19 @@ be refused.
 import argparse
 import http.client
 import json
-import mmap
 import os
 import random
-import struct
 import threading
 import time
 
 from lib import cluster as cluster_module
 from lib.cluster import Cluster, program, wait_for
+from lib.shim import Clock, read_clocks
 
 FACTOR = 10
 WINDOW = 60                 # how long clients repeat a request, in seconds on the nodes' accelerated clocks
 HOUR, DAY = 3600, 86400
 KEYS = 40                   # the number of keys that clients append to, chosen so that no value grows large
-
-
-class Clock:
-    """Controls the clocks of one node's process through a file that is shared with clock_shim.so."""
-
-    def __init__(self, path, base, shim):
-        self.path = path
-        with open(path, "wb") as f:
-            f.write(struct.pack("=QQQqQ", FACTOR, *base, 0, 0))
-        fd = os.open(path, os.O_RDWR)
-        self.map = mmap.mmap(fd, 40)
-        os.close(fd)
-        self.base = base
-        self.env = {"LD_PRELOAD": os.path.abspath(shim), "TL_CLOCK": path}
-
-    def set(self, offset):
-        """Shifts the wall clock by `offset` seconds, and restarts the clock if it was stopped."""
-        struct.pack_into("=q", self.map, 24, int(offset * 1e6))
-        struct.pack_into("=Q", self.map, 32, 0)
-
-    def stop(self):
-        real_us, boot_ns = self.base
-        passed_us = (time.clock_gettime_ns(time.CLOCK_BOOTTIME) - boot_ns) * FACTOR // 1000
-        offset_us = struct.unpack_from("=q", self.map, 24)[0]
-        struct.pack_into("=Q", self.map, 32, real_us + passed_us + offset_us)
 
 
 def now():
@@ -63,8 +37,8 @@ def nap(seconds):
 
 
 def set_up(cluster, shim):
-    base = int(time.time() * 1e6), time.clock_gettime_ns(time.CLOCK_BOOTTIME)
-    clocks = [Clock(os.path.join(cluster.dir, f"clock{i}"), base, shim)
+    base = read_clocks()
+    clocks = [Clock(os.path.join(cluster.dir, f"clock{i}"), shim, FACTOR, base)
               for i in range(len(cluster.nodes))]
     for node, clock in zip(cluster.nodes, clocks):
         node.env = clock.env

@@ -30,6 +30,7 @@ MEASURING = (
     ("snapshot", "--rows", "400000", "--kills", "0"),
     ("slow_flush", "--seconds", "30", "--roles", "follower,leader"),
     ("log_verify", "--entries", "200000", "--log-retain", "1GiB"),
+    ("log_archive", "--only", "speed", "--seconds", "20"),
     ("compat_causal", "--rounds", "5", "--seconds", "2"),
     ("dns_names",),
     ("compat_kvs",),

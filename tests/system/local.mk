@@ -48,7 +48,7 @@ system: $(system_test_needs) libtrilith.so.1
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.
 LONG_TESTS = backup clocks crash disk_damage failover handover hostile large_restart links log_verify long_keys loop_latency members \
-    folders power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
+    folders log_archive power_cut repair resharding slow_flush snapshot soak tentative transactions undelete upgrade client_python client_javascript
 long-backup: OPTIONS = --rows 1000000 --only shapes
 long-client_javascript: OPTIONS = --only long faults --rounds 20
 long-client_python: OPTIONS = --only long faults --rounds 20
@@ -61,6 +61,7 @@ long-folders: OPTIONS = --keys 10000
 long-hostile: OPTIONS = --seconds 10
 long-large_restart: OPTIONS = --rows 1000000
 long-links: OPTIONS = --rates 20,100,1000 --nodes 3,5 --delays 0,1,2 --etcd
+long-log_archive: OPTIONS = --rounds 10 --restores 20 --seconds 20
 long-log_verify: OPTIONS = --entries 1000000 --log-retain 1GiB
 long-long_keys: OPTIONS = --only memory --watches 100000
 long-loop_latency: OPTIONS = --seconds 20
@@ -142,7 +143,7 @@ seaweedfs/bin/weed:
 	micromamba create -q -y -p '$(abs_builddir)/seaweedfs' --override-channels -c conda-forge seaweedfs
 check-backup-s3: $(WEED)
 	$(srcdir)/scripts/install-packages --all
-	RELEASE='$(RELEASE)' $(run_system) backup_s3 --weed '$(WEED)' --packages '$(PACKAGES)'
+	RELEASE='$(RELEASE)' $(run_system) backup_s3 --weed '$(WEED)' --packages '$(PACKAGES)' $(OPTIONS)
 check-containers: $(system_test_needs)
 	$(run_system) containers
 check-package:

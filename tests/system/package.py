@@ -143,14 +143,34 @@ def back_up_on_schedule(manual):
     manual.follow("backup.md", "Restoring a backup", 1, 2)
     assert ".backup.zst.age" in manual.follow("backup.md", "Restoring a scheduled backup")
     assert manual.trilith("get shop/stone") == "slate"
+
+
+def restore_a_point_in_time(manual):
+    """Continues with the settings of back_up_on_schedule(), whose destination only the first machine can reach."""
+    first = manual.cluster[0]
+    first.run("sudo find /mnt/backups/trilith -type f -delete; sudo sed -i /RECIPIENTS/d /etc/trilith/backup.conf")
+    manual.sign_and_archive([first])
+    first.wait("trilith-backup list | grep ^Period")
+    manual.trilith("put shop/stone shale")
+    first.wait("trilith-backup cat | trilith export --backup - | grep shale")
+    moment = f"moment={first.run('date +@%s.%3N')}\n"
+    manual.trilith("delete --prefix shop/")
+    first.wait("trilith-backup cat | trilith export --backup - --prefix shop/ | grep '\"keys\":0'")
+    manual.follow("undelete.md", "From the log archive", settings=moment)
+    assert manual.trilith("get shop/stone") == "shale"
+    first.run("sudo systemctl stop trilith-archive")
+    manual.follow("backup.md", "Restoring a backup", 1, 2)
+    manual.follow("backup.md", "Restoring a point in time", settings=moment)
+    assert manual.trilith("get shop/stone") == "shale"
     for machine in manual.cluster:
-        machine.run("sudo rm /etc/trilith/{backup,rclone}.conf")
+        machine.run("sudo rm /etc/trilith/{backup.conf,rclone.conf,signing.key}")
 
 
 def back_up_and_restore(manual):
     first = manual.cluster[0]
     manual.follow("backup.md", "Backups")
     back_up_on_schedule(manual)
+    restore_a_point_in_time(manual)
     manual.trilith("put shop/stone basalt")
     manual.follow("backup.md", "Restoring a backup")
     assert first.run("trilith --ca keys/ca.pem --token-file shop.token get shop/stone") == "granite"

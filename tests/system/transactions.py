@@ -27,11 +27,11 @@ from urllib.parse import quote
 from lib.bench import run_bench
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.shards import wait_equal
-from lib.transactions import (ACCOUNTS, BANKS, Teller, Worker, Workers, account, check_receipts, increments, keys_on_two_nodes, read_rows,
-                              tablet_of, total, wait_without_attempts)
+from lib.transactions import (ACCOUNTS, BANKS, ITEMS, Renamer, Teller, Worker, Workers, account, check_receipts, increments,
+                              keys_on_two_nodes, read_rows, tablet_of, total, wait_without_attempts)
 
 SHARDS = ["--shards", "2", "--enable-fault-injection"]
-RENAMERS, ITEMS = 8, 10
+RENAMERS = 8
 
 
 # ---- comparing responses with those of an unsharded cluster ----
@@ -146,20 +146,6 @@ def locked(cluster, _):
 # ---- bank transfers during failures ----
 
 
-class Renamer(Worker):
-    """A client that renames items by first writing the new key and then deleting the old key."""
-
-    def key(self, item, name):
-        return f"bank/item/{self.number}-{item}/{name}"
-
-    def step(self):
-        name, item = divmod(self.operations, ITEMS)
-        assert self.insist("PUT", f"/v1/kv/{self.key(item, name + 1)}", "0").status in (200, 201)
-        assert self.insist("DELETE", f"/v1/kv/{self.key(item, name)}").status in (200, 204, 404)
-        time.sleep(0.02)
-        return True
-
-
 class Auditor(Worker):
     def step(self):
         bank = self.random.randrange(BANKS)
@@ -254,7 +240,7 @@ def bank(cluster, args):
     tellers = [Teller(cluster, number, args.seed) for number in range(8)]
     renamers = [Renamer(cluster, number, args.seed) for number in range(RENAMERS)]
     for renamer in renamers:
-        assert node.request("POST", "/v1/txn", increments(*((renamer.key(item, 0), 0) for item in range(ITEMS)))).status == 200
+        renamer.create_items()
     auditor, scanner, saver = Auditor(cluster, 0, args.seed), Scanner(cluster, 0, args.seed), Saver(cluster, args.seed, args.backups)
     faults, faults_count = itertools.cycle((kill, pause, cut_off, reshard)), 0
     with Workers([*tellers, *renamers, auditor, scanner, saver]) as workers:

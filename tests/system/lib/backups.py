@@ -182,6 +182,13 @@ def rows_of_node(node, query=""):
         after = page["next"] and "&after=" + quote(decode(page, "next", "next_encoding"), safe="")
 
 
+def rows_of_export(text):
+    """Returns the values of a complete export by their keys."""
+    *rows, end = map(json.loads, text.splitlines())
+    assert end == {"keys": len(rows)}, end
+    return {row["key"]: row["value"] for row in rows}
+
+
 def files_of(directory):
     """Returns the hash of each file in a data directory, except the lock file, to which every program writes its
     pid."""

@@ -1,12 +1,14 @@
-"""Accesses the shared memory through which a test counts, delays and fails a node's flushes with sync_shim.so."""
+"""Accesses the shared memory through which a test controls a node's flushes (sync_shim.so) and clocks (clock_shim.so)."""
 
 import mmap
 import os
 import struct
+import time
 
 from lib.cluster import program
 
 FIELDS = ("commits", "syncs", "hold", "delay_us", "fail", "lose", "table_delay_us")
+ALLOW_PRELOAD = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 
 
 class Shim:
@@ -17,10 +19,40 @@ class Shim:
         self.map = mmap.mmap(fd, 8 * len(FIELDS))
         os.close(fd)
         self.env = {"LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")),
-                    "TL_SHIM": path, "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+                    "TL_SHIM": path, **ALLOW_PRELOAD}
 
     def get(self, name):
         return struct.unpack_from("=Q", self.map, 8 * FIELDS.index(name))[0]
 
     def set(self, name, value):
         struct.pack_into("=Q", self.map, 8 * FIELDS.index(name), value)
+
+
+def read_clocks():
+    """Returns the wall clock in microseconds, and the time since the boot in nanoseconds."""
+    return int(time.time() * 1e6), time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+
+
+class Clock:
+    """Controls the clocks of one node's process through a file that is shared with clock_shim.so."""
+
+    def __init__(self, path, shim=None, factor=1, base=None):
+        self.factor, self.base = factor, base or read_clocks()
+        with open(path, "wb") as f:
+            f.write(struct.pack("=QQQqQ", factor, *self.base, 0, 0))
+        fd = os.open(path, os.O_RDWR)
+        self.map = mmap.mmap(fd, 40)
+        os.close(fd)
+        self.env = {"LD_PRELOAD": os.path.abspath(shim or program("tests/system/clock_shim.so")), "TL_CLOCK": str(path),
+                    **ALLOW_PRELOAD}
+
+    def set(self, offset):
+        """Shifts the wall clock by `offset` seconds, and restarts the clock if it was stopped."""
+        struct.pack_into("=q", self.map, 24, int(offset * 1e6))
+        struct.pack_into("=Q", self.map, 32, 0)
+
+    def stop(self):
+        real_us, boot_ns = self.base
+        passed_us = (time.clock_gettime_ns(time.CLOCK_BOOTTIME) - boot_ns) * self.factor // 1000
+        offset_us = struct.unpack_from("=q", self.map, 24)[0]
+        struct.pack_into("=Q", self.map, 32, real_us + passed_us + offset_us)

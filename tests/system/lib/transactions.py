@@ -10,6 +10,7 @@ from lib.load import NOT_SENT, Caller
 
 # Accounts are grouped into banks, each small enough that one transaction can read all its accounts.
 BANKS, ACCOUNTS = 8, 125
+ITEMS = 10                                  # the number of items of each Renamer
 
 
 def tablet_of(node, key):
@@ -116,12 +117,13 @@ class Teller(Worker):
         super().__init__(*arguments)
         # For each transfer, by the key that counts its executions: its balance changes, and the permitted counts.
         self.transfers = {}
+        self.times = {}                     # the wall clock before and after each transfer, by the same key
 
     def step(self):
         receipt, bank = f"bank/receipt/{self.number}/{len(self.transfers)}", self.random.randrange(BANKS)
         amount = self.random.randrange(1, 100)
         changes = {account(bank, number): by for number, by in zip(self.random.sample(range(ACCOUNTS), 2), (amount, -amount))}
-        body = increments(*changes.items(), (receipt, 1))
+        body, began = increments(*changes.items(), (receipt, 1)), time.time()
         if self.number % 2 == 0:
             response = self.insist("POST", "/v1/txn", body, {"Idempotency-Key": receipt})
         else:
@@ -129,8 +131,26 @@ class Teller(Worker):
         assert response.status in (200, None, 429, 503, 504), response
         is_refused = response is NOT_SENT or b'"outcome":"not_executed"' in response.body
         self.transfers[receipt] = changes, {1} if response.status == 200 else {0} if is_refused else {0, 1}
+        self.times[receipt] = began, time.time()
         time.sleep(0.02)                    # The pause leaves CPU time for the other clients.
         return response.status == 200
+
+
+class Renamer(Worker):
+    """A client that renames items by first writing the new key and then deleting the old key."""
+
+    def key(self, item, name):
+        return f"bank/item/{self.number}-{item}/{name}"
+
+    def create_items(self):
+        assert self.insist("POST", "/v1/txn", increments(*((self.key(item, 0), 0) for item in range(ITEMS)))).status == 200
+
+    def step(self):
+        name, item = divmod(self.operations, ITEMS)
+        assert self.insist("PUT", f"/v1/kv/{self.key(item, name + 1)}", "0").status in (200, 201)
+        assert self.insist("DELETE", f"/v1/kv/{self.key(item, name)}").status in (200, 204, 404)
+        time.sleep(0.02)
+        return True
 
 
 def read_rows(node):
@@ -147,3 +167,27 @@ def check_receipts(rows, tellers, is_final):
             balances.update(changes if count == 1 else {})
     wrong = [key for key in {*balances, *rows} if key.startswith("bank/account/") and balances[key] != rows.get(key, 0)]
     assert not wrong, wrong
+
+
+class Bank(Workers):
+    """Clients that transfer money and rename items, and can afterwards check a restored state of any moment."""
+
+    def __init__(self, cluster, seed):
+        self.tellers, self.renamers = ([kind(cluster, number, seed) for number in range(2)] for kind in (Teller, Renamer))
+        super().__init__(self.tellers + self.renamers)
+        for renamer in self.renamers:
+            renamer.create_items()
+
+    def check_state(self, rows, earliest, latest):
+        """Checks that the rows have the right balances, every item, every transfer that was acknowledged before the time
+        `earliest`, and no transfer that began after the time `latest`."""
+        rows = {key: int(value) for key, value in rows.items() if key.startswith("bank/")}
+        check_receipts(rows, self.tellers, False)
+        items = {key.split("/")[2] for key in rows if key.startswith("bank/item/")}
+        assert len(items) == len(self.renamers) * ITEMS, items
+        for teller in self.tellers:
+            for receipt, (began, ended) in teller.times.items():
+                if receipt in rows:
+                    assert began <= latest, f"{receipt} began {began - latest:.3f} s after {latest}"
+                elif teller.transfers[receipt][1] == {1}:
+                    assert ended >= earliest, f"{receipt} is missing, but was acknowledged {earliest - ended:.3f} s before {earliest}"
