@@ -10,6 +10,7 @@ import os
 import shutil
 import signal
 import subprocess
+import time
 
 from pathlib import Path
 
@@ -27,8 +28,8 @@ FAILURES = (
     ("File too large", ("dd", "of=*", "trap '' XFSZ; ulimit -f 100; real")),
     ("the upload has failed", ("dd", "of=*", f"{PASS_PART} | real; if read -rn 1; then kill -KILL $$; fi")),
     ("the upload has failed", ("trilith", "backup*", "real; false")),
-    ("the upload has failed", ("trilith", "verify*", "real; false")),
-    ("trilith: verify", ("zstd", "-q", "head -c -1 | real")),
+    ("the upload has failed", ("trilith", "*describe*", "real; false")),
+    ("trilith: archive", ("zstd", "-q", "head -c -1 | real")),
     ("differs from the data that was sent", ("dd", "of=*", "tr a b | real")),
     ("renaming or recording", ("mv", "*", "false")),
 )
@@ -85,6 +86,7 @@ def test_mistakes(site):
         finish(site.start("cat", "--until", "some day"), 2, "--until")
         finish(site.start("restore"), 1, "has no backup")
         finish(site.start("run", BACKUP_DESTINATION=site.dir / "missing"), 1, "does not exist")
+        site.trilith("schedule", "forget", site.dir / "missing")
         finish(site.start("run", faults=[("findmnt", "*", 'findmnt --tab-file fstab "$@"')]), 1, "is not mounted")
         finish(site.start("run", BACKUP_RECIPIENTS="age1short"), 1, "malformed recipient")
         finish(site.start("run", BACKUP_TOKEN_FILE="wrong.token"), 1, "unauthenticated")
@@ -219,7 +221,7 @@ def test_locked_files(site):
     """Checks that files that cannot be deleted stop neither the backup nor the deletion of other files."""
     cluster = site.back_up().name[17:33]
     names = [f"2020010{day}T000000Z-{cluster}.{suffix}" for day in "123" for suffix in ("backup.zst", "1.partial")]
-    locks = [("rm", "*20200102*", "false"), ("rclone", "delete*20200102*", "false")]
+    locks = [("rm", "*20200102T*", 'rm "${@/20200102T/other}"; false'), ("rclone", "delete*", "grep -v 20200102T | real; false")]
     for settings in ({}, site.remote):
         for name in names:
             (site.store / name).write_text("data")
@@ -229,7 +231,8 @@ def test_locked_files(site):
 
 def test_refused_operations(site):
     """Checks that a backup needs neither a listing nor a flush of the directory."""
-    for program, pattern, settings in (("find", IN_STORE, {}), ("sync", "*", {}), ("rclone", "lsf*", site.remote)):
+    site.control_clock().stop()             # Backups of the same second must not replace each other.
+    for program, pattern, settings in (("find", IN_STORE, {}), ("rclone", "lsf*", site.remote), ("sync", "*", {})):
         back_up_value(site, program, message=WARNING, faults=[(program, pattern, "false")], **settings)
         assert restored_value(site) == program
 
@@ -241,7 +244,7 @@ def test_append_only(site):
     site.settings |= {"BACKUP_APPEND_ONLY": "yes", **KEEP_NOTHING}
     paths = [back_up_value(site, "complete", faults=WRITE_ONCE, **settings) for settings in ({}, site.remote)]
     assert site.node.put("stone", "incomplete").status == 200
-    for fault in (("dd", "of=*.backup.zst\\ *", "head -c 100 | real"), ("trilith", "verify*", "real; false"),
+    for fault in (("dd", "of=*.backup.zst\\ *", "head -c 100 | real"), ("trilith", "*describe*", "real; false"),
                   ("dd", "of=*.manifest\\ *", "real </dev/null; false")):
         before = site.files()
         finish(site.start("run", "--force", faults=[fault, *WRITE_ONCE]), 1)
@@ -287,7 +290,9 @@ def test_signatures(site):
 
     signing, intruder = site.create_signing_key("signing"), site.create_signing_key("intruder")
     public = {"BACKUP_PUBLIC_KEYS": "signing.pub"}
-    old, new = (back_up_value(site, value, **signing) for value in ("old", "new"))
+    old = back_up_value(site, "old", **signing)
+    time.sleep(1)                           # A second backup in the same second would count only with its manifest.
+    new = back_up_value(site, "new", **signing)
     assert restored_value(site, **public) == restored_value(site, **signing) == "new"
     old_manifest, renamed = read(f"{old}.manifest"), old.with_name(f"2999{old.name[4:]}")
     for path, manifest in ((new, read(f"{new}.manifest")), (new, old_manifest), (new, None), (renamed, old_manifest),

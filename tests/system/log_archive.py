@@ -39,7 +39,7 @@ def times_in(text):
 
 
 class Archiver:
-    """A running `trilith-backup archive`. Signals reach all its processes, as they do under systemd."""
+    """A running `trilith-backup archive`."""
 
     def __init__(self, site, faults=(), **settings):
         self.site, self.log = site, site.dir / f"archiver{len(site.archivers)}.log"
@@ -54,17 +54,14 @@ class Archiver:
         wait_for(lambda: self.process.poll() is not None or text in self.log.read_text(), 30, f"the archiver to print '{text}'")
         assert self.process.poll() is None
 
-    def send_signal(self, number):
-        self.process.send_signal(number)
+    def kill(self):
+        """Kills all processes of the archiver, as systemd does."""
+        self.process.kill()
         for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
             with contextlib.suppress(ProcessLookupError):
                 if os.getsid(pid) == self.process.pid:
-                    os.kill(pid, number)
-
-    def fail(self, number):
-        """Kills or suspends the archiver, and releases its claim, so that the test need not wait for the expiry."""
-        self.send_signal(number)
-        self.site.schedule("release", self.holder, "--archive")
+                    os.kill(pid, signal.SIGKILL)
+        self.process.wait()
 
     def stop(self):
         self.process.terminate()
@@ -146,8 +143,7 @@ def new_site(count=1, *options):
         finally:
             for archiver in site.archivers:
                 if archiver.process.poll() is None:
-                    archiver.send_signal(signal.SIGKILL)
-                    archiver.process.wait()
+                    archiver.kill()
 
 
 # ---- restores after failures under load ----
@@ -169,7 +165,8 @@ def check_bank(site, args):
             wait_points()
             cluster.wait_ready([victim.start()])
             time.sleep(chooser.random())
-            archiver.fail(signal.SIGKILL)
+            archiver.kill()
+            site.schedule("release", archiver.holder, "--archive")      # This saves the wait for the claim's expiry.
             archiver = Archiver(site)
             finish(site.start("run", "--force"))
             wait_points()
@@ -202,7 +199,7 @@ def check_restore(site, *options):
 
     token = site.trilith("token", "add", "late", "--read", "counter").decode().strip()
     lease, key = site.node.request("POST", "/v1/leases?ttl=3600&tag=t").json()["lease"], quote("{t}leased")
-    assert site.node.put(f"{key}?lease={lease}", "value").status == increment(site.node).status == 201
+    assert site.node.put(f"{key}?lease={lease}", "value").status == 201 and increment(site.node).status == 200
     site.wait_archived()
     rows = [(row["key"], row["value"], row["revision"]) for row in site.node.rows("")]
     kill_all(site.cluster)
@@ -269,8 +266,9 @@ def test_lost_quorum(_):
 
 def test_defective_segments(_):
     with new_site() as site, new_site() as other:
-        other.begin()
+        archiver = other.begin()
         other.write("foreign")
+        archiver.stop()
         foreign = other.segments()[-1]
         archiver = site.begin()
         states, paths = zip(*((site.write(f"key{number}"), site.segments()[-1]) for number in range(3)))
@@ -285,7 +283,7 @@ def test_defective_segments(_):
             for defect in defects:
                 with replaced(defect):
                     for words in ((), until(states[2][1])):
-                        finish(site.start("cat", *words), 1, "trilith")
+                        finish(site.start("cat", *words), 1, "the nearest earlier restore point")
                     assert site.restored(*until(states[number - 1][1])) == states[number - 1]
         with replaced({str(paths[0]).replace(".segment", "0.segment"): paths[0].read_bytes()}):
             assert site.restored() == states[2]
@@ -357,20 +355,22 @@ def test_disks_set_back(_):
 # ---- the archiver's surroundings ----
 
 def test_overlap(_):
-    """Suspends an archiver during an upload, which it completes after its successor has stored the same entries."""
+    """Suspends only the process that renews an archiver's claim, so that two archivers store the same entries."""
     with new_site() as site:
-        first = site.begin(faults=[("dd", "of=*.segment.*", "while [ -e pause ]; do touch paused; sleep 0.1; done; real")])
+        first = site.begin()
         site.write("before")
-        (site.dir / "pause").touch()
-        assert site.node.put("repeated", "value").status == 201
-        wait_for((site.dir / "paused").exists, 30, "an upload")
-        first.fail(signal.SIGSTOP)
+        first.process.send_signal(signal.SIGSTOP)
+        site.schedule("release", first.holder, "--archive")
         second = Archiver(site)
-        state, count = site.write("second"), len(site.segments())
-        (site.dir / "pause").unlink()
-        first.send_signal(signal.SIGCONT)
-        wait_for(lambda: len(site.segments()) > count, 30, "the first archiver's segment")
-        assert site.restored()[0] == state[0]
+
+        def is_repeated():
+            site.write(f"key{time.time()}")
+            revisions = [manifest_of(path)["revision"] for path in site.segments()]
+            return len(set(revisions)) < len(revisions)
+
+        wait_for(is_repeated, 30, "two segments with the same entry")
+        first.process.send_signal(signal.SIGCONT)
+        first.wait_output("another run has taken over")
         second.stop()
         site.write("after")
         assert not site.listed("Gap")
