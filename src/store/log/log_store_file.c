@@ -9,8 +9,10 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/magic.h>
 #include <stdio.h>
 #include <sys/stat.h>
+#include <sys/statfs.h>
 #include <unistd.h>
 
 #include "../env/lmdb_env.h"
@@ -21,6 +23,9 @@
  * one large folio (ext4 since Linux 6.16). Each later write and flush of a page visits all blocks
  * of its folio, so these writes are small. */
 #define FILL_BYTES (16u * 1024u)
+/* The limit of the prefill on a container's own file system, which only trials and tests use. They
+ * create many nodes on one disk, and each full prefill would stall the flushes of the others. */
+#define OVERLAY_FILL_BYTES_MAX ((size_t)8 << 20)
 
 /* The options and temporary paths for the creation of a data file. */
 struct creation {
@@ -113,6 +118,9 @@ static int fill_fd(int fd, size_t bytes)
     if (fstat(fd, &status) != 0) {
         return errno;
     }
+    struct statfs system;
+    if (fstatfs(fd, &system) == 0 && system.f_type == OVERLAYFS_SUPER_MAGIC)
+        bytes = TL_MIN(bytes, OVERLAY_FILL_BYTES_MAX);
     size_t at = (size_t)status.st_size;
     while (at < bytes) {
         ssize_t count = pwrite(fd, zeros, TL_MIN(sizeof zeros, bytes - at), (off_t)at);
