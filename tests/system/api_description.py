@@ -201,8 +201,7 @@ def operations(cluster, secured, isolated):
             ask(414, "/v1/watch?key=" + long_key), ask(503, "/v1/watch", at=unformed)],
         "post /v1/checkpoints": [
             ask(201, "/v1/checkpoints"), ask(201, "/v1/checkpoints", Trilith_Tie_Positions="true"),
-            ask(201, "/v1/checkpoints?indexes=true", at=sharded),
-            ask(400, "/v1/checkpoints?at=1"), ask(201, "/v1/checkpoints", at=sharded), ask(503, "/v1/checkpoints", at=unformed)],
+            ask(400, "/v1/checkpoints?at=1"), ask(201, "/v1/checkpoints?indexes=true", at=sharded), ask(503, "/v1/checkpoints", at=unformed)],
         "post /v1/leases": [
             ask(201, "/v1/leases?ttl=1000", Idempotency_Key="a lease"), ask(400, "/v1/leases"),
             ask(415, "/v1/leases?ttl=1", Content_Encoding="gzip"), ask(201, "/v1/leases?ttl=1&tag=a", at=sharded),

@@ -114,7 +114,9 @@ def test_wrong_snapshot(_):
             # The cluster is idle, so the backup must end at the last applied log entry of each tablet.
             saved = [group["index"] for group in verify(path)["groups"][1:]]
             assert saved == [group["applied"] for group in node.request("GET", "/v1/status").json()["groups"][1:]], saved
-        check_limits(node)
+    # A new cluster has no pause after an earlier checkpoint, during which it would refuse the next one.
+    with Cluster(1, ["--shards", "1"]) as cluster:
+        check_limits(cluster.nodes[0])
 
 
 def await_lost_quorum(nodes, groups):

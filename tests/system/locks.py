@@ -682,7 +682,7 @@ def test_flood(_):
         def renewals_count():
             return c.run("-o", "table", "log", "show", "--limit", "1000").count("touch")
 
-        holder = c.start("lock", "old", "--ttl", "6", "--", *SLEEPER)
+        holder = c.start("lock", "old", "--ttl", "18", "--", *SLEEPER)
         holder.line(0)
         assert any(is_full() for _ in range(256))
         count = renewals_count()
