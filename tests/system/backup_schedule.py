@@ -188,6 +188,7 @@ def test_restore(site):
         plain.write_bytes(subprocess.check_output(["zstd"], input=finish(site.start("cat", plain.name))[:-1]))
         finish(restore(plain.name), 1, "is damaged")
         os.unlink(f"{plain}.manifest")
+        plain = plain.rename(site.store / f"2020{plain.name[4:33]}.backup.zst")     # a backup of an older version
         finish(restore(plain.name), 1, "trilith: restore")
         os.truncate(plain, plain.stat().st_size // 2)
         finish(restore(plain.name), 1, "decoding")
