@@ -209,13 +209,15 @@ void catalog_format_time(uint64_t time_ms, char out_text[CATALOG_TIME_TEXT_BYTES
 }
 
 /* Returns whether a file has newer data than another. A writer that cannot read all manifests
- * chooses too low a timeline, so timelines do not count if the indexes and the clock agree. */
+ * chooses too low a timeline, so timelines do not count if the indexes and the clock agree, or if
+ * a timeline is unknown. */
 static bool is_newer(const struct catalog_file *file, const struct catalog_file *other)
 {
-    int by_indexes = compare_indexes(&file->manifest.span, &other->manifest.span);
-    bool is_agreed =
-        by_indexes != 0 && by_indexes == compare_numbers(file->name_ms, other->name_ms);
-    return is_agreed ? by_indexes > 0 : file > other;
+    const struct log_span *a = &file->manifest.span, *b = &other->manifest.span;
+    int by_indexes = compare_indexes(a, b);
+    bool uses_indexes = a->timeline == 0 || b->timeline == 0 ||
+                        by_indexes == compare_numbers(file->name_ms, other->name_ms);
+    return by_indexes != 0 && uses_indexes ? by_indexes > 0 : file > other;
 }
 
 /* Appends a sentence about a file to an error, and returns NULL. */

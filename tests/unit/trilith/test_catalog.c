@@ -214,6 +214,15 @@ Test(catalog, a_backup_with_too_low_a_timeline_is_still_the_newest)
     cr_assert_str_eq(expired(0, 0, 0), "");
 }
 
+Test(catalog, a_backup_with_an_unknown_timeline_is_ordered_by_its_indexes)
+{
+    BACKUP('A', 8 * HOUR, 5);
+    BACKUP('B', 10, 10);
+    catalog.files[1].manifest.span.timeline = 0;
+    catalog_finish(&catalog);
+    cr_assert_str_eq(until(0), "B");
+}
+
 Test(catalog, backups_without_manifests_are_ordered_by_name)
 {
     BACKUP('A', 5, 0, .lacks_manifest = true);
