@@ -801,7 +801,9 @@ const char *member_fault_name(enum member_fault fault)
 void node_get_status(const struct node *node, struct node_status *out_status)
 {
     (void)node;
+    static const struct schedules no_schedules;
     *out_status = fake.status;
+    out_status->schedules = &no_schedules;
 }
 
 void node_get_group_status(const struct node *node, raft_group group,
