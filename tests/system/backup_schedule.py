@@ -215,6 +215,7 @@ def test_full_destination(site):
     full = [("dd", f"of={IN_STORE}", f"[ ! -e '{oldest}' ] && real")]
     with unchanged(site):
         finish(site.start("run", "--force", faults=full), 1)
+        finish(site.start("run", "--force", faults=[("dd", "of=*.manifest*", "real </dev/null; false")]), 1)
     assert with_manifests(site.back_up(faults=full, **KEEP_NOTHING)) == site.files()
 
 
