@@ -168,7 +168,8 @@ def test_cron_job(directory):
     variables = environment_of(container, "backup", "shop", {})
     assert variables["TRILITH_ENDPOINTS"].removesuffix(":8080") in environment_of(node, "trilith-0", "shop", {})["TRILITH_ALIAS"].split(",")
     run(f"{ROOT}/scripts/{container['command'][0]}", "list", "--config", write(directory, "backup.conf", ""),
-        env={**variables, "BACKUP_DESTINATION": directory})
+        env={**variables, "BACKUP_DESTINATION": directory,
+             "PATH": os.path.dirname(os.path.abspath(program("trilith"))) + os.pathsep + os.environ["PATH"]})
 
 
 def test_archiver():
