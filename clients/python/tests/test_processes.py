@@ -55,6 +55,20 @@ class Scripts(Base):
             atexit.register(first.incr, "n")
             """)
 
+    def test_a_program_with_gevent_exits_while_the_thread_of_its_client_wakes_up(self):
+        self.check_count(1, """
+            from gevent import monkey; monkey.patch_all()
+            import sys, trilith
+            db = trilith.connect(timeout=60)
+            db.incr("n")
+            loop = db._thread._loop
+            def tick(): loop.call_later(0.001, tick)
+            loop.call_soon_threadsafe(tick)
+            class SlowExit:
+                def __del__(self, sleep=monkey.get_original("time", "sleep")): sleep(0.1)
+            sys.slow_exit = SlowExit()
+            """)
+
     def test_a_client_from_before_the_patch_of_gevent_verifies_certificates(self):
         self.check_count(1, """
             import os, trilith, unittest, warnings

@@ -4,8 +4,11 @@ asyncio allows one running event loop in each such thread. A loop in a greenlet 
 computes, and would continue in the child of a fork().
 """
 
+import asyncio
 import contextlib
 import queue
+import select
+import selectors
 import sys
 import threading
 from collections.abc import Callable
@@ -31,6 +34,20 @@ def new_mutex() -> contextlib.AbstractContextManager[bool]:
     """Returns a reentrant lock between threads. A greenlet must not yield while it holds the lock."""
     mutex: contextlib.AbstractContextManager[bool] = sys.modules["_thread"].RLock()
     return mutex
+
+
+def new_event_loop() -> asyncio.AbstractEventLoop:
+    """Returns an event loop for the calling thread that never switches to gevent's hub.
+
+    An exiting interpreter ends daemon threads with pthread_exit(), which crashes the process on the stack of a greenlet.
+    """
+    if not _gevent() or sys.platform == "win32":
+        return asyncio.new_event_loop()
+
+    class Selector(selectors.PollSelector):
+        _selector_cls = original(select, "poll")
+
+    return asyncio.SelectorEventLoop(Selector())
 
 
 def start_thread(function: Callable[[], None], name: str) -> Callable[[], None]:

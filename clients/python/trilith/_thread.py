@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from . import aio
 from ._errors import Closed
-from ._native import Mailbox, new_mutex, original, start_thread
+from ._native import Mailbox, new_event_loop, new_mutex, original, start_thread
 
 T = TypeVar("T")
 
@@ -90,7 +90,7 @@ class ClientThread:
 
     def _run_loop(self, report: Callable[[asyncio.AbstractEventLoop | Exception], None]) -> None:
         try:
-            loop = asyncio.new_event_loop()     # Under gevent, a loop works only in the thread that has created it.
+            loop = new_event_loop()     # Under gevent, a loop works only in the thread that has created it.
         except Exception as error:
             report(error)
             return
