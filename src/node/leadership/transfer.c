@@ -124,12 +124,17 @@ static void finish_with(struct node_leader_transfer *transfer, enum transfer_ver
 /* ---- the steps ---- */
 
 /* Returns whether to retry a leadership transfer instead of refusing it now. The obstacle may be
- * temporary, because a new leader may not have received messages from its peers yet. */
+ * temporary, because a new leader may not have received messages from its peers yet. A target that
+ * is catching up, as after a restart, gets half of the request's time. Writes continue meanwhile.
+ */
 static bool may_be_temporary(const struct node_leader_transfer *transfer,
                              enum transfer_verdict verdict)
 {
     TL_ASSERT(transfer->state == TRANSFER_STATE_SEEKING);
     const struct node *node = transfer->node;
+    if (verdict == TRANSFER_LAGGING && !transfer->is_dry_run) {
+        return node->now_ns - transfer->begun_ns < (transfer->deadline_ns - transfer->begun_ns) / 2;
+    }
     bool is_temporary = verdict == TRANSFER_SILENT || verdict == TRANSFER_LAGGING ||
                         verdict == TRANSFER_NO_SUCCESSOR;
     return is_temporary && node->now_ns - transfer->begun_ns < node->options.election_timeout_ns;
