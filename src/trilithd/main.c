@@ -608,8 +608,7 @@ static enum tl_err open_healthy_pump(struct program *program, struct tl_fault *o
     while (err == TL_OK && (err = open_pump(program, out_fault)) == TL_ERR_CORRUPT) {
         enum store_repair before = *repair;
         if (before == STORE_REPAIR_ENDED) break;
-        log_event(LOG_LEVEL_ERROR, "store_damaged", "file=\"%s\" reason=\"%s\"", out_fault->file,
-                  out_fault->reason);
+        log_fault("store_damaged", out_fault);
         err = repair_if_damaged(options, credentials, repair, out_fault);
         if (*repair == before) return TL_ERR_CORRUPT;
     }

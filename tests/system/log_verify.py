@@ -173,7 +173,7 @@ def a_flipped_byte_is_named(cluster):
     os.mkdir(os.path.join(victim.dir, "set-aside"))
     logged = len(victim.log_text())
     victim.start()
-    named = rf"event=(start_failed|storage_failed|log_entry_damaged) .*group=1 index={index}\b"
+    named = rf"event=(start_failed|storage_failed|store_damaged|log_entry_damaged) .*group=1 index={index}\b"
     wait_for(lambda: re.search(named, victim.log_text()[logged:]), 10, "the node to name the entry")
     if group["table"]["index"] < index:
         assert victim.wait() == 4
