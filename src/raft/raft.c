@@ -87,7 +87,8 @@ static void check_role(const struct raft *raft)
     if (raft->role != RAFT_FOLLOWER) TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE);
 }
 
-/* Asserts the invariants that hold between any two calls into the Raft core. */
+/* Asserts the invariants that hold between any two calls into the Raft core. The inputs and
+ * raft_output() call this function at their end, so no output follows a violation. */
 static void raft_check(struct raft *raft)
 {
     check_monotone(raft); /* T1, C1, C2, L1: term, commit and applied index never decrease */
@@ -276,7 +277,6 @@ void raft_truncate(struct raft *raft, raft_index from)
 
 void raft_advance(struct raft *raft, uint64_t now_ns)
 {
-    raft_check(raft);
     raft->now_ns = TL_MAX(raft->now_ns, now_ns);
     if (!raft->is_started) {
         raft->is_started = true;
@@ -402,7 +402,6 @@ static void step_by_type(struct raft *raft, struct raft_message *message)
 
 void raft_message(struct raft *raft, struct raft_message *message)
 {
-    raft_check(raft);
     if (!is_for_us(raft, message)) {
         raft->messages_dropped_count++;
     } else if (message->term < raft->term) {
@@ -431,7 +430,6 @@ enum tl_err raft_may_propose(const struct raft *raft, uint32_t bytes)
 enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
                          raft_index *out_index, raft_term *out_term)
 {
-    raft_check(raft);
     TL_ASSERT(entry_type_of(entry) != ENTRY_GENESIS);
     /* Configuration entries must be proposed with raft_propose_conf(). */
     TL_ASSERT(entry_type_of(entry) != ENTRY_CONF);
@@ -448,7 +446,6 @@ enum tl_err raft_propose(struct raft *raft, struct buf *entry, uint64_t time_us,
 
 void raft_append_done(struct raft *raft, uint64_t sequence)
 {
-    raft_check(raft);
     raft_ops_done(raft, sequence);
     raft_update_evictable(raft);
     bool has_voted_durably =
@@ -469,7 +466,6 @@ void raft_append_done(struct raft *raft, uint64_t sequence)
 
 void raft_applied(struct raft *raft, raft_index index)
 {
-    raft_check(raft);
     TL_ASSERT(index >= raft->applied);
     /* C2: only committed and durable entries are applied. */
     TL_ASSERT(index <= TL_MIN(raft->commit, raft->ops.durable));
@@ -482,7 +478,6 @@ void raft_applied(struct raft *raft, raft_index index)
 
 void raft_compacted(struct raft *raft, const struct raft_base *base)
 {
-    raft_check(raft);
     TL_ASSERT(base->index >= raft->log.base.index);
     TL_ASSERT(base->index <= raft->applied);
     raft->log.base = *base;
@@ -491,7 +486,6 @@ void raft_compacted(struct raft *raft, const struct raft_base *base)
 
 void raft_verified(struct raft *raft)
 {
-    raft_check(raft);
     TL_ASSERT(raft->verify.index != 0);
     TL_ASSERT(raft->verify.is_requested);
     if (raft->verify.reply.to != RAFT_ID_NONE && raft->verify.term == raft->term) {
@@ -503,7 +497,6 @@ void raft_verified(struct raft *raft)
 
 void raft_peer_lost(struct raft *raft, raft_id peer_id)
 {
-    raft_check(raft);
     struct raft_peer *peer = raft_peer_find(raft, peer_id);
     if (raft->role == RAFT_LEADER && peer != NULL && peer->state == RAFT_REPLICATE) {
         /* The appends in flight were lost with the connection. */
@@ -559,7 +552,6 @@ static void output_progress(const struct raft *raft, struct raft_output *output)
 
 const struct raft_output *raft_output(struct raft *raft)
 {
-    raft_check(raft);
     struct raft_output *output = &raft->output;
     output->log_reads_count = 0;
     output->snapshots_count = 0;

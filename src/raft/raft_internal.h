@@ -35,10 +35,13 @@
 
 /* How long a leader waits for an append to carry a new commit index before it sends a heartbeat. */
 #define RAFT_COMMIT_NOTIFY_NS 2000000ull
+#define RAFT_COMMIT_NOTIFY_BUSY_NS 20000000ull /* the same delay on a busy host */
 /* How long a leader waits for a quorum to confirm a linearizable read before it asks all peers. */
 #define RAFT_READ_WIDEN_NS 5000000ull
-#define RAFT_READ_RETRY_NS 100000000ull /* delay before a follower repeats its read request */
-#define RAFT_READ_TRIES_MAX 16u /* number of recent read requests whose replies are accepted */
+/* The least time between two rounds for reads that overlap; above a round trip in a busy LAN. */
+#define RAFT_READ_OVERLAP_NS 4000000ull
+#define RAFT_READ_RETRY_NS 100000000ull /* least delay before a follower repeats a read request */
+#define RAFT_READ_ROUNDS_MAX 32u        /* limit of the pending rounds for reads */
 /* How long a local log write may take before the node transfers leadership and stops
  * campaigning. */
 #define RAFT_DISK_STALLED_NS 500000000ull
@@ -194,8 +197,9 @@ struct raft_peer {
     uint64_t sequence_acked;
     /* Id of the peer's read request that waits for the next leadership check; 0 if none. */
     uint64_t read_gathering;
-    /* Id of the peer's read request that the current leadership check covers; 0 if none. */
-    uint64_t read_asking;
+    /* For each pending check, the id of the peer's read request that it covers, or 0. Indexed like
+     * raft_reads.rounds. */
+    uint64_t read_requests[RAFT_READ_ROUNDS_MAX];
 
     /* The next four fields are kept when this node's role changes. */
     /* Age of the peer's oldest unfinished log write, according to its last report. */
@@ -225,34 +229,29 @@ struct raft_peer {
 
 /* ---- reads (raft_read.c) ---- */
 
+/* A leader's check of its leadership, or a follower's request for a read index. */
+struct raft_read_round {
+    uint64_t batch; /* the newest batch of this node's reads that the round covers */
+    uint64_t began_ns;
+    raft_index commit; /* the commit index when the round began */
+};
+
 struct raft_reads {
-    uint64_t wanted; /* number of the newest batch of linearizable reads (batches count from 1) */
-    /* The newest batch of reads whose read index this node is waiting for, if it is waiting. */
-    uint64_t asked;
-    uint64_t done; /* the newest batch of reads whose read index is known */
-    raft_index index;
-    bool is_asking;
+    uint64_t wanted;        /* the newest batch of linearizable reads (batches count from 1) */
+    uint64_t asked;         /* the newest batch for which a round has begun */
+    uint64_t done;          /* the newest batch whose read index is known */
+    raft_index index;       /* the read index of the batches up to `done` */
+    uint32_t pending_count; /* the number of rounds that have not ended, which are the newest */
 
     /* Fields that a follower uses. */
-    uint64_t asked_ns;
-    bool is_retry_due;
-    /* Id of the last read index request sent to the leader. Ids are never reused, because a late
-     * reply would then confirm newer reads (etcd #20418). */
-    uint64_t context;
-    uint64_t context_first; /* id of the oldest read request whose reply is still accepted */
-    /* For each recent read index request sent to the leader, the number of the newest batch of
-     * local reads that its reply will complete. Indexed by request id modulo the array size. */
-    uint64_t tries[RAFT_READ_TRIES_MAX];
+    uint64_t context;       /* the id of the newest request */
+    uint64_t round_took_ns; /* the time that the last reply took; 0 if there was none */
 
     /* Fields that a leader uses. */
-    /* True while the leader waits for a quorum to confirm its leadership for reads. */
-    bool is_round;
-    bool is_widened;
-    /* The sequence number that a quorum must echo to confirm the pending reads. */
-    uint64_t round_sequence;
-    uint64_t round_ns;
-    raft_index round_index;
-    uint64_t sequence; /* a counter sent with every append and heartbeat, which the replies echo */
+    uint64_t sequence;         /* the id of the newest check, which appends and heartbeats carry */
+    uint64_t sequence_widened; /* the id of the newest check that was sent to all peers */
+
+    struct raft_read_round rounds[RAFT_READ_ROUNDS_MAX]; /* indexed by id modulo the size */
 };
 
 struct raft {
@@ -322,9 +321,9 @@ struct raft {
     uint64_t heartbeat_ns;     /* on the leader, when the next heartbeat is due */
     uint64_t commit_notify_ns; /* on the leader, when to send the commit index; 0 if not due */
     uint64_t committed_ns;     /* on the leader, when it last advanced the commit index */
-    /* True if the last two advances of the commit index were at least RAFT_COMMIT_NOTIFY_NS
-     * apart. */
+    /* True if the last two advances of the commit index were too far apart to wait for a third. */
     bool is_commit_isolated;
+    bool is_busy; /* the setting of raft_set_busy() */
 
     /* Fields that a leader uses. */
     uint64_t leading_began_ns;

@@ -212,7 +212,7 @@ void raft_peer_begin(const struct raft *raft, struct raft_peer *peer)
     peer->sequence_sent = 0;
     peer->sequence_acked = 0;
     peer->read_gathering = 0;
-    peer->read_asking = 0;
+    memset(peer->read_requests, 0, sizeof peer->read_requests);
     raft_peer_to_probe(peer, raft->log.last + 1);
     raft_peer_check(raft, peer);
 }
@@ -264,8 +264,24 @@ static raft_index match_of(const void *context, raft_id id)
     return raft->ops.durable;
 }
 
-/* Schedules a heartbeat that tells peers the new commit index. It is normally delayed by
- * RAFT_COMMIT_NOTIFY_NS, and skipped if an append has carried the index by then. It is due at once
+void raft_set_busy(struct raft *raft, bool is_busy)
+{
+    raft->is_busy = is_busy;
+}
+
+static uint64_t commit_notify_delay_ns(const struct raft *raft)
+{
+    return raft->is_busy ? RAFT_COMMIT_NOTIFY_BUSY_NS : RAFT_COMMIT_NOTIFY_NS;
+}
+
+/* Returns whether the peer has entries of which it has not been told that they are committed. */
+static bool lacks_commit(const struct raft *raft, const struct raft_peer *peer)
+{
+    return peer->commit_sent < TL_MIN(raft->commit, peer->match);
+}
+
+/* Schedules a heartbeat that tells peers the new commit index. It is normally delayed,
+ * and skipped if an append has carried the index by then. It is due at once
  * if no append is likely to follow: all entries are committed, and the commit index has been
  * advancing only rarely. */
 static void schedule_commit_notify(struct raft *raft)
@@ -274,7 +290,7 @@ static void schedule_commit_notify(struct raft *raft)
     if (raft->is_commit_isolated && raft->commit == raft->log.last) {
         raft->commit_notify_ns = raft->now_ns + 1; /* at the next raft_advance() */
     } else if (raft->commit_notify_ns == 0) {
-        raft->commit_notify_ns = raft->now_ns + RAFT_COMMIT_NOTIFY_NS;
+        raft->commit_notify_ns = raft->now_ns + commit_notify_delay_ns(raft);
     }
 }
 
@@ -291,7 +307,8 @@ void raft_maybe_commit(struct raft *raft)
     if (raft_log_term(&raft->log, index) == raft->term) {
         raft_commit_to(raft, index);
         raft->leader_commit = raft->commit;
-        raft->is_commit_isolated = raft->now_ns - raft->committed_ns >= RAFT_COMMIT_NOTIFY_NS;
+        raft->is_commit_isolated =
+            raft->now_ns - raft->committed_ns >= commit_notify_delay_ns(raft);
         raft->committed_ns = raft->now_ns;
         schedule_commit_notify(raft);
     }
@@ -400,7 +417,7 @@ static void step_ack(struct raft *raft, struct raft_peer *peer, raft_index match
     } else if (peer->state == RAFT_NEEDS_SNAPSHOT && match >= raft->log.base.index) {
         raft_peer_to_probe(peer, peer->match + 1);
     }
-    if (peer->commit_sent < TL_MIN(raft->commit, peer->match)) {
+    if (lacks_commit(raft, peer)) {
         schedule_commit_notify(raft);
     }
 }
@@ -588,6 +605,7 @@ void raft_replicate(struct raft *raft)
     if (raft->role != RAFT_LEADER) {
         return;
     }
+    bool is_commit_known = true;
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         struct raft_peer *peer = &raft->peers[i];
         peer->output_bytes = 0;
@@ -621,7 +639,9 @@ void raft_replicate(struct raft *raft)
             }
             send_from_memory(raft, peer);
         }
+        is_commit_known = is_commit_known && !lacks_commit(raft, peer);
     }
+    if (is_commit_known) raft->commit_notify_ns = 0;
 }
 
 void raft_log_read_done(struct raft *raft, raft_id peer_id, struct buf *const *entries,
@@ -683,7 +703,7 @@ static void notify_commit(struct raft *raft)
     raft->commit_notify_ns = 0;
     for (uint32_t i = 0; i < raft->peers_count; i++) {
         struct raft_peer *peer = &raft->peers[i];
-        if (peer->commit_sent < TL_MIN(raft->commit, peer->match)) {
+        if (lacks_commit(raft, peer)) {
             raft_send_heartbeat(raft, peer);
         }
     }

@@ -10,6 +10,7 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clock
     tests/sim/mem_snapshot.c tests/sim/mem_table.c tests/sim/model.c \
     tests/sim/model.h tests/sim/members.c tests/sim/moments.c tests/sim/nemesis.c \
     tests/sim/network.c tests/sim/oracle.c tests/sim/oracle_ack.c tests/sim/oracle_conf.c \
+    tests/sim/oracle_read.c tests/sim/oracle_read.h \
     tests/sim/reading.c tests/sim/rollback.c tests/sim/rot.c tests/sim/sim.c tests/sim/sim.h \
     tests/sim/event_kind.h tests/sim/lasting.c tests/sim/lasting.h tests/sim/oracle_tolerance.c \
     tests/sim/sim_internal.h tests/sim/swarm.c tests/sim/tablets.c tests/sim/tentative.c \

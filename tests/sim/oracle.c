@@ -789,6 +789,7 @@ void oracle_observe_message(struct sim *sim, struct sim_node *from, struct bytes
         if (err != TL_OK) break;
         check_promise(sim, from, &message);
         ack_on_sent(sim, from, &message);
+        read_on_sent(sim, from, &message);
         deposal_on_sent(sim, from, &message);
         rot_check_sent(sim, from, &message);
         if (message.type == RAFT_TIMEOUT_NOW) moments_note(sim, from, MOMENT_TRANSFER);

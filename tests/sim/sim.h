@@ -130,6 +130,9 @@
     X(hangs_of_leaders)         \
     X(isolations)               \
     X(deposals)                 \
+    X(read_replies)             \
+    X(read_replies_joint)       \
+    X(read_replies_learner)     \
     X(absences)                 \
     X(commit_errors)            \
     X(marks)                    \

@@ -19,6 +19,7 @@
 #include "mem_disk.h"
 #include "mirror_log.h"
 #include "model.h"
+#include "oracle_read.h"
 #include "sim.h"
 #include "trilith/node/admin.h"
 #include "trilith/node/status.h"
@@ -197,6 +198,7 @@ struct sim_store {
     uint32_t node;
     struct mem_disk *disk;
     struct sim_ack acks[SIM_GROUPS_MAX];
+    struct sim_reads reads[SIM_GROUPS_MAX];
     /* Each group's last replica that was destroyed on this disk. */
     struct replica_past past[SIM_GROUPS_MAX];
 };

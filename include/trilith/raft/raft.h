@@ -272,6 +272,11 @@ TL_MUST_CHECK enum tl_err raft_transfer(struct raft *raft, raft_id target);
  * that has not succeeded after a second. */
 void raft_set_disk_began(struct raft *raft, uint64_t began_ns);
 
+/* Tells a leader whether its host is writing to many groups at once. A group then often has no
+ * pending entry although the next is imminent, so the leader waits longer for an append to carry a
+ * new commit index. */
+void raft_set_busy(struct raft *raft, bool is_busy);
+
 /* While is_full is true, a follower stores no further entries, and acknowledges only those that it
  * has. It still votes, replies to heartbeats and installs snapshots. */
 void raft_set_log_full(struct raft *raft, bool is_full);

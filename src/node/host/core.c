@@ -15,6 +15,9 @@
 /* The number of election timeouts without a leader after which a replica campaigns although its
  * table is not verified yet. */
 #define UNCHECKED_TIMEOUTS_COUNT 4u
+/* A node counts as busy (raft_set_busy()) for BUSY_NS after a log batch with this many groups. */
+#define BUSY_GROUPS_COUNT 8u
+#define BUSY_NS 20000000ull
 
 /* ---- one core's output ---- */
 
@@ -300,12 +303,17 @@ static void send_frame(struct node *node, raft_id to, struct message_cursor *cur
 
 static void send_messages(struct node *node)
 {
+    uint32_t first = 0; /* the first group that has messages */
+    while (!node->is_failed && first < node->groups_count &&
+           node->groups[first]->core.output->messages_count == 0) {
+        first++;
+    }
     for (uint32_t i = 0; i < node->peers_count && !node->is_failed; i++) {
         raft_id to = node->peers[i].id;
         if (to == node->self) continue;
-        struct message_cursor urgent = {.is_urgent = true};
+        struct message_cursor urgent = {.group = first, .is_urgent = true};
         while (cursor_seek(node, &urgent, to) != NULL) send_frame(node, to, &urgent);
-        struct message_cursor appends = {.is_urgent = false};
+        struct message_cursor appends = {.group = first, .is_urgent = false};
         while (cursor_seek(node, &appends, to) != NULL) send_frame(node, to, &appends);
     }
     for (uint32_t i = 0; i < node->groups_count; i++) {
@@ -327,6 +335,8 @@ void node_execute(struct node *node)
         take_output(node->groups[i], &batch);
     }
     if (batch != NULL && !node->is_failed) {
+        if (batch->log.ops_count >= BUSY_GROUPS_COUNT)
+            node->commits.busy_until_ns = node->now_ns + BUSY_NS;
         node_issue_batch(node, batch);
     } else if (batch != NULL) {
         batch->next = node->commits.free;
@@ -343,6 +353,7 @@ struct raft *node_group_input(struct node_group *group)
     node_group_check(group);
     const struct node_batch *oldest = node->commits.oldest;
     raft_set_disk_began(group->raft, oldest != NULL ? TL_MAX(oldest->log.issued_ns, 1u) : 0);
+    raft_set_busy(group->raft, node->now_ns < node->commits.busy_until_ns);
     raft_advance(group->raft, node->now_ns);
     return group->raft;
 }

@@ -444,9 +444,12 @@ struct node_scrub {
     uint64_t table_file_bytes;
     /* true if another check of all tables and logs is to begin as soon as possible */
     bool is_requested;
-    bool is_urgent;   /* true if the check for damage runs without pauses */
-    uint64_t next_ns; /* when the paused check for damage continues */
-    uint64_t due_ns;  /* when the next check of all tables and logs begins */
+    bool is_urgent;  /* true if the check for damage runs without pauses */
+    bool is_growing; /* true if a table grows so fast that its check must not yield to clients */
+    uint64_t portion_ns;     /* when the check of the last portion began */
+    uint64_t requests_count; /* the reads and writes that had been executed by then */
+    uint64_t next_ns;        /* when the paused check for damage continues */
+    uint64_t due_ns;         /* when the next check of all tables and logs begins */
     uint64_t began_ns;
     uint64_t ended_ns;        /* when the last pass ended, or the process started */
     uint64_t age_at_start_ns; /* the age of the last pass at the start; 0 after another pass */
@@ -799,6 +802,7 @@ struct node_commits {
     struct node_batch *newest;
     struct node_batch *free;
     uint64_t sequence;
+    uint64_t busy_until_ns; /* the time until which the node counts as writing to many groups */
     uint64_t slow_sequence; /* the number of the newest log batch that was reported as slow */
     /* the sequence number of the newest log batch whose write to disk has timed out */
     uint64_t overdue_sequence;

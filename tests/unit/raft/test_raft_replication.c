@@ -664,3 +664,22 @@ Test(raft_replication, a_commit_with_a_pending_entry_waits_for_an_append)
     cr_assert_eq(commit_and_count_heartbeats(), 0);
     cr_assert_eq(cluster_status(c, 1).commit, 2);
 }
+
+Test(raft_replication, busy_leader_waits_longer_for_an_append_to_carry_the_commit_index)
+{
+    make_leader();
+    raft_set_busy(cluster_at(c, 1)->raft, true);
+    cluster_run(c, 25 * MS);
+    /* The regular heartbeats would carry the index too, so begin just after a heartbeat. */
+    while (cluster_count(c, RAFT_HEARTBEAT, 1, 0) == 0) cluster_advance(c, 1, MS);
+    cr_assert_eq(cluster_propose(c, 1, "rare"), TL_OK);
+    cluster_run(c, 3 * MS);
+    cr_assert_eq(cluster_status(c, 2).commit, cluster_status(c, 1).commit);
+    for (uint32_t i = 0; i < 2; i++) {
+        cr_assert_eq(cluster_propose(c, 1, "frequent"), TL_OK);
+        cluster_run(c, 15 * MS);
+        cr_assert_eq(cluster_status(c, 2).commit, cluster_status(c, 1).commit - 1);
+    }
+    cluster_run(c, 7 * MS);
+    cr_assert_eq(cluster_status(c, 2).commit, cluster_status(c, 1).commit);
+}

@@ -30,8 +30,6 @@ Test(raft_restart, a_read_is_not_served_by_a_reply_to_an_earlier_incarnation)
     cluster_elect(c, 1);
     (void)cluster_read(c, 2);
     (void)cluster_deliver(c, 2, 1, UINT32_MAX);
-    (void)cluster_deliver(c, 1, 0, UINT32_MAX);
-    (void)cluster_deliver(c, 0, 1, UINT32_MAX);
     const struct raft_message *reply = cluster_find(c, RAFT_READ_REPLY, 1, 2);
     cr_assert_not_null(reply);
     /* A shallow copy is safe, because a read reply has no entries. */
