@@ -234,8 +234,25 @@ static int write_encrypted(struct connection *connection, const h2o_iovec_t *par
     return result;
 }
 
+/* Sends what the kernel accepts at once, which usually is everything. */
+static void begin_write(struct connection *connection)
+{
+    const h2o_iovec_t *parts = connection->parts;
+    size_t count = connection->parts_count;
+    size_t bytes = 0;
+    for (size_t i = 0; i < count; i++) bytes += parts[i].len;
+    int result = connection->tls != NULL ? write_encrypted(connection, parts, count)
+                                         : write_parts(connection, parts, count, bytes);
+    if (result > 0) return;
+    if (result < 0) connection->write_error = h2o_socket_error_io;
+    h2o_linklist_insert(&connection->server->http1->written, &connection->written);
+}
+
 /* Queues a write for http_socket_send_responses(). Sending the responses of a turn together is
- * cheaper than sending each one between two requests, and the turn's frames to peers go first. */
+ * cheaper than sending each one between two requests, and the turn's frames to peers go first.
+ *
+ * The response to a client's write is sent at once. That client's next write then arrives during
+ * this turn, and shares a log commit with those of the other clients. */
 void h2o_socket_write(h2o_socket_t *socket, h2o_iovec_t *parts, size_t count,
                       h2o_socket_cb on_written)
 {
@@ -249,22 +266,12 @@ void h2o_socket_write(h2o_socket_t *socket, h2o_iovec_t *parts, size_t count,
         socket->bytes_written += parts[i].len;
     }
     connection->parts_count = count;
-    h2o_linklist_insert(&connection->server->http1->unsent, &connection->written);
+    if (connection->exchange != NULL && connection->exchange->on_written != NULL) {
+        begin_write(connection);
+    } else {
+        h2o_linklist_insert(&connection->server->http1->unsent, &connection->written);
+    }
     http_server_stay_awake(connection->server);
-}
-
-/* Sends what the kernel accepts at once, which usually is everything. */
-static void begin_write(struct connection *connection)
-{
-    const h2o_iovec_t *parts = connection->parts;
-    size_t count = connection->parts_count;
-    size_t bytes = 0;
-    for (size_t i = 0; i < count; i++) bytes += parts[i].len;
-    int result = connection->tls != NULL ? write_encrypted(connection, parts, count)
-                                         : write_parts(connection, parts, count, bytes);
-    if (result > 0) return;
-    if (result < 0) connection->write_error = h2o_socket_error_io;
-    h2o_linklist_insert(&connection->server->http1->written, &connection->written);
 }
 
 void http_socket_send_responses(struct http_server *server)

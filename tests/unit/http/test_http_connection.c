@@ -2,6 +2,7 @@
  * clients. */
 
 #include <criterion/criterion.h>
+#include <poll.h>
 #include <stdio.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -498,21 +499,23 @@ Test(http_connection, one_that_has_been_idle_is_closed_for_a_new_one)
     close_all(fds, TL_COUNT_OF(fds));
 }
 
-Test(http_connection, responses_are_sent_after_the_turn_of_the_node)
+Test(http_connection, only_responses_to_writes_are_sent_during_the_turn_of_the_node)
 {
     static const char put[] = "PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nv";
-    const int fds[] = {client_connect(), client_connect()};
+    static const char get[] = "GET /v1/kv/b HTTP/1.1\r\nHost: x\r\n\r\n";
+    int writer = client_connect();
+    int reader = client_connect();
     fake.is_held = true;
-    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) client_send(fds[i], put, strlen(put));
-    while (fake.writes_count < TL_COUNT_OF(fds)) server_turn();
+    client_send(writer, put, strlen(put));
+    client_send(reader, get, strlen(get));
+    while (fake.writes_count == 0 || fake.reads_count == 0) server_turn();
     fake.is_held = false;
     fake_turn();
-    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
-        char byte;
-        cr_assert_eq(recv(fds[i], &byte, 1, MSG_DONTWAIT), -1);
-    }
-    for (size_t i = 0; i < TL_COUNT_OF(fds); i++) {
-        cr_assert_eq(client_receive(fds[i], true)->status, 201);
-        close(fds[i]);
-    }
+    char byte;
+    cr_assert_eq(poll(&(struct pollfd){.fd = writer, .events = POLLIN}, 1, 60000), 1);
+    cr_assert_eq(recv(reader, &byte, 1, MSG_DONTWAIT), -1);
+    cr_assert_eq(client_receive(writer, true)->status, 201);
+    cr_assert_eq(client_receive(reader, true)->status, 404);
+    close(writer);
+    close(reader);
 }
