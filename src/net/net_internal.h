@@ -76,7 +76,7 @@ struct job {
         struct node_snapshot_job *snapshot;
         struct node_prefetch_job *prefetch;
     };
-    bool has_read_disk; /* for JOB_PREFETCH, true if a page was not in memory */
+    uint64_t pages_read_count; /* for JOB_PREFETCH, the pages that were not in memory */
     enum tl_err err;
     /* For JOB_LOG_COMMIT, the duration of the disk transaction that wrote the job's log changes. */
     uint64_t duration_ns;
@@ -698,9 +698,10 @@ struct pump {
     uint32_t pause_ms;
     /* The event loop thread's CPU time at the start of this iteration; initially 0. */
     uint64_t cpu_ns;
-    uint64_t faults_checked_ns; /* when the loop thread's major page faults were last counted */
-    long loop_blocks_count;     /* the blocks that the loop thread had read from disks by then */
-    uint64_t cold_until_ns;     /* the time until which the page cache counts as cold */
+    uint64_t faults_checked_ns;  /* when the loop thread's major page faults were last counted */
+    long loop_blocks_count;      /* the blocks that the loop thread had read from disks by then */
+    uint64_t cold_until_ns;      /* the time at which the page cache counts as warm at the latest */
+    uint64_t cold_lookups_count; /* the lookups to prefetch before it counts as warm */
 
     struct job *jobs_free;
     struct completions completions;

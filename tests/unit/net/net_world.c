@@ -243,6 +243,12 @@ void prefetch_run(struct prefetch *prefetch)
     (void)pthread_barrier_wait(prefetch->barrier);
 }
 
+uint32_t prefetch_count(const struct prefetch *prefetch)
+{
+    (void)prefetch;
+    return 1;
+}
+
 void node_on_prefetch_done(struct node *node, struct node_prefetch_job *job)
 {
     (void)job;

@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "net_world.h"
+#include "src/net/net_internal.h"
 
 static struct pump *pump;
 static struct node *node;
@@ -405,4 +406,24 @@ Test(net_turn, jobs_under_way_are_completed_before_on_stopped)
     pump_destroy(pump);
     uint16_t port = 0;
     pump = world_open(1, &port);
+}
+
+/* Returns how many of 100,000 lookups are prefetched if one in `interval` misses the page cache. */
+static uint32_t count_prefetched(uint32_t interval)
+{
+    struct node_prefetch_job lookup = {0};
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < 100000; i++) {
+        count += pump->cold_lookups_count > 0;
+        const struct job job = {.prefetch = &lookup, .pages_read_count = i % interval == 0};
+        pump_on_prefetch_done(pump, &job);
+    }
+    return count;
+}
+
+Test(net_turn, prefetching_follows_the_share_of_lookups_that_miss)
+{
+    cr_assert_gt(count_prefetched(20), 99000);
+    cr_assert_lt(count_prefetched(10000), 10000);
+    cr_assert_lt(count_prefetched(10000), 1000);
 }
