@@ -466,19 +466,24 @@ static enum tl_err finish_deletion(const struct log_commit *commit, struct log_o
     return err;
 }
 
-static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op)
+static bool is_deletion_due(const struct log_commit *commit, const struct log_op *op)
 {
-    struct log_state *state = &commit->group->pending;
-    raft_index base_index_before = state->base.index;
-    uint64_t retain_bytes = retain_bytes_for(commit->store, op, base_index_before + 1);
+    const struct log_state *state = &commit->group->pending;
+    uint64_t retain_bytes = retain_bytes_for(commit->store, op, state->base.index + 1);
     uint64_t piece_bytes = log_piece_bytes(retain_bytes);
     /* Long logs are shortened first. A quiet group would otherwise lose even its newest entries to
      * the writes of a busy group, and its followers and the log archive could not catch up. */
     bool is_short = state->pages_count * commit->store->page_bytes < retain_bytes / SHORT_LOG_SHARE;
     uint64_t slack_bytes = piece_bytes + (is_short ? 2 * (retain_bytes / SHORT_LOG_SHARE) : 0);
-    if (!exceeds_retention(commit->store, retain_bytes + slack_bytes, 0)) {
-        return TL_OK;
-    }
+    return exceeds_retention(commit->store, retain_bytes + slack_bytes, 0);
+}
+
+static enum tl_err delete_old(const struct log_commit *commit, struct log_op *op)
+{
+    struct log_state *state = &commit->group->pending;
+    raft_index base_index_before = state->base.index;
+    uint64_t piece_bytes =
+        log_piece_bytes(retain_bytes_for(commit->store, op, base_index_before + 1));
     if (op->deletable > log_state_last_drained(state)) {
         enum tl_err err = log_tail_drain(commit);
         if (err != TL_OK) return err;
@@ -600,18 +605,29 @@ static enum tl_err drop_damaged(const struct log_commit *commit, struct log_op *
 
 /* ---- the transaction ---- */
 
+static enum tl_err open_cursor(struct log_commit *commit)
+{
+    if (commit->cursor != NULL) return TL_OK;
+    int rc = mdb_cursor_open(commit->txn, commit->group->dbi, &commit->cursor);
+    return rc == MDB_SUCCESS ? TL_OK : log_commit_fail(commit, rc, "mdb_cursor_open", 0);
+}
+
+/* Executes an op on the group's entries. The caller closes commit->cursor. The first use of a
+ * database in a transaction costs a lookup, which a mere append to the tail avoids. */
 static enum tl_err change_log(struct log_commit *commit, struct log_op *op)
 {
-    TL_ASSERT(commit->cursor != NULL);
+    bool is_tail_only = commit->appends_to_tail && op->truncate_from == 0 && op->damaged_index == 0;
+    enum tl_err err = is_tail_only ? TL_OK : open_cursor(commit);
+    if (err != TL_OK) return err;
     if (op->damaged_index > 0) return drop_damaged(commit, op);
-    enum tl_err err = TL_OK;
     if (op->truncate_from > 0) err = truncate_log(commit, op->truncate_from);
     for (uint32_t i = 0; i < op->entries_count && err == TL_OK; i++) {
         err = log_commit_append(commit, op->entries[i]);
     }
-    if (err == TL_OK) err = log_commit_count_pages(commit);
-    if (err == TL_OK) err = delete_old(commit, op);
-    return err;
+    if (err == TL_OK && !is_tail_only) err = log_commit_count_pages(commit);
+    if (err != TL_OK || !is_deletion_due(commit, op)) return err;
+    err = open_cursor(commit);
+    return err == TL_OK ? delete_old(commit, op) : err;
 }
 
 static bool fits_tail(const struct log_op *op)
@@ -658,13 +674,8 @@ static enum tl_err apply_op(struct log_commit *commit, struct log_op *op)
         return log_commit_install(commit, op);
     }
     if (op->truncate_from > 0 || op->entries_count > 0 || op->deletable > 0) {
-        int rc = mdb_cursor_open(commit->txn, commit->group->dbi, &commit->cursor);
-        if (rc != MDB_SUCCESS) {
-            return log_commit_fail(commit, rc, "mdb_cursor_open", 0);
-        }
         err = change_log(commit, op);
-        mdb_cursor_close(commit->cursor);
-        commit->cursor = NULL;
+        if (commit->cursor != NULL) mdb_cursor_close(TL_TAKE(&commit->cursor));
     }
     if (err == TL_OK && op->hard_state != NULL)
         err = log_commit_put_hard_state(commit, op->hard_state);
