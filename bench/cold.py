@@ -6,6 +6,7 @@ Three nodes run in cgroups. Rows have 1,000 bytes, and 64 connections request un
 Each part begins with a restart of all nodes, and with none of their files in the page cache.
   disk          fio: random reads of 4 KiB from the tables' files, with 16 in flight and with 1
   gets, puts    the rate, the bytes read, and the latency of one hot key meanwhile
+  check         the rate of gets while the nodes verify their tables after the start, and the time for that
   scan, backup  the time for all rows
   mixed         gets, puts and scans together; fails if there is an election. Runs only if --only names it.
 
@@ -36,7 +37,7 @@ from lib.memory import Cgroup, evict, loop_faults, read_bytes, stop_all, table_f
 from lib.needs import require  # noqa: E402
 from lib.slow_disk import slow_copy  # noqa: E402
 
-PARTS = ("disk", "gets", "puts", "scan", "backup", "mixed")
+PARTS = ("disk", "gets", "check", "puts", "scan", "backup", "mixed")
 WARM_UP_S = 1                               # the warm-up period that trilith-bench excludes from its results
 
 
@@ -44,7 +45,7 @@ class ColdCluster(Cluster):
     def __init__(self, arguments):
         self.arguments, self.disk_rate = arguments, None
         shards = ["--shards", str(arguments.shards)] if arguments.shards else []
-        super().__init__(3, [*shards, "--scrub-interval", "0s", "--skip-start-check"], start=False)
+        super().__init__(3, [*shards, "--scrub-interval", "0s"], start=False)
 
     def make_nodes(self, count):
         """Creates the nodes. If data of an earlier run exists, they reuse its ports, because a data directory is tied
@@ -87,7 +88,7 @@ class ColdCluster(Cluster):
         return sum((collections.Counter({name.removeprefix(metric): int(value) for name, value in node.metrics().items()
                                          if name.startswith(metric + "{")}) for node in nodes), collections.Counter())
 
-    def restart(self):
+    def restart(self, *options):
         """Restarts all nodes with a cold page cache, and waits until every Raft group has a leader."""
         def has_leaders():
             with contextlib.suppress(OSError):
@@ -100,7 +101,7 @@ class ColdCluster(Cluster):
             for path in glob.glob(os.path.join(glob.escape(node.dir), "*", "data.mdb")):
                 evict(path)
         for node in self.nodes:
-            node.start()
+            node.start(options)
         wait_for(has_leaders, 300, "the first leaders")
 
     def elections(self):
@@ -201,12 +202,30 @@ def scan(cluster):
     assert rows == cluster.arguments.rows, f"the scan has returned {rows} rows"
 
 
+def get_during_check(cluster):
+    """Runs gets until all nodes have verified their tables, and returns the results as text."""
+    def is_checked():
+        time.sleep(0.5)
+        return all(group["table_checked"] for node in cluster.nodes for group in node.request("GET", "/v1/status").json()["groups"])
+
+    start, before = time.monotonic(), cluster.by_labels("trilith_reads_total", cluster.nodes).total()
+    with subprocess.Popen(cluster.bench("--mode", "get", "--seconds", "3600"), stdout=subprocess.DEVNULL) as process:
+        try:
+            wait_for(is_checked, 1200, "the check of the tables")
+        finally:
+            process.kill()
+    seconds, gets = time.monotonic() - start, cluster.by_labels("trilith_reads_total", cluster.nodes).total() - before
+    return f"{seconds:.1f} s, {gets / seconds:.0f} gets/s"
+
+
 def measure(cluster, part):
     """Runs one part of the benchmark, prints its results, and returns the number of elections that no transfer of
     leadership has caused."""
     seconds = cluster.arguments.seconds
-    cluster.restart()
-    if part != "mixed":
+    cluster.restart(*["--skip-start-check"] * (part != "check"))
+    if part == "check":
+        cluster.wait_ready(timeout=300)
+    elif part != "mixed":
         cluster.wait_ready(timeout=300)
         wait_logs_verified(cluster.nodes)
         if cluster.arguments.shards:
@@ -216,6 +235,8 @@ def measure(cluster, part):
         # The slow disk writes only about 1,000 pages a second. More puts would be refused, because the flushes could not keep up.
         puts = 32 if cluster.arguments.read_delay is None else 8
         figures = load(cluster, {"get": 64 - puts, "put": puts}, seconds or 300, with_scans=True)
+    elif part == "check":
+        figures = get_during_check(cluster)
     elif part in ("gets", "puts"):
         figures = load(cluster, {part[:-1]: 64}, seconds or 30)
     else:

@@ -14,7 +14,7 @@
  * A table is also verified when it is "unchecked": after a start, and when its state differs from
  * the other replicas'. A disk that has lost a write leaves an older page with valid checksums,
  * which only the table's digests reveal. Small tables are verified before the node starts to serve,
- * and the others ahead of any scrub, without pauses.
+ * and the others ahead of any scrub. That check pauses only while the node serves clients.
  *
  * LMDB cannot reuse pages while the read transaction is open. If that makes the file grow too much,
  * the check is abandoned, and repeated later without the pauses.
@@ -25,6 +25,11 @@
 #define SCRUB_SLICE_BYTES (1024u * 1024u)
 /* The pause between checking two portions of a table for damage, unless the check is urgent. */
 #define SCRUB_PAUSE_NS 100000000ull
+/* The pause of an unchecked table's check for the sake of clients, in per cent of the time that the
+ * last portion took, and its limit. */
+#define SCRUB_YIELD_PERCENT 175u
+#define SCRUB_YIELD_MAX_NS 1000000000ull
+#define SCRUB_YIELD_GROWTH_SHARE 4u /* these pauses end at 1/4 of the file's permitted growth */
 /* The delay before checking a table again whose check was abandoned, for example because its file
  * grew too much. */
 #define SCRUB_RETRY_NS 5000000000ull
@@ -110,6 +115,21 @@ static void end_pass(struct node *node)
 
 /* ---- one file ---- */
 
+/* Returns a number that rises with each read and write that the node's replicas execute. */
+static uint64_t count_requests(const struct node *node)
+{
+    const struct node_metrics *metrics = &node->metrics;
+    return metrics->reads_linearizable_count + metrics->reads_causal_count +
+           metrics->reads_local_count + metrics->entries_applied_count;
+}
+
+static void check_portion(struct node *node)
+{
+    node->scrub.portion_ns = node->now_ns;
+    node->scrub.requests_count = count_requests(node);
+    node_snapshot_give(node, &node->scrub.job, SNAPSHOT_JOB_CHECK);
+}
+
 static void end_group(struct node *node)
 {
     struct node_scrub *scrub = &node->scrub;
@@ -136,6 +156,7 @@ static void end_table(struct node_group *group)
         group->repair.is_unchecked = false;
         node_reports_wake(group->node);
     }
+    if (node_find_unchecked(group->node) == 0) scrub->is_growing = false;
     scrub->stage = scrub->job.reads_disk ? SCRUB_LOG : SCRUB_IDLE;
     if (scrub->stage == SCRUB_LOG && !node_group_is_checking_log(group))
         node_group_check_log(group);
@@ -166,7 +187,7 @@ static void begin_table(struct node_group *group, bool reads_disk)
         retry_later(node, "the table has too many readers");
     } else {
         node->scrub.stage = SCRUB_TABLE;
-        node_snapshot_give(node, &node->scrub.job, SNAPSHOT_JOB_CHECK);
+        check_portion(node);
     }
 }
 
@@ -181,7 +202,7 @@ static void begin_log_file(struct node *node)
         return;
     }
     node->scrub.stage = SCRUB_LOG_FILE;
-    node_snapshot_give(node, job, SNAPSHOT_JOB_CHECK);
+    check_portion(node);
 }
 
 /* Returns the next group of a set after the group that was checked last. This round-robin order
@@ -223,13 +244,14 @@ static void begin_next(struct node *node)
     }
 }
 
-static bool has_grown(const struct node_group *group)
+/* Returns whether the table's file has grown by more than 1/share of what its check permits. */
+static bool has_grown(const struct node_group *group, uint32_t share)
 {
     struct node *node = group->node;
     uint64_t before = node->scrub.table_file_bytes;
     uint64_t allowed = TL_MAX(before / SCRUB_GROWTH_SHARE, node_limit(node, SCRUB_GROWTH_BYTES));
     if (node_is_low_on_space(node)) allowed = 0;
-    return table_file_bytes(group->storage.table) > before + allowed;
+    return table_file_bytes(group->storage.table) > before + allowed / share;
 }
 
 static void step_table(struct node *node)
@@ -244,11 +266,13 @@ static void step_table(struct node *node)
     if (group->replica.is_muted || group->repair.is_damaged || is_replaced) {
         node_snapshot_job_clear(&scrub->job);
         end_table(group);
-    } else if (has_grown(group)) {
+    } else if (has_grown(group, 1)) {
+        scrub->is_growing = true;
         node_snapshot_job_clear(&scrub->job);
         retry_later(node, "the table has grown too much while it was read");
     } else {
-        node_snapshot_give(node, &scrub->job, SNAPSHOT_JOB_CHECK);
+        if (has_grown(group, SCRUB_YIELD_GROWTH_SHARE)) scrub->is_growing = true;
+        check_portion(node);
     }
 }
 
@@ -273,12 +297,21 @@ static bool is_shortage(enum tl_err err)
     return err == TL_ERR_FULL || err == TL_ERR_NO_MEMORY;
 }
 
+/* Returns the length of the pause after the portion that has just been checked. */
+static uint64_t pause_ns(const struct node *node)
+{
+    const struct node_scrub *scrub = &node->scrub;
+    if (node_find_unchecked(node) == 0) return scrub->is_urgent ? 0 : SCRUB_PAUSE_NS;
+    if (scrub->is_growing || count_requests(node) == scrub->requests_count) return 0;
+    uint64_t took_ns = node->now_ns - scrub->portion_ns;
+    return TL_MIN(took_ns * SCRUB_YIELD_PERCENT / 100, SCRUB_YIELD_MAX_NS);
+}
+
 void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
     struct node_scrub *scrub = &node->scrub;
     const struct node_snapshot_job *job = &scrub->job;
-    bool is_urgent = scrub->is_urgent || node_find_unchecked(node) != 0;
-    scrub->next_ns = node->now_ns + (is_urgent ? 0 : SCRUB_PAUSE_NS);
+    scrub->next_ns = node->now_ns + pause_ns(node);
     if (job->file_check != NULL) return; /* the check is not finished yet */
     if (err == TL_OK) report_disk(node, job);
     if (is_shortage(err)) {
@@ -361,7 +394,7 @@ void node_scrub_step(struct node *node)
         begin_next(node);
         break;
     case SCRUB_LOG_FILE:
-        node_snapshot_give(node, &scrub->job, SNAPSHOT_JOB_CHECK);
+        check_portion(node);
         break;
     case SCRUB_TABLE:
         step_table(node);

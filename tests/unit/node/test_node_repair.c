@@ -549,6 +549,45 @@ Test(node_start_check, the_only_checked_replica_is_elected_and_serves_the_reads)
     }
 }
 
+/* Restarts a node, and returns the duration of its tables' check if each portion takes 10 ms. */
+static uint64_t time_start_check(struct cluster *cluster, struct site *site, bool has_client)
+{
+    restart_unchecked(site);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, cluster_is_ready, cluster));
+    uint64_t began_ns = cluster->now_ns;
+    for (bool is_first = true; status_of(site).is_unchecked; is_first = false) {
+        while (site->snapshots_count == 0) cluster_pass(cluster, CLUSTER_S / 1000);
+        struct node_read read = {.group = NODE_DATA_GROUP, .consistency = NODE_LOCAL};
+        bool is_ready = false;
+        if (has_client) cr_assert_eq(node_read(site->node, &read, &is_ready), TL_OK);
+        cluster_pass(cluster, CLUSTER_S / 100);
+        site->holds_snapshots = false;
+        (void)cluster_step(cluster);
+        site->holds_snapshots = true;
+        /* The first portion has lasted since the restart. */
+        while (is_first && site->snapshots_count == 0) cluster_pass(cluster, CLUSTER_S / 1000);
+        if (is_first) began_ns = cluster->now_ns;
+    }
+    site->holds_snapshots = false;
+    return cluster->now_ns - began_ns;
+}
+
+Test(node_start_check, the_check_yields_to_clients_but_takes_at_most_three_times_as_long)
+{
+    struct cluster *cluster = create_with_large_tables();
+    uint32_t leader = cluster_await_leader(cluster);
+    static char value[2000];
+    memset(value, 'x', sizeof value - 1);
+    for (char key[] = "A"; key[0] <= 'Z'; key[0]++) put(&cluster->sites[leader], key, value);
+    cluster_pass(cluster, 40 * CLUSTER_S);
+    struct site *site = &cluster->sites[(leader + 1) % 3];
+    uint64_t idle_ns = time_start_check(cluster, site, false);
+    uint64_t busy_ns = time_start_check(cluster, site, true);
+    cr_assert_gt(busy_ns, 2 * idle_ns);
+    cr_assert_leq(busy_ns, 3 * idle_ns);
+    cluster_destroy(cluster);
+}
+
 Test(node_start_check, an_unchecked_replica_leads_until_another_is_checked)
 {
     struct cluster *cluster = create_with_large_tables();
