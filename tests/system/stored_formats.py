@@ -24,6 +24,8 @@ import subprocess
 import sys
 import tempfile
 
+from urllib.parse import quote
+
 from lib.cluster import ROOT, Cluster, Node, base_directory, run_trilith
 from lib.needs import skip
 from lib.secured import add_token, ask, bearer, expect
@@ -66,7 +68,10 @@ def write_compound_transaction(node, name):
         return {"request_put": {"key": encode(f"{name}/{key}"), "value": encode(key)}}
 
     compare = {"key": encode(f"{name}/"), "range_end": encode(f"{name}0"), "target": "VERSION", "result": "GREATER", "version": 0}
-    txn = {"compare": [compare], "success": [put("outer"), {"request_txn": {"success": [put("nested")]}}]}
+    nested = put("nested")
+    for _ in range(8):
+        nested = {"request_txn": {"success": [nested]}}
+    txn = {"compare": [compare], "success": [put("outer"), nested]}
     assert expect(node.request("POST", "/v3/kv/txn", json.dumps(txn)), 200).json()["succeeded"]
 
 
@@ -84,6 +89,10 @@ def write_data(cluster, kind, name):
     lease = cluster.trilith("lease", "grant", "--ttl", str(TTL_S), "--tag", name)
     cluster.trilith("put", f"{name}/{{{name}}}", "leased", "--lease", lease)
     cluster.trilith("lease", "renew", lease)
+    for length, query in (481, ""), (1000, f"?ttl={TTL_S}"), (2000, f"?lease={lease}"), (4095, ""), (4096, ""):
+        expect(node.put(quote(f"{name}/{{{name}}}".ljust(length, "k")) + query, "long"), 201)
+    expect(node.put(f"{name}/txn/1".ljust(3000, "k"), "deleted"), 201)
+    expect(node.request("POST", "/v1/schedule/record", json.dumps({"name": name, "destination": f"/{name}/backup", "bytes": 1})), 200)
     position = cluster.trilith("checkpoint")
     cluster.trilith("delete", "--prefix", f"{name}/txn/1")
     cluster.trilith("token", "add", f"{name}-backup", "--backup", "--expires", "90d")

@@ -11,7 +11,7 @@
 
 #include "trilith/wire/entry.h"
 
-/* These numbers are stored, and must not change. Version 5 is closed; version 6 is open. */
+/* These numbers are stored, and must not change. Versions 5 and 6 are closed. */
 #define FORMATS_NONE 0u   /* a directory or table that has neither entry 1 nor a snapshot yet */
 #define FORMATS_OLDEST 5u /* the oldest version that this program reads; every peer knows it */
 #define FORMATS_NEWEST 6u /* the version of a new cluster */
