@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the same load against several databases on this machine in turn, and prints medians and ratios.
 
-compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [--sliced] [SIDE ...]
+compare.py [--rounds N] [--seconds S] [--loads LOAD,...] [--keys N] [--fills N] [--sliced] [--round-trip MS] [SIDE ...]
 
 A side is a database to measure, written KIND[@PATH][,OPTION...]. The options are passed to its server. Ratios are to
 the first side.
@@ -15,15 +15,18 @@ the first side.
   redis[@PROGRAM]   one server that flushes each write before it responds (appendfsync always)
 Without sides: trilith, single, grpc, and etcd and redis if they are installed.
 
-A load is put or get and a number of connections to the leader: put64, get64, put1. All servers run all the time, and
-one side is under load at a time. Reads are linearizable. "CPU" is the processor time of all processes of a side for one
-request, in us: it depends less on the rest of the machine than the rate does.
+A load is put or get and a number of connections to the leader: put64, get64, put1. follower-get64 goes to a follower
+instead. put64@2000 has a fixed rate of 2,000 requests a second, and its latencies count from the scheduled times.
+
+All servers run all the time, and one side is under load at a time. Reads are linearizable. "CPU" is the processor time
+of all processes of a side for one request, in us: it depends less on the rest of the machine than the rate does.
 
 Run it from the build directory, or with builddir set. Data is below TRILITH_TEST_DIR (the build directory).
 etcd: scripts/install-packages --all, or conda-forge's package etcd. Redis: apt-get install redis-server.
 """
 
 import argparse
+import functools
 import json
 import os
 import random
@@ -39,11 +42,16 @@ import time
 import urllib.request
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system"))
-from lib.cluster import ROOT, Cluster, cpu_us, free_ports, program, wait_for  # noqa: E402
+from lib.cluster import ROOT, Cluster, Node, cpu_us, free_ports, program, wait_for  # noqa: E402
+from lib.distance import DistantNetwork  # noqa: E402
+from lib.namespaces import enter  # noqa: E402
+from lib.needs import require  # noqa: E402
 
 # scripts/install-packages --all extracts etcd to this directory.
 os.environ["PATH"] += os.pathsep + os.path.join(ROOT, "build-tools", "bin")
 
+LOADS, DISTANT_LOADS = "put64,get64,put1", "follower-get1,get64,follower-get64"
+LOAD_PATTERN = r"(?P<follower>follower-)?(?P<mode>put|get)(?P<connections>[1-9]\d*)(@(?P<rate>[1-9]\d*))?"
 SLICE_S = 0.025
 INSTALL = {"etcd": "scripts/install-packages --all, or conda-forge's package etcd",
            "redis-server": "apt-get install redis-server"}
@@ -56,13 +64,42 @@ def installed(name, path):
     return found
 
 
+class Machines:
+    """The three hosts that the nodes of every database run on: loopback, or namespaces with a round trip between them."""
+
+    def __init__(self, round_trip_ms):
+        self.election_timeout_ms = max(1000, 10 * round_trip_ms) if round_trip_ms else None
+        self.hosts, self.wrappers = ["127.0.0.1"] * 3, [[]] * 3
+        if round_trip_ms:
+            require("namespaces", "tun")
+            enter()
+            self.network = DistantNetwork(3, round_trip_ms)       # The network ends with this process.
+            self.hosts, self.wrappers = self.network.hosts, [self.network.inside(i) for i in range(3)]
+
+
+LOOPBACK = Machines(0)
+
+
+class PlacedCluster(Cluster):
+    def __init__(self, machines, count, options, secured):
+        self.machines = machines
+        env = machines.election_timeout_ms and {"TRILITH_ELECTION_TIMEOUT": f"{machines.election_timeout_ms}ms"}
+        super().__init__(count, options, env, start=False, secured=secured)
+
+    def make_nodes(self, count):
+        nodes = [Node(self, port, host) for port, host in zip(free_ports(count), self.machines.hosts)]
+        for node, wrapper in zip(nodes, self.machines.wrappers):
+            node.wrapper = wrapper
+        return nodes
+
+
 class Trilith:
     family = "kv"
 
     options = ()          # additional options for trilith-bench
 
-    def __init__(self, build, options, count=3, secured=False):
-        self.cluster = Cluster(count, options, start=False, secured=secured)
+    def __init__(self, build, options, machines=LOOPBACK, count=3, secured=False):
+        self.cluster = PlacedCluster(machines, count, options, secured)
         for node in self.cluster.nodes:
             node.program = os.path.join(build, "trilithd") if build else node.program
             if not os.path.exists(node.program):
@@ -83,6 +120,10 @@ class Trilith:
 
     def leader(self):
         return self.cluster.leader().address
+
+    @property
+    def addresses(self):
+        return [node.address for node in self.cluster.nodes]
 
     def pids(self):
         return [node.process.pid for node in self.cluster.nodes if node.process]
@@ -139,29 +180,35 @@ class Other:
 class Etcd(Other):
     family = "etcd"
 
-    def __init__(self, path, options):
-        self.program, self.options = installed("etcd", path), options
+    def __init__(self, path, options, machines=LOOPBACK):
+        self.machines, self.program, self.server_options = machines, installed("etcd", path), options
+        if machines.election_timeout_ms:
+            self.server_options = ["--election-timeout", str(machines.election_timeout_ms), *options]
         super().__init__()
 
     def start(self):
-        ports = free_ports(6)
-        self.ports, peers = ports[:3], ports[3:]
-        members = ",".join(f"n{i}=http://127.0.0.1:{p}" for i, p in enumerate(peers))
+        self.ports = free_ports(3)
+        peers = [f"{host}:{port}" for host, port in zip(self.machines.hosts, free_ports(3))]
+        members = ",".join(f"n{i}=http://{peer}" for i, peer in enumerate(peers))
         for i in range(3):
-            client, peer = (f"http://127.0.0.1:{p}" for p in (self.ports[i], peers[i]))
-            self.run([self.program, "--name", f"n{i}", "--data-dir", f"{self.dir}/n{i}",
+            client, peer = f"http://{self.addresses[i]}", f"http://{peers[i]}"
+            self.run([*self.machines.wrappers[i], self.program, "--name", f"n{i}", "--data-dir", f"{self.dir}/n{i}",
                       "--listen-client-urls", client, "--advertise-client-urls", client,
                       "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-                      "--initial-cluster", members, "--log-level", "error", *self.options])
+                      "--initial-cluster", members, "--log-level", "error", *self.server_options])
         wait_for(self.leader, 30, "etcd's leader")
 
+    @property
+    def addresses(self):
+        return [f"{host}:{port}" for host, port in zip(self.machines.hosts, self.ports)]
+
     def leader(self):
-        for port in self.ports:
+        for address in self.addresses:
             try:
-                request = urllib.request.Request(f"http://127.0.0.1:{port}/v3/maintenance/status", b"{}")
-                status = json.load(urllib.request.urlopen(request, timeout=2))
+                request = urllib.request.Request(f"http://{address}/v3/maintenance/status", b"{}")
+                status = json.load(urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=2))
                 if status["leader"] == status["header"]["member_id"]:
-                    return f"127.0.0.1:{port}"
+                    return address
             except (OSError, KeyError):
                 pass
         return None
@@ -170,35 +217,39 @@ class Etcd(Other):
 class Redis(Other):
     family = "redis"
 
-    def __init__(self, path, options):
-        self.program, self.options = installed("redis-server", path), options
+    def __init__(self, path, options, _):
+        self.program, self.server_options = installed("redis-server", path), options
         super().__init__()
 
     def start(self):
         self.port = free_ports(1)[0]
         self.run([self.program, "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.dir, "--save", "",
-                  "--appendonly", "yes", "--appendfsync", "always", *self.options])
+                  "--appendonly", "yes", "--appendfsync", "always", *self.server_options])
         wait_for(self.responds, 10, "Redis")
 
     def responds(self):
         with socket.socket() as s:
             return s.connect_ex(("127.0.0.1", self.port)) == 0
 
+    @property
+    def addresses(self):
+        return [self.leader()]
+
     def leader(self):
         return f"127.0.0.1:{self.port}"
 
 
-KINDS = {"trilith": Trilith, "keyed": Keyed, "keyless": Keyless, "single": lambda path, options: Trilith(path, options, 1),
-         "secured": lambda path, options: Trilith(path, options, secured=True), "grpc": Grpc, "etcd": Etcd, "redis": Redis}
+KINDS = {"trilith": Trilith, "keyed": Keyed, "keyless": Keyless, "single": functools.partial(Trilith, count=1),
+         "secured": functools.partial(Trilith, secured=True), "grpc": Grpc, "etcd": Etcd, "redis": Redis}
 
 
-def make_side(text):
+def make_side(machines, text):
     """Parses KIND[@PATH][,OPTION...] and returns the database to measure, without starting its servers."""
     what, *options = text.split(",")
     kind, _, path = what.partition("@")
     if kind not in KINDS:
         raise SystemExit(f"compare.py: {text}: a side is {', '.join(KINDS)}, with @PATH and ,OPTION after it")
-    return KINDS[kind](path, options)
+    return KINDS[kind](path, options, machines)
 
 
 def alternate(generators):
@@ -217,10 +268,18 @@ def alternate(generators):
             generator.send_signal(signal.SIGCONT)
 
 
-def ask(sides, *arguments):
+def target_options(side, at_follower):
+    """Returns the options that direct trilith-bench to a database. A single server stands in for its follower."""
+    leader = side.leader()
+    if not at_follower:
+        return "--targets", leader
+    return "--no-routing", "--targets", next((address for address in side.addresses if address != leader), leader)
+
+
+def ask(sides, *arguments, at_follower=False):
     """Runs trilith-bench against each database, in alternating time slices if there are several. Returns each
     database's results and its CPU time per response, including deferred work."""
-    commands = [[program("trilith-bench"), "--targets", s.leader(), "--family", s.family, *s.options, *arguments]
+    commands = [[program("trilith-bench"), *target_options(s, at_follower), "--family", s.family, *s.options, *arguments]
                 for s in sides]
     before = [cpu_us(side.pids()) for side in sides]
     generators = [subprocess.Popen(command, stdout=subprocess.PIPE) for command in commands]
@@ -239,17 +298,18 @@ def ask(sides, *arguments):
     return results
 
 
-def print_load(load, results):
+def print_load(load, results, round_trip_ms):
     """Prints the table for one load. `results` maps the name of each database to its results in all rounds."""
-    print(f"\n| {load} | requests/s | ratio | p50 us | p99 us | CPU us | ratio | of each round |\n|---|---|---|---|---|---|---|---|")
+    print(f"\n| {load} | requests/s | ratio | p50 us | p99 us | p99.9 us | CPU us | ratio | of each round |\n{'|---' * 9}|")
     first = None
     for name, rounds in results.items():
-        rate, p50, p99, cpu = (statistics.median(r[f] for r in rounds) for f in ("ops_per_s", "p50_us", "p99_us", "cpu_us"))
+        rate, cpu, *times = (statistics.median(r[f] for r in rounds) for f in ("ops_per_s", "cpu_us", "p50_us", "p99_us", "p999_us"))
+        latencies = (f"{us:.0f}" + (f" ({us / 1000 / round_trip_ms:.2f} round trips)" if round_trip_ms else "") for us in times)
         first = first or rounds
         # Ratios are computed within each round, because the machine's speed may change between rounds.
         rates, cpus = (statistics.median(r[f] / base[f] for r, base in zip(rounds, first)) for f in ("ops_per_s", "cpu_us"))
         each = " ".join(f"{r['ops_per_s']:.0f}/{r['cpu_us']:.1f}" for r in rounds)
-        print(f"| {name} | {rate:.0f} | {rates:.2f} | {p50:.0f} | {p99:.0f} | {cpu:.1f} | {cpus:.2f} | {each} |")
+        print(f"| {name} | {rate:.0f} | {rates:.2f} | {' | '.join(latencies)} | {cpu:.1f} | {cpus:.2f} | {each} |")
 
 
 def end(*_):
@@ -257,23 +317,33 @@ def end(*_):
 
 
 def main():
-    signal.signal(signal.SIGTERM, end)       # SIGTERM must also stop the servers that this script has started.
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("sides", nargs="*", metavar="SIDE")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=5, help="of each load in each round, after one of warming up")
-    parser.add_argument("--keys", type=int, default=100000)
-    parser.add_argument("--loads", default="put64,get64,put1", metavar="LOAD,...")
+    parser.add_argument("--keys", type=int, help="100000, or 1000 with --round-trip")
+    parser.add_argument("--loads", metavar="LOAD,...", help=f"{LOADS}, or {DISTANT_LOADS} with --round-trip")
+    parser.add_argument("--round-trip", type=int, default=0, metavar="MS",
+                        help="delay the packets between the nodes, but not those of the clients; needs namespaces and /dev/net/tun")
     parser.add_argument("--fills", type=int, default=1, help="how often each key is written first: more than once for a log "
                                                              "that has reached its --log-retain")
     parser.add_argument("--sliced", action="store_true",
                         help="the sides share the seconds of a round in slices of 25 ms, so that a machine whose speed "
                              "varies is the same for all; p99 then includes the waits for the next slice")
     args = parser.parse_args()
-    loads = [re.fullmatch(r"(put|get)([1-9]\d*)", text) for text in args.loads.split(",")]
+    loads = [re.fullmatch(LOAD_PATTERN, text) for text in (args.loads or (DISTANT_LOADS if args.round_trip else LOADS)).split(",")]
     if None in loads:
-        parser.error("--loads: a load is put or get and a number of connections")
-    keys = ("--keys", str(args.keys))
+        parser.error("--loads: a load is [follower-]put or [follower-]get, a number of connections, and optionally @RATE")
+    if any(int(load["connections"]) > 1000 or int(load["rate"] or 0) > 10_000_000 for load in loads):
+        parser.error("--loads: a load has at most 1000 connections, and a rate of at most 10000000")
+    if not 0 <= args.round_trip <= 150:
+        parser.error("--round-trip must be between 0 and 150")
+    if args.sliced and (args.round_trip or any(load["rate"] for load in loads)):
+        parser.error("--sliced pauses the clients, so it cannot be combined with --round-trip or a fixed rate")
+    machines = Machines(args.round_trip)
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, end)           # A signal must also stop the servers that this script has started.
+    keys = ("--keys", str(args.keys or (1000 if args.round_trip else 100000)))
     names = args.sides or ["trilith", "single", "grpc",
                            *(k for k, p in (("etcd", "etcd"), ("redis", "redis-server")) if shutil.which(p))]
     sides = {}
@@ -281,7 +351,7 @@ def main():
         for name in names:
             while name in sides:      # A database may be listed twice, to show how much the results vary by chance.
                 name += "'"
-            sides[name] = make_side(name.rstrip("'"))
+            sides[name] = make_side(machines, name.rstrip("'"))
             sides[name].start()
             for _ in range(args.fills):
                 ask([sides[name]], *keys, "--fill")
@@ -289,14 +359,14 @@ def main():
         for number in range(args.rounds):
             for load in loads:
                 order = list(sides) if number % 2 == 0 else list(reversed(sides))
-                options = (*keys, "--mode", load[1], "--connections", load[2], "--seconds", str(args.seconds),
-                           "--seed", str(number + 1))
+                options = (*keys, "--mode", load["mode"], "--connections", load["connections"], "--seconds", str(args.seconds),
+                           "--seed", str(number + 1), *(("--rate", load["rate"]) if load["rate"] else ()))
                 for asked in [order] if args.sliced else [[name] for name in order]:
-                    for name, result in zip(asked, ask([sides[name] for name in asked], *options)):
+                    for name, result in zip(asked, ask([sides[name] for name in asked], *options, at_follower=load["follower"])):
                         results[load[0]][name].append(result)
             print(f"round {number + 1} of {args.rounds}", file=sys.stderr, flush=True)
         for load, measured in results.items():
-            print_load(load, measured)
+            print_load(load, measured, args.round_trip)
     finally:
         for side in sides.values():
             side.stop()

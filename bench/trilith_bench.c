@@ -18,7 +18,8 @@ enum {
     OPTION_SECRET_FILE,
     OPTION_CLIENT_CERT,
     OPTION_CLIENT_KEY,
-    OPTION_NO_ROUTING
+    OPTION_NO_ROUTING,
+    OPTION_RATE
 };
 
 struct arguments {
@@ -31,6 +32,7 @@ static const struct argp_option options[] = {
     {"targets", 't', "HOST:PORT,...", 0, "nodes; connections are spread over them", 0},
     {"connections", 'c', "N", 0, "keep-alive connections, one request each (64)", 0},
     {"seconds", 's', "N", 0, "measured time, after one second of warm-up (10)", 0},
+    {"rate", OPTION_RATE, "N", 0, "requests a second; latencies count from the scheduled times", 0},
     {"keys", 'k', "N", 0, "uniform keys (100000)", 0},
     {"value-bytes", 'v', "N", 0, "size of values (256)", 0},
     {"mode", 'm', "MODE", 0, "put, get, mixed, transfer or tagged-transfer (put)", 0},
@@ -126,6 +128,9 @@ static error_t parse_option(int key, char *text, struct argp_state *state)
     switch (key) {
     case OPTION_NO_ROUTING:
         settings->is_unrouted = true;
+        break;
+    case OPTION_RATE:
+        settings->rate = parse_count(state, text, LOAD_RATE_MAX);
         break;
     case 't':
         settings->targets = text;

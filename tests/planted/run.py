@@ -3,7 +3,8 @@
 
 A planted bug is a patch in this directory. The text before the diff describes the bug, and has one or more lines
 "Detected-by: COMMAND". The first word of the command is a program that make can build. With the patch applied, the
-command must exit with 1, which is how the simulator and the unit tests report a failure.
+command must exit with 1, which is how the simulator and the unit tests report a failure. A command may also be
+`make TARGET`, which must fail.
 
 Every run first checks that all patches still apply.
 """
@@ -43,11 +44,13 @@ def detectors_of(patch):
 
 
 def detects(tree, name, program, *arguments):
-    require(tree, "make", "-s", "-j2", program)
+    make, is_target = ("make", "-s", "-j2"), program == "make"
+    if not is_target:
+        require(tree, *make, program)
     began = time.monotonic()
-    done = run(tree, f"./{program}", *arguments)
+    done = run(tree, *(make if is_target else [f"./{program}"]), *arguments)
     finding = re.search(r"^(seed \d+: .*|\[FAIL\] \S+)", done.stdout, re.MULTILINE)
-    is_detected = done.returncode == 1 and finding is not None
+    is_detected = done.returncode == (2 if is_target else 1) and finding is not None
     verdict = finding[0][:110] if is_detected else f"NOT DETECTED by {program}, which exited with {done.returncode}"
     print(f"planted: {name} ({time.monotonic() - began:.0f} s): {verdict}", flush=True)
     return is_detected

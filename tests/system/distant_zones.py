@@ -3,66 +3,28 @@
 
 distant_zones.py [--round-trip MS] [--seconds N] [--election-timeout DURATION]
 
-Each zone is a network namespace. Packets between the zones pass through TUN devices and a process that delays them, because not every
-kernel has netem. Clients reach every node without a delay, like a client in that node's zone.
+Each zone is a network namespace (lib/distance.py). Clients reach every node without a delay, like a client in that node's zone.
 
 The test counts the elections under load, and measures the latency of puts, gets and transactions in round trips (limits.py).
 Beside eight clients that transfer, a transaction that reads all 100 accounts must always succeed.
 """
 
 import argparse
-import fcntl
 import json
-import multiprocessing
-import os
-import select
-import socket
 import statistics
-import struct
 import time
-
-from collections import deque
 
 from lib.bench import bench_puts
 from lib.cluster import Cluster, Node
+from lib.distance import DistantNetwork
 from lib.limits import at_most
-from lib.namespaces import Network, enter, run
+from lib.namespaces import enter
 from lib.old_version import terms_of
 from lib.scale import ZONES, check_spread, count_elections, light_load, wait_leaders, zone_of
 from lib.transactions import Transferrer, Workers, increments, keys_on_two_nodes
 
-TUN = "/dev/net/tun"
-TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454ca, 0x0001, 0x1000      # These constants are from linux/if_tun.h.
-# A large MTU keeps the process that simulates network latency from becoming the bottleneck.
-MTU = 16000
 SAMPLES = 15
 CONNECTIONS = 64
-
-
-def open_device(network, i):
-    """Routes the packets from zone i to the other zones through a new TUN device, and returns its descriptor."""
-    device = os.open(TUN, os.O_RDWR)
-    fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"far", IFF_TUN | IFF_NO_PI))
-    run("ip", "link", "set", "far", "netns", str(network.holders[i].pid))
-    run(*network.inside(i), "ip", "link", "set", "far", "mtu", str(MTU), "txqueuelen", "10000", "up")
-    for host in network.hosts:
-        if host != network.hosts[i]:
-            run(*network.inside(i), "ip", "route", "add", host, "dev", "far", "src", network.hosts[i])
-    return device
-
-
-def delay_packets(devices, delay, parent):
-    """Passes each IPv4 packet to the device of its destination after `delay` seconds, until the parent process has ended."""
-    queue = deque()             # The queue of packets needs no limit, because TCP's windows bound its length.
-    while os.getppid() == parent:
-        timeout = max(0, queue[0][0] - time.monotonic()) if queue else 1
-        for device in select.select(devices.values(), [], [], timeout)[0]:
-            packet = os.read(device, MTU)
-            if packet[0] >> 4 == 4 and packet[16:20] in devices:
-                queue.append((time.monotonic() + delay, packet))
-        while queue and queue[0][0] <= time.monotonic():
-            packet = queue.popleft()[1]
-            os.write(devices[packet[16:20]], packet)
 
 
 class Zones(Cluster):
@@ -143,19 +105,13 @@ def main():
     parser.add_argument("--election-timeout", default="400ms", help="docs/operations/configure.md recommends ten round trips")
     args = parser.parse_args()
     enter()
-    network = Network(len(ZONES))
-    devices = {socket.inet_aton(host): open_device(network, i) for i, host in enumerate(network.hosts)}
-    router = multiprocessing.get_context("fork").Process(target=delay_packets, args=(devices, args.round_trip / 2000, os.getpid()),
-                                                         daemon=True)
-    router.start()
+    network = DistantNetwork(len(ZONES), args.round_trip)
     with Zones(network, ["--election-timeout", args.election_timeout]) as cluster:
         check_spread(cluster, wait_leaders(cluster))
         measure_latency(cluster, args.round_trip)
         measure_load(cluster, args)
         if args.round_trip <= 40:       # The read takes two round trips for each tablet.
             read_beside_transfers(cluster)
-    router.kill()
-    router.join()
     network.close()
 
 

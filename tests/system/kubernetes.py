@@ -307,7 +307,7 @@ def test_move():
 class Trilith(compare.Trilith):
     def __init__(self):
         super().__init__("", ())
-        self.dir, self.addresses = self.cluster.dir, [node.address for node in self.cluster.nodes]
+        self.dir = self.cluster.dir
 
     def kill(self, index):
         self.cluster.nodes[index].kill()
@@ -320,10 +320,6 @@ class Trilith(compare.Trilith):
 class Etcd(compare.Etcd):
     def __init__(self):
         super().__init__("", ())
-
-    @property
-    def addresses(self):
-        return [f"127.0.0.1:{port}" for port in self.ports]
 
     def kill(self, index):
         self.processes[index].kill()

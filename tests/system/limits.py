@@ -21,6 +21,7 @@ from lib.needs import SKIPPED
 # The tests to measure, with arguments that make them run long enough for meaningful percentiles.
 MEASURING = (
     ("basic",),
+    ("benchmark-distant",),
     ("failover", "--tries", "20"),
     ("handover", "--tries", "20"),
     ("hostile", "--seconds", "10"),

@@ -2,7 +2,8 @@
 
 # tests/system cannot be distributed as a whole, because a build puts objects and logs in a directory of that name.
 EXTRA_DIST += $(srcdir)/tests/system/*.py $(srcdir)/tests/system/*.sh tests/system/lib tests/system/library_types.c \
-    tests/system/etcd_streams.js tests/system/package.Dockerfile tests/system/stored_formats tests/system/tests.txt
+    tests/system/etcd_streams.js tests/system/package.Dockerfile tests/system/stored_formats tests/system/tests.txt \
+    tests/system/cost.txt
 CLEANFILES += axe-core-*.tgz
 
 # ---- programs that the tests use ----
@@ -28,6 +29,14 @@ tests_system_client_service_SOURCES = tests/system/client_service.c
 tests_system_client_service_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS)
 tests_system_client_service_LDADD = $(tests_system_client_load_LDADD)
 
+# This program needs the headers of Valgrind, so only check-cost builds it.
+EXTRA_PROGRAMS = tests/system/lockstep
+CLEANFILES += tests/system/lockstep
+tests_system_lockstep_SOURCES = tests/system/lockstep.c
+tests_system_lockstep_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(UV_CFLAGS)
+tests_system_lockstep_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=worker_start,--wrap=thread_start
+tests_system_lockstep_LDADD = $(trilithd_LDADD)
+
 system_test_needs = trilithd trilith trilith-bench tests/system/client_load tests/system/clock_shim.so \
     tests/system/sync_shim.so
 system-test-needs: $(system_test_needs)
@@ -44,6 +53,12 @@ check-system: $(system_test_needs) libtrilith.so.1
 system: $(system_test_needs) libtrilith.so.1
 	$(run_system) $(NAME) $(OPTIONS)
 .PHONY: check-system system
+
+check-cost:
+	$(install_packages) valgrind
+	$(MAKE) tests/system/lockstep
+	$(run_system) cost $(OPTIONS)
+.PHONY: check-cost
 
 # ---- long tests ----
 # long-NAME runs NAME.py with the options of this table, or with those of `make long-NAME OPTIONS=...`.

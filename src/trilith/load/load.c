@@ -18,6 +18,7 @@
 #include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -85,6 +86,7 @@ struct connection {
     struct connection *next_idle;
     uint32_t watched; /* the epoll events that are registered for the socket */
     uint64_t sent_ns;
+    uint64_t due_ns; /* the scheduled time of the current request; 0 without a fixed rate */
     size_t request_bytes;
     size_t request_sent;
     bool is_busy;
@@ -133,6 +135,11 @@ static struct {
     uint64_t failed_keys[FAILURES_MAX]; /* with is_once, the keys to retry after all others */
     uint32_t failed_keys_count;
     uint32_t busy_count;
+    uint64_t begun_count; /* the requests that have begun */
+    /* A FIFO ring of the connections that wait for a request to become due. */
+    struct connection *waiting[LOAD_CONNECTIONS_MAX];
+    uint32_t waiting_first;
+    uint32_t waiting_count;
     uint32_t *latencies_us; /* the first SAMPLES_MAX latencies */
     size_t latencies_count;
     struct load_result result;
@@ -544,7 +551,16 @@ static void end_connection(struct connection *c)
     disconnect(c);
 }
 
-static void next_request(struct connection *c)
+/* Returns the scheduled time of the next request, or 0 without a fixed rate. */
+static uint64_t next_due_ns(void)
+{
+    uint64_t rate = bench.settings->rate;
+    if (rate == 0) return 0;
+    return bench.start_ns + bench.begun_count / rate * SECOND_NS +
+           bench.begun_count % rate * SECOND_NS / rate;
+}
+
+static void begin_request(struct connection *c)
 {
     if (is_over(clock_ns()) || !choose_request(c)) {
         end_connection(c);
@@ -555,9 +571,34 @@ static void next_request(struct connection *c)
     if (target != c->target && c->fd < 0) c->target = target;
     if (target != c->target) c = hand_over(c, target);
     if (c->fd < 0) connect_start(c);
+    c->due_ns = next_due_ns();
+    bench.begun_count++;
     choose_idempotency_key(c);
     write_request(c);
     send_request(c);
+}
+
+static void next_request(struct connection *c)
+{
+    if (bench.settings->rate == 0) {
+        begin_request(c);
+        return;
+    }
+    c->is_busy = false;
+    bench.busy_count--;
+    bench.waiting[(bench.waiting_first + bench.waiting_count++) % LOAD_CONNECTIONS_MAX] = c;
+}
+
+static void begin_due_requests(uint64_t now_ns)
+{
+    while (bench.waiting_count > 0 && (next_due_ns() <= now_ns || is_over(now_ns))) {
+        struct connection *c = bench.waiting[bench.waiting_first];
+        bench.waiting_first = (bench.waiting_first + 1) % LOAD_CONNECTIONS_MAX;
+        bench.waiting_count--;
+        c->is_busy = true;
+        bench.busy_count++;
+        begin_request(c);
+    }
 }
 
 static void connect_start(struct connection *c)
@@ -622,6 +663,26 @@ static void note_leader(const struct connection *c)
     bench.routes[c->tablet - 1] = find_leader(address);
 }
 
+static bool is_measured(uint64_t began_ns)
+{
+    return bench.settings->is_once || began_ns >= bench.start_ns + WARMUP_NS;
+}
+
+static void record_latency(uint64_t began_ns, uint64_t now_ns)
+{
+    if (!is_measured(began_ns) || bench.latencies_count == SAMPLES_MAX) return;
+    uint64_t latency_us = (now_ns - began_ns) / 1000;
+    bench.latencies_us[bench.latencies_count++] = (uint32_t)TL_MIN(latency_us, UINT32_MAX);
+}
+
+/* Records how long the requests have waited that were due before end_ns, but were never sent. */
+static void record_unsent(uint64_t end_ns, uint64_t now_ns)
+{
+    if (bench.settings->rate == 0 || bench.settings->is_once) return;
+    for (; next_due_ns() < end_ns && bench.latencies_count < SAMPLES_MAX; bench.begun_count++)
+        record_latency(next_due_ns(), now_ns);
+}
+
 static void count_response(struct connection *c)
 {
     uint64_t now = clock_ns();
@@ -633,12 +694,8 @@ static void count_response(struct connection *c)
     if (is_accepted && bench.credentials != NULL)
         client_credentials_record_success(bench.credentials);
     if (status == 200 || status == 201) {
-        if (bench.settings->is_once || c->sent_ns >= bench.start_ns + WARMUP_NS) {
-            bench.result.ok_count++;
-            if (bench.latencies_count < SAMPLES_MAX) {
-                bench.latencies_us[bench.latencies_count++] = (uint32_t)((now - c->sent_ns) / 1000);
-            }
-        }
+        bench.result.ok_count += is_measured(c->sent_ns);
+        record_latency(c->due_ns != 0 ? c->due_ns : c->sent_ns, now);
     } else if (status == 404) {
         bench.result.not_found_count++;
     } else if (status == 403 || (status == 401 && !tolerate_refusal(false))) {
@@ -778,6 +835,19 @@ static void begin_connections(void)
     }
 }
 
+/* Waits for events for at most a second, or until a request is due. Returns the number of events,
+ * or -1 after a signal. */
+static int wait_events(struct epoll_event *events, int events_max)
+{
+    if (bench.waiting_count == 0) return epoll_wait(bench.epoll, events, events_max, 1000);
+    /* The timeout of epoll_wait() is too coarse. */
+    uint64_t now_ns = clock_ns();
+    uint64_t wait_ns = TL_MAX(next_due_ns(), now_ns) - now_ns;
+    const struct timespec timeout = {.tv_nsec = (long)TL_MIN(wait_ns, SECOND_NS - 1)};
+    int count = ppoll(&(struct pollfd){.fd = bench.epoll, .events = POLLIN}, 1, &timeout, NULL);
+    return count > 0 ? epoll_wait(bench.epoll, events, events_max, 0) : count;
+}
+
 /* Runs the event loop. Returns false after too many failures, a long time without responses, or a
  * denial. */
 static bool run(void)
@@ -785,11 +855,10 @@ static bool run(void)
     bench.start_ns = bench.responded_ns = bench.checked_ns = clock_ns();
     bench.end_ns = bench.start_ns + WARMUP_NS + bench.settings->seconds * SECOND_NS;
     begin_connections();
-    while (bench.busy_count > 0) {
+    while (bench.busy_count + bench.waiting_count > 0) {
         uint64_t refused_before_ns = bench.refused_ns;
         struct epoll_event events[256];
-        /* epoll_wait() returns -1 after a signal. */
-        int count = epoll_wait(bench.epoll, events, 256, 1000);
+        int count = wait_events(events, TL_COUNT_OF(events));
         for (int i = 0; i < count; i++) {
             struct connection *c = events[i].data.ptr;
             if (!c->is_busy) {
@@ -801,6 +870,7 @@ static bool run(void)
             }
         }
         uint64_t now = clock_ns();
+        begin_due_requests(now);
         drop_silent(now);
         if (bench.result.failed_count > FAILURES_MAX || bench.result.denial[0] != '\0')
             return false;
@@ -829,6 +899,7 @@ static void sum_up(struct load_result *out_result)
     uint64_t now = clock_ns();
     uint64_t begin_ns = bench.start_ns + (bench.settings->is_once ? 0 : WARMUP_NS);
     uint64_t end_ns = bench.settings->is_once ? now : TL_MIN(now, bench.end_ns);
+    record_unsent(end_ns, now);
     qsort(bench.latencies_us, bench.latencies_count, sizeof *bench.latencies_us, compare_u32);
     *out_result = bench.result;
     if (end_ns > begin_ns) { /* the load may have been stopped in the warm-up */
@@ -837,6 +908,7 @@ static void sum_up(struct load_result *out_result)
     }
     out_result->p50_us = quantile_us(500);
     out_result->p99_us = quantile_us(990);
+    out_result->p999_us = quantile_us(999);
     out_result->max_us = quantile_us(1000);
 }
 
@@ -844,10 +916,10 @@ void load_print_json(const struct load_result *result)
 {
     (void)printf("{\"ops_per_s\":%.0f,\"responses\":%" PRIu64 ",\"ok\":%" PRIu64
                  ",\"not_found\":%" PRIu64 ",\"failed\":%" PRIu64 ",\"forwarded\":%" PRIu64
-                 ",\"seconds\":%.2f,\"p50_us\":%u,\"p99_us\":%u,\"max_us\":%u}\n",
+                 ",\"seconds\":%.2f,\"p50_us\":%u,\"p99_us\":%u,\"p999_us\":%u,\"max_us\":%u}\n",
                  result->ok_per_s, result->responses_count, result->ok_count,
                  result->not_found_count, result->failed_count, result->forwarded_count,
-                 result->seconds, result->p50_us, result->p99_us, result->max_us);
+                 result->seconds, result->p50_us, result->p99_us, result->p999_us, result->max_us);
 }
 
 /* Builds the body of a put: random letters, in the envelope of the API family. */
@@ -893,7 +965,7 @@ bool load_run(const struct load_settings *settings, struct load_result *out_resu
     TL_ASSERT(settings->connections_count <= LOAD_CONNECTIONS_MAX);
     bench.settings = settings;
     bench.targets_count = bench.next_key = bench.failed_keys_count = bench.busy_count = 0;
-    bench.latencies_count = 0;
+    bench.latencies_count = bench.begun_count = bench.waiting_count = 0;
     bench.result = (struct load_result){.ok_count = 0};
     prng_init(&bench.prng, settings->seed);
     if (getrandom(&bench.id, sizeof bench.id, 0) != (ssize_t)sizeof bench.id) err(1, "getrandom");

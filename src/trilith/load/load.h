@@ -1,8 +1,10 @@
-/* load.h - a closed-loop load generator: N keep-alive connections, one request at a time on each.
+/* load.h - a load generator: N keep-alive connections, one request at a time on each.
  *
  * Role:       A connection sends its next request when the response to the last one has arrived, so
  *             the offered load follows the server. With shards each key goes to its leader.
  *             There are then still N requests in flight, but up to N connections to each leader.
+ *             With a fixed rate, each request has a scheduled time instead. Its latency counts from
+ *             that time, and so includes any wait for a free connection.
  * Thread:     one.
  * Blocking:   load_run(), until the load ends.
  */
@@ -18,6 +20,7 @@
 
 #define LOAD_CONNECTIONS_MAX 1000u /* the usual limit of a process is 1,024 files */
 #define LOAD_SECONDS_MAX 86400u
+#define LOAD_RATE_MAX 10000000u
 #define LOAD_KEYS_MAX 1000000000u
 #define LOAD_QUERY_BYTES_MAX 512u
 #define LOAD_VALUE_BYTES_MAX (1024u * 1024u)
@@ -49,6 +52,7 @@ struct load_settings {
     const struct trilith_credentials *credentials;
     uint32_t connections_count;
     uint32_t seconds; /* the duration of the measurement, after one second of warm-up */
+    uint32_t rate;    /* requests a second of all connections together; 0 for no fixed rate */
     uint32_t keys_count;
     uint32_t value_bytes;
     enum load_mode mode;
@@ -81,6 +85,7 @@ struct load_result {
     double ok_per_s;
     uint32_t p50_us;
     uint32_t p99_us;
+    uint32_t p999_us;
     uint32_t max_us;
     /* The authentication error that ended the load, or an empty string. */
     char denial[TRILITH_MESSAGE_BYTES];
