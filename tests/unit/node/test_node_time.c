@@ -27,12 +27,12 @@ static void set_clocks(struct cluster *cluster, int64_t offset_us)
 static void expect_steady(struct cluster *cluster)
 {
     struct site *leader = &cluster->sites[cluster_await_leader(cluster)];
-    uint64_t before_us = put_time(leader);
     uint64_t began_ns = cluster->now_ns;
+    uint64_t before_us = put_time(leader);
     for (uint32_t i = 0; i < 20; i++) {
         cluster_pass(cluster, 200 * CLUSTER_MS);
-        uint64_t risen_us = put_time(leader) - before_us;
         uint64_t real_us = (cluster->now_ns - began_ns) / 1000;
+        uint64_t risen_us = put_time(leader) - before_us;
         cr_assert_leq(risen_us, 2 * real_us);
         cr_assert_geq(risen_us + S_US / 4, real_us * 3 / 4, "%llu of %llu us",
                       (unsigned long long)risen_us, (unsigned long long)real_us);
