@@ -247,13 +247,27 @@ void raft_keep_older_append(struct raft *raft, const struct raft_message *append
     }
 }
 
-raft_index raft_common_index(const struct raft *raft)
+/* Returns the index up to which this follower's log is known to equal the leader's. If the last
+ * entry has the current term, the leader wrote it, so the whole log matches (Raft thesis 3.5).
+ * Otherwise the result is the highest index that an append of this term has confirmed since this
+ * process started. If a snapshot is about to replace the whole log, it is the commit index.
+ *
+ * The follower cannot rely on the leader's match index instead: since acknowledging those entries,
+ * it may have been restarted on a disk restored from an old copy. */
+static raft_index common_index(const struct raft *raft)
 {
     raft_index last = raft->log.last;
     if (raft->install.state != RAFT_INSTALL_NONE && !raft->install.install.keeps_suffix) {
         return raft->commit;
     }
     return raft_log_term(&raft->log, last) == raft->term ? last : TL_MIN(raft->verified, last);
+}
+
+void raft_learn_commit(struct raft *raft, raft_index committed)
+{
+    if (committed <= raft->commit) return;
+    raft_index commit = TL_MIN(committed, common_index(raft));
+    if (commit > raft->commit) raft_commit_to(raft, commit);
 }
 
 void raft_step_heartbeat(struct raft *raft, const struct raft_message *heartbeat)
@@ -263,11 +277,7 @@ void raft_step_heartbeat(struct raft *raft, const struct raft_message *heartbeat
     /* Record the leader's commit index, which is in heartbeat->index. That index is never below
      * heartbeat->commit, which is limited to the entries that this follower has. */
     raft->leader_commit = TL_MAX(raft->leader_commit, TL_MAX(heartbeat->index, heartbeat->commit));
-    /* Commit only as far as this log is known to match the leader's. */
-    raft_index commit = TL_MIN(heartbeat->commit, raft_common_index(raft));
-    if (commit > raft->commit) {
-        raft_commit_to(raft, commit);
-    }
+    raft_learn_commit(raft, heartbeat->commit);
     struct raft_message reply = raft_message_make(raft, RAFT_HEARTBEAT_REPLY, heartbeat->from);
     reply.sequence = heartbeat->sequence;
     raft_send(raft, &reply);

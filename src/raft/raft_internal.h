@@ -476,14 +476,8 @@ void raft_step_timeout_now(struct raft *raft, const struct raft_message *message
 void raft_step_append(struct raft *raft, const struct raft_message *message);
 /* Keeps the entries of an append from an older term if they continue the log. */
 void raft_keep_older_append(struct raft *raft, const struct raft_message *append);
-/* Returns the index up to which this follower's log is known to equal the leader's. If the last
- * entry has the current term, the leader wrote it, so the whole log matches (Raft thesis 3.5).
- * Otherwise the result is the highest index that an append of this term has confirmed since this
- * process started. If a snapshot is about to replace the whole log, it is the commit index.
- *
- * The follower cannot rely on the leader's match index instead: since acknowledging those entries,
- * it may have been restarted on a disk restored from an old copy. */
-raft_index raft_common_index(const struct raft *raft);
+/* Commits up to an index that the leader has committed, as far as this log matches the leader's. */
+void raft_learn_commit(struct raft *raft, raft_index committed);
 void raft_step_heartbeat(struct raft *raft, const struct raft_message *message);
 
 /* raft_replication.c */

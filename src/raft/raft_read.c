@@ -318,20 +318,12 @@ static void send_request(struct raft *raft)
     raft_send(raft, &message);
 }
 
-/* Commits up to an index that a leader has committed, as far as this log matches the leader's. */
-static void learn_commit(struct raft *raft, raft_index committed)
-{
-    if (committed <= raft->commit) return;
-    raft_index commit = TL_MIN(committed, raft_common_index(raft));
-    if (commit > raft->commit) raft_commit_to(raft, commit);
-}
-
 void raft_step_read_reply(struct raft *raft, const struct raft_message *message)
 {
     struct raft_reads *reads = &raft->reads;
     TL_ASSERT(message->term == raft->term);
     raft_hear_leader(raft, message->from);
-    learn_commit(raft, message->commit);
+    raft_learn_commit(raft, message->commit);
     if (message->context < oldest_id(raft) || message->context > newest_id(raft)) return;
     reads->round_took_ns = raft->now_ns - round_of(raft, message->context)->began_ns;
     end_round(raft, message->context, message->index);
@@ -348,7 +340,7 @@ void raft_reads_begin(struct raft *raft)
         if (raft->now_ns >= next_check_ns(raft)) begin_check(raft);
     } else {
         /* A read index is committed, so its reads need only the entries, which may arrive later. */
-        learn_commit(raft, raft->reads.index);
+        raft_learn_commit(raft, raft->reads.index);
         if (raft->now_ns >= next_request_ns(raft)) send_request(raft);
     }
     raft_reads_check(raft);
