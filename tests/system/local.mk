@@ -92,10 +92,14 @@ long-transactions: OPTIONS = --only bank --faults 40 --backups 50
 long-undelete: OPTIONS = --keys 50000 --only large_deletion
 long-upgrade: OPTIONS = --rounds 5
 
-check-long: $(LONG_TESTS:%=long-%) check-scale
+long_targets = $(LONG_TESTS:%=long-%) check-scale
+check-long: $(long_targets)
+# scripts/release runs each of these targets as a step of its own, so that it can resume between them.
+list-long:
+	@echo $(long_targets)
 $(LONG_TESTS:%=long-%): $(system_test_needs)
 	$(run_system) --measure $(@:long-%=%) $(OPTIONS)
-.PHONY: check-long $(LONG_TESTS:%=long-%)
+.PHONY: check-long list-long $(LONG_TESTS:%=long-%)
 
 check-soak: trilithd trilith tests/system/client_service
 	$(run_system) client_soak $(OPTIONS)

@@ -24,6 +24,7 @@ VERSION_FILES = {
 # call matches the pattern $FAILING.
 RECORDER = """#!/bin/bash
 call="${0##*/} $*"
+[[ $call != *' list-long' ]] || exec echo check-scale
 echo "$call" >>"$CALLS"
 [[ $call != $FAILING ]] || exit "$CODE"
 version=$(source/scripts/version)
@@ -68,15 +69,15 @@ class Repository:
     def commit(self):
         self.run("git", "commit", "-q", "--all", "--allow-empty", "-m", "change")
 
-    def release(self, code, *texts, **variables):
+    def release(self, code, *texts, arguments=(), **variables):
         """Runs scripts/release, checks its exit code and output, and returns the build and test commands that it ran. A
-        failed release must not create a Git tag."""
+        failed release or a trial run must not create a Git tag."""
         calls, tags = self.path / "calls", self.run("git", "tag")
         calls.write_text("")
-        done = subprocess.run([self.path / "scripts/release"], env={**self.environment, "CODE": "2", **variables}, text=True,
+        done = subprocess.run([self.path / "scripts/release", *arguments], env={**self.environment, "CODE": "2", **variables}, text=True,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
         assert done.returncode == code and all(text in done.stdout for text in texts), done.stdout
-        assert self.run("git", "tag") == (tags if code else "v1.2.3")
+        assert self.run("git", "tag") == (tags if code or arguments else "v1.2.3")
         return calls.read_text().splitlines()
 
 
@@ -107,6 +108,17 @@ def check_failures(repository):
     shutil.rmtree(repository.path / "build-release")
 
 
+def check_trial(repository):
+    repository.write("CHANGELOG.md", "## 1.2.3, unreleased")
+    repository.commit()
+    calls = repository.release(0, "not tagged", arguments=["--no-tag", "check-fresh-*", "check-scale"])
+    assert calls[0] == "build " and targets_of(calls) == ["check-scale", "check-fresh", "check-fresh"], calls
+    assert not repository.release(1, "matches 'check-typo'", arguments=["--no-tag", "check-scale", "check-typo"])
+    targets = targets_of(repository.release(0, arguments=["--no-tag"]))
+    assert "check-timing" in targets and "check-scale" not in targets, targets
+    repository.run("git", "reset", "-q", "--hard", "HEAD^")
+
+
 def check_resuming(repository):
     repository.release(1, "failed: check-package-13\n", FAILING="*check-package RELEASE=13*")
     calls = repository.release(0, "| BEYOND |", "check-package-13.failed", "publish the tag v1.2.3")
@@ -125,6 +137,7 @@ def main():
         repository = Repository(pathlib.Path(directory).absolute())
         check_preconditions(repository)
         check_failures(repository)
+        check_trial(repository)
         check_resuming(repository)
 
 
