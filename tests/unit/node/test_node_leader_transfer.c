@@ -133,6 +133,28 @@ Test(node_leader_transfer, what_could_not_work_is_refused_and_writes_go_on)
     cluster_destroy(cluster);
 }
 
+Test(node_leader_transfer, a_lagging_target_gets_half_of_the_timeout_to_catch_up)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    struct site *target = &cluster->sites[(site->place + 1) % 3];
+    target->holds_log = true;
+    cr_assert_eq(site_put(site, "k", "1", NULL), TL_OK);
+    cluster_pass(cluster, CLUSTER_S);
+    struct handover handover = site_hand_over(site, target);
+    expect_refusal(&handover, "not_caught_up");
+
+    cr_assert_eq(handover_start(&handover, site, target), TL_OK);
+    cluster_pass(cluster, CLUSTER_S);
+    cr_assert_eq(site_put(site, "k", "2", NULL), TL_OK);
+    cr_assert_eq(handover.calls_count, 0);
+    target->holds_log = false;
+    handover_await(&handover, site);
+    cr_assert(handover.transfer.report.is_changed);
+    cr_assert_eq(cluster_leader(cluster), target->place);
+    cluster_destroy(cluster);
+}
+
 Test(node_leader_transfer, a_single_member_has_no_target)
 {
     struct cluster *cluster = cluster_create(1);
