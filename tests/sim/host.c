@@ -848,7 +848,8 @@ static void on_log_done(struct sim *sim, struct sim_node *node, struct node_log_
 static void on_log_commit(struct sim *sim, struct sim_node *node)
 {
     if (node->hangs_until_ns > sim->now_ns) {
-        push(sim, node, node->hangs_until_ns - sim->now_ns, EVENT_LOG_COMMIT, NULL);
+        /* Check every second, because the liveness phase ends a hang early. */
+        push(sim, node, TL_MIN(node->hangs_until_ns - sim->now_ns, SIM_S), EVENT_LOG_COMMIT, NULL);
         return;
     }
     struct node_log_batch *batch = TL_TAKE(&node->taken);
