@@ -350,7 +350,9 @@ static void ask_members(struct node *node)
     if (node->peers_count > NODE_SMALL_CLUSTER_MAX) {
         ask_few(node);
     } else {
-        for (uint32_t i = 1, next = 0; i < node->peers_count; i++) ask_next(node, &next, false);
+        /* A node that has restarted just after joining is not in its own list of members. */
+        uint32_t others_count = node->peers_count - (node_find_peer(node, node->self) != NULL);
+        for (uint32_t i = 0, next = 0; i < others_count; i++) ask_next(node, &next, false);
     }
     ask_named(node);
 }

@@ -483,6 +483,24 @@ static bool is_member(void *context)
     return is_in(&status);
 }
 
+/* A node that crashes just after joining knows only the founders, and is not in its own list. */
+Test(node_member, a_node_that_knows_only_the_founder_learns_of_its_removal)
+{
+    struct cluster *cluster = cluster_create(1);
+    struct site *founder = &cluster->sites[cluster_form(cluster)];
+    struct site *away = &cluster->sites[1];
+    site_join(away, founder);
+    site_start(away);
+    cr_assert(cluster_run(cluster, 10 * CLUSTER_S, is_member, away));
+    site_kill(away);
+    cr_assert(change(founder, NODE_CHANGE_REMOVE, away, false).is_changed);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    site_start(away);
+    cluster_pass(cluster, 5 * CLUSTER_S);
+    cr_assert_eq(away->exit_code, 3);
+    cluster_destroy(cluster);
+}
+
 /* A node whose disk lists only members that have since left must find the cluster through its
  * configured join addresses. */
 Test(node_member, a_node_whose_members_have_all_gone_asks_its_join_addresses)
