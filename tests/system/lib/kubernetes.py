@@ -17,6 +17,7 @@ TOKEN = "administrator"
 CORE = "/api/v1/namespaces/default"
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 BROKEN = (OSError, http.client.HTTPException)
+IDLE_S = 30                             # the longest pause on one connection; the API server closes it after 90 s
 
 
 def environment_of(container, pod, namespace, labels):
@@ -71,6 +72,9 @@ class ControlPlane(Programs):
         response."""
         if not hasattr(self.local, "connection"):
             self.local.connection = self.connect()
+        elif time.monotonic() - self.local.used_at > IDLE_S:
+            self.local.connection.close()
+        self.local.used_at = time.monotonic()
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         try:
             self.local.connection.request(method, path, document and json.dumps(document), {**bearer(TOKEN), "Content-Type": kind})
