@@ -94,24 +94,64 @@ static struct member_set find_lagging(struct node *node, raft_group tablet)
     return lagging;
 }
 
+/* For each tablet, its leader and the members that the leader reports as lagging. */
+struct lag_reports {
+    uint32_t leaders[TABLETS_COUNT]; /* indexes of members; undefined if no member lags */
+    struct member_set lagging[TABLETS_COUNT];
+};
+
+/* Returns the leaders that report the member as lagging. */
+static struct member_set find_reporters(const struct lag_reports *reports, uint32_t member)
+{
+    struct member_set reporters = {0};
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        if (member_set_has(reports->lagging[i], member))
+            member_set_add(&reporters, reports->leaders[i]);
+    }
+    return reporters;
+}
+
+/* Returns whether a leader's report counts against the member. The two ends of a broken link may
+ * report each other, but replacing either end is enough, and a small cluster cannot replace both.
+ * The end with more reporters is at fault, or else the end that already counts as lagging. */
+static bool is_at_fault(const struct node *node, const struct lag_reports *reports, uint32_t member,
+                        uint32_t leader)
+{
+    struct member_set leader_reporters = find_reporters(reports, leader);
+    if (!member_set_has(leader_reporters, member)) return true;
+    uint32_t member_count = member_set_count(find_reporters(reports, member));
+    uint32_t leader_count = member_set_count(leader_reporters);
+    if (member_count != leader_count) return member_count > leader_count;
+    bool has_member_lagged = node->peers[member].observation.lagging_ns != 0;
+    bool has_leader_lagged = node->peers[leader].observation.lagging_ns != 0;
+    return has_member_lagged != has_leader_lagged ? has_member_lagged : member >= leader;
+}
+
 /* Returns the members that have a lagging replica, and make no progress. A leader sends few
  * snapshots at a time, so waiting for a leader that is sending to others counts as progress. */
 static struct member_set find_stalled(struct node *node)
 {
-    struct member_set lagging[TABLETS_COUNT];
-    raft_id leaders[TABLETS_COUNT];
+    struct lag_reports reports = {0};
+    struct member_set sending = {0};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        lagging[i] = find_lagging(node, i + 1);
-        leaders[i] = node_find_route(node, i + 1)->leader.id;
+        const struct node_peer *leader =
+            node_find_peer(node, node_find_route(node, i + 1)->leader.id);
+        if (leader == NULL) continue;
+        reports.leaders[i] = (uint32_t)(leader - node->peers);
+        reports.lagging[i] = find_lagging(node, i + 1);
+        MEMBER_SET_FOR_EACH (at, reports.lagging[i]) {
+            if (node->peers[at].reported.is_copying) member_set_add(&sending, reports.leaders[i]);
+        }
+    }
+    for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
+        if (member_set_has(sending, reports.leaders[i]))
+            reports.lagging[i] = (struct member_set){0};
     }
     struct member_set stalled = {0};
     for (uint32_t i = 0; i < TABLETS_COUNT; i++) {
-        bool is_sending = false;
-        for (uint32_t k = 0; k < TABLETS_COUNT; k++) {
-            if (leaders[k] != leaders[i]) continue;
-            MEMBER_SET_FOR_EACH (at, lagging[k]) is_sending |= node->peers[at].reported.is_copying;
+        MEMBER_SET_FOR_EACH (at, reports.lagging[i]) {
+            if (is_at_fault(node, &reports, at, reports.leaders[i])) member_set_add(&stalled, at);
         }
-        if (!is_sending) stalled = member_set_union(stalled, lagging[i]);
     }
     return stalled;
 }

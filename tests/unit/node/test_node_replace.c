@@ -152,6 +152,37 @@ Test(node_replace, a_spare_whose_copy_makes_no_progress_gives_way_to_another)
     cluster_destroy(cluster);
 }
 
+static uint32_t leader_of(struct cluster *cluster, raft_group tablet)
+{
+    raft_id id = node_find_route(find_leader(cluster)->node, tablet)->leader.id;
+    uint32_t place = 0;
+    while (cluster->sites[place].id != id) place++;
+    return place;
+}
+
+static bool has_replaced_a_member(void *context)
+{
+    const struct placement *placement = ((const struct site *)context)->node->placement;
+    bool has_replaced = false;
+    for (uint32_t i = 0; i < placement->members_count; i++)
+        has_replaced |= placement->members[i].is_replaced;
+    return has_replaced;
+}
+
+/* Each leader has replicas of the other shard too, so the two report each other as lagging. */
+Test(node_replace, one_end_of_a_broken_link_between_leaders_is_replaced)
+{
+    struct cluster *cluster = form(4, 2);
+    cluster_pass(cluster, 2 * NOTICED_NS);
+    uint32_t one = leader_of(cluster, 1);
+    uint32_t other = leader_of(cluster, TABLETS_COUNT);
+    cr_assert_neq(one, other);
+    cluster_cut(cluster, one, other);
+    cr_assert(cluster_run(cluster, 4 * NOTICED_NS, has_replaced_a_member, &cluster->sites[one]));
+    cr_assert((shard_of(cluster, one) == 0) != (shard_of(cluster, other) == 0));
+    cluster_destroy(cluster);
+}
+
 Test(node_replace, a_preferred_leader_waits_twice_as_long_after_each_stall)
 {
     struct cluster *cluster = form(3, 1);
