@@ -51,7 +51,9 @@ enum heal_state health_state(const struct health *health, uint64_t now_ns, uint6
         return unhealthy_ns >= probation_ns ? HEAL_ABSENT : HEAL_FAULTY;
     }
     uint64_t working_ns = now_ns + ahead_ns - health->faulty_ns;
-    if (working_ns < probation_ns) return HEAL_RECOVERING;
+    /* A tablet may have a quorum only while this member is up, and can replace it only then. */
+    bool stays_lost = health->is_lost && health->losses_count > RELAPSES_MIN;
+    if (working_ns < probation_ns) return stays_lost ? HEAL_LOST : HEAL_RECOVERING;
     /* The wait doubles, so that a member that comes and goes causes fewer and fewer moves. */
     uint32_t doublings_count = TL_MAX(health->losses_count, 1u) - 1;
     return working_ns < probation_ns << doublings_count ? HEAL_HEALTHY : HEAL_TRUSTED;

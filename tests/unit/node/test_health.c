@@ -67,3 +67,16 @@ Test(health, the_wait_for_new_replicas_doubles_with_each_loss_up_to_a_limit)
     observe(MEMBER_FAULT_NONE, HEALTH_FORGET_NS / SECOND_NS);
     cr_assert_eq(health.losses_count, 0);
 }
+
+Test(health, after_its_third_loss_a_member_stays_lost_until_it_is_healthy)
+{
+    for (uint32_t losses_count = 1; losses_count <= 3; losses_count++) {
+        observe(MEMBER_FAULT_DOWN, AFTER_S + 1);
+        cr_assert_eq(observe(MEMBER_FAULT_NONE, 59),
+                     losses_count < 3 ? HEAL_RECOVERING : HEAL_LOST);
+        cr_assert_geq(state_in(1), HEAL_HEALTHY);
+        cr_assert_geq(observe(MEMBER_FAULT_NONE, 1), HEAL_HEALTHY);
+    }
+    observe(MEMBER_FAULT_DOWN, 10);
+    cr_assert_eq(observe(MEMBER_FAULT_NONE, 1), HEAL_RECOVERING);
+}
