@@ -187,8 +187,10 @@ def emptied(seed):
                 node = leader if leads else cluster.followers()[0]
                 before = store_of(node)
                 if runs:
-                    node.empty()
+                    # The node may record its failure in the directory before the deletion is complete.
+                    shutil.rmtree(node.dir, ignore_errors=True)
                     assert node.wait(30) == 4, node.process.returncode
+                    shutil.rmtree(node.dir, ignore_errors=True)
                     assert "was deleted while it was in use" in node.log_text()
                 else:
                     node.kill()
