@@ -16,9 +16,10 @@
 #include <stdio.h>
 
 #define ROUNDS_COUNT 4u
-/* The time in which the cluster must heal after a permanent fault. The cluster waits longer when
- * many members are down, and before it trusts a member that has returned. */
-#define ROUND_NS (180 * SIM_S)
+/* The time in which the cluster must heal after a permanent fault. While many members are down, a
+ * replacement takes about a minute. A member whose disk stalls seems healthy while it is idle, and
+ * is replaced several times before its doubling wait for new replicas exceeds QUIET_LAST_NS. */
+#define ROUND_NS (360 * SIM_S)
 /* How long the Raft configurations must stay unchanged to count as stable. The final wait of a run
  * is longer than the period of any recurring fault. */
 #define QUIET_NS (2 * SIM_S)

@@ -80,14 +80,14 @@ static void survey(struct sim *sim, uint32_t number, const uint32_t *voters, uin
 }
 
 /* Returns whether the machine has been unhealthy for long enough to be replaced. A machine that has
- * returned from a single absence must not be replaced. */
+ * returned from a single absence must not be replaced, unless that was its third loss. */
 static bool may_be_lost(const struct sim *sim, const struct sim_node *node)
 {
     const struct sim_presence *presence = &sim->replace.presences[node->number];
     uint64_t after_ns = sim->swarm.replace_after_ns;
     if (sim->now_ns >= presence->unreached_ns + KNOWN_UP_NS + after_ns + DECISION_NS) return false;
-    uint64_t since_ns =
-        presence->absences_count > 1 ? presence->unhealthy_ns : presence->present_ns;
+    bool keeps_failing = presence->absences_count > 1 || presence->losses_count > 2;
+    uint64_t since_ns = keeps_failing ? presence->unhealthy_ns : presence->present_ns;
     return sim->now_ns + TOLERANCE_NS >= since_ns + after_ns;
 }
 
