@@ -111,20 +111,27 @@ static struct member_set find_reporters(const struct lag_reports *reports, uint3
     return reporters;
 }
 
+static uint64_t lagging_since_ns(const struct node *node, uint32_t member)
+{
+    uint64_t since_ns = node->peers[member].observation.lagging_ns;
+    return since_ns != 0 ? since_ns : NODE_NEVER;
+}
+
 /* Returns whether a leader's report counts against the member. The two ends of a broken link may
  * report each other, but replacing either end is enough, and a small cluster cannot replace both.
- * The end with more reporters is at fault, or else the end that already counts as lagging. */
+ * The end that has lagged longer stays at fault, so that its time is not reset. Otherwise the end
+ * with more reporters is at fault. */
 static bool is_at_fault(const struct node *node, const struct lag_reports *reports, uint32_t member,
                         uint32_t leader)
 {
     struct member_set leader_reporters = find_reporters(reports, leader);
     if (!member_set_has(leader_reporters, member)) return true;
+    uint64_t member_ns = lagging_since_ns(node, member);
+    uint64_t leader_ns = lagging_since_ns(node, leader);
+    if (member_ns != leader_ns) return member_ns < leader_ns;
     uint32_t member_count = member_set_count(find_reporters(reports, member));
     uint32_t leader_count = member_set_count(leader_reporters);
-    if (member_count != leader_count) return member_count > leader_count;
-    bool has_member_lagged = node->peers[member].observation.lagging_ns != 0;
-    bool has_leader_lagged = node->peers[leader].observation.lagging_ns != 0;
-    return has_member_lagged != has_leader_lagged ? has_member_lagged : member >= leader;
+    return member_count != leader_count ? member_count > leader_count : member >= leader;
 }
 
 /* Returns the members that have a lagging replica, and make no progress. A leader sends few
