@@ -318,7 +318,12 @@ def check_gap(site, before):
 
 
 def test_short_log(_):
-    with new_site(1, "--log-retain", "0") as site:
+    """The log is short only while no archiver runs, because any flush could otherwise cause another gap."""
+    with new_site(1) as site:
+        def restart(*options):
+            site.node.kill()
+            site.cluster.wait_ready([site.node.start(options)])
+
         def log():
             return site.node.request("GET", "/v1/log?limit=1").json()
 
@@ -326,8 +331,10 @@ def test_short_log(_):
         archiver = Archiver(site)
         before = site.write("before")
         archiver.stop()
+        restart("--log-retain", "0")
         needed = log()["last"] + 1
         wait_for(lambda: site.node.put("large", "x" * 500_000) and flush(site.node, 1) or log()["first"] > needed + 1, 30, "a shorter log")
+        restart()
         check_gap(site, before)
 
 
