@@ -82,6 +82,9 @@ struct node_write {
     bool may_be_executed; /* true if the write was sent to a leader and the connection was lost */
     int32_t outcome;      /* the enum tl_err for on_done; set when the request ends */
     uint64_t retry_ns;    /* the earliest time to send the write to forwarded_to again */
+    /* The longest time that a peer has kept the write before refusing it, as a leader does that
+     * steps down while the write waits for a lock. Not part of NODE_LEADER_WAIT_NS. */
+    uint64_t peer_wait_ns;
     uint64_t request_id;
     raft_index index;
     raft_term term;

@@ -108,12 +108,17 @@ struct forget_batch {
     uint64_t due_ns;
 };
 
+#define EARLY_FINISHES_MAX 1024u
+
 /* The state of transactions across tablets (requests/coordinator.c, requests/recovery.c). */
 struct node_attempts {
     uint64_t count;            /* the attempts and checkpoints that this process has begun */
     uint32_t recoveries_count; /* the coordinators without a request */
     size_t results_bytes;      /* the memory of the votes and results of all coordinators */
     uint64_t check_ns;
+    /* The nonces of attempts whose FINISH has found no intent, each at its value modulo the size.
+     * A collision only delays a recovery. */
+    uint64_t early_finishes[EARLY_FINISHES_MAX];
     /* The following arrays are indexed by the home's tablet. */
     uint64_t fences_us[TABLETS_COUNT + 1]; /* the highest fence seen */
     struct forget_batch forgotten[TABLETS_COUNT + 1];

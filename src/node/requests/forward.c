@@ -148,6 +148,7 @@ enum tl_err node_on_forward_reply(struct node *node, raft_id peer, struct bytes 
         node_write_finish(node, write, TL_OK, &forward_reply.result);
         break;
     case REPLY_TRY_AGAIN:
+        write->peer_wait_ns = TL_MAX(write->peer_wait_ns, node->now_ns - write->proposed_ns);
         node_write_requeue(node, write);
         break;
     case REPLY_DEFINITE:

@@ -8,6 +8,9 @@
  * A recovery aborts all older attempts of the same home, and a coordinator may wait much longer
  * than a second for its next lock. So the leader that has proposed an intent postpones the recovery
  * until the request's deadline, as long as the sender is alive and the tablet is not held.
+ *
+ * A PREPARE that goes through a relay can arrive after the FINISH that aborts its attempt. No
+ * coordinator will remove that intent, so its recovery is not postponed.
  */
 
 #include "requests.h"
@@ -104,6 +107,20 @@ static bool is_postponed(const struct node_group *group, const struct intent_sou
            node_sender_is_alive(group->node, source->sender, source->arrived_ns);
 }
 
+void node_note_early_finish(struct node *node, const struct buf *entry)
+{
+    struct command command;
+    enum tl_err err = command_decode(entry_payload(entry), &command);
+    TL_ASSERT(err == TL_OK); /* the entry has been applied */
+    uint64_t nonce = attempt_step_of(&command).id.nonce;
+    node->attempts.early_finishes[nonce % EARLY_FINISHES_MAX] = nonce;
+}
+
+static bool has_finished_early(const struct node *node, struct attempt_id id)
+{
+    return node->attempts.early_finishes[id.nonce % EARLY_FINISHES_MAX] == id.nonce;
+}
+
 static void check_attempts(struct node_group *group, bool may_recover)
 {
     struct node *node = group->node;
@@ -121,7 +138,8 @@ static void check_attempts(struct node_group *group, bool may_recover)
         }
         if (!may_recover || node->now_ns < attempt->recovery_ns ||
             node->attempts.recoveries_count == RECOVERIES_MAX ||
-            is_postponed(group, &attempt->source) ||
+            (is_postponed(group, &attempt->source) &&
+             !has_finished_early(node, attempt->item.id)) ||
             needs_unavailable_tablet(node, &attempt->item)) {
             continue;
         }

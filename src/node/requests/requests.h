@@ -17,6 +17,8 @@ void node_recover_attempt(struct node *node, raft_group tablet, const struct att
 /* ---- recovery.c ---- */
 /* Deletes a commit record soon, together with others. All writers must have applied its FINISH. */
 void node_forget_later(struct node *node, raft_group home, struct attempt_id id);
+/* Remembers the attempt of an applied FINISH entry that has found no intent. */
+void node_note_early_finish(struct node *node, const struct buf *entry);
 void node_recovery_step(struct node *node);
 /* Returns whether the sender of a request that arrived at arrived_ns is probably still working on
  * the request: its connection has not broken since, and a recent frame has come from the sender. */

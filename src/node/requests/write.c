@@ -320,6 +320,7 @@ enum tl_err node_write_submit(struct node *node, struct node_write *write)
     write->committed_ns = 0;
     write->may_be_executed = false;
     write->retry_ns = 0;
+    write->peer_wait_ns = 0;
     write->request_id = 0;
     write->forwarded_to = RAFT_ID_NONE;
     write->waits_for_time = false;
@@ -853,6 +854,8 @@ static void take_result(struct node_group *group, struct node_write *write, cons
     moving_average_add(&group->node->health.proposal_ns, group->node->now_ns - write->proposed_ns);
     group->node->health.proposed_ns = write->proposed_ns;
     if (result->status == KV_PREPARED) note_intent(group, write);
+    if (result->status == KV_NOT_FOUND && command_type_of(entry_payload(entry)) == COMMAND_FINISH)
+        node_note_early_finish(group->node, entry);
     if (result->status == KV_LOCKED) {
         struct bytes payload = entry_payload(entry);
         write->entry = entry_create(ENTRY_COMMAND, payload.count);
@@ -994,7 +997,7 @@ static void expire_queued(struct node_group *group, uint64_t *check_ns)
     struct node_write *next = NULL;
     for (struct node_write *write = group->writes.queued.first; write != NULL; write = next) {
         next = write->next;
-        uint64_t abort_ns = write->submitted_ns + NODE_LEADER_WAIT_NS;
+        uint64_t abort_ns = write->submitted_ns + write->peer_wait_ns + NODE_LEADER_WAIT_NS;
         /* A write that may be in a log must not fail with "no leader", which means "not
          * executed". */
         if (write->may_be_executed) abort_ns = NODE_NEVER;

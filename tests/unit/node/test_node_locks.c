@@ -186,6 +186,36 @@ Test(node_locks, the_intent_of_a_live_sender_stays_until_its_deadline)
     cluster_destroy(cluster);
 }
 
+Test(node_locks, the_keys_of_a_prepare_that_follows_its_abort_are_free_after_a_second)
+{
+    struct site *site = form(TABLET);
+    cr_assert_eq(run_step(site, 1, COMMAND_FINISH), KV_NOT_FOUND);
+    cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
+    struct effort put;
+    start(&put, site, TABLET, PUT);
+    (void)await(&put, 1300 * CLUSTER_MS);
+    cluster_destroy(cluster);
+}
+
+Test(node_locks, a_forwarded_write_that_waits_for_a_lock_survives_a_leadership_transfer)
+{
+    struct site *site = form(TABLET), *leader = leader_site();
+    cr_assert_eq(run_step(site, 1, COMMAND_DELETE), KV_PREPARED);
+    struct effort puts[CLUSTER_NODES];
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) start(&puts[i], &cluster->sites[i], TABLET, PUT);
+    cluster_pass(cluster, 2 * NODE_LEADER_WAIT_NS);
+    /* The election lasts until a voter has stored its vote. */
+    uint32_t first = (leader->place + 1) % CLUSTER_NODES, second = (first + 1) % CLUSTER_NODES;
+    cluster_cut(cluster, first, second);
+    leader->holds_log = true;
+    node_hand_over(leader->node);
+    cluster_pass(cluster, 100 * CLUSTER_MS);
+    leader->holds_log = false;
+    cluster_heal(cluster);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) (void)await(&puts[i], 5 * CLUSTER_S);
+    cluster_destroy(cluster);
+}
+
 Test(node_locks, the_keys_of_a_failed_sender_are_free_after_a_second)
 {
     for (uint32_t fault = 0; fault < 3; fault++) {
@@ -264,13 +294,13 @@ Test(node_locks, a_fetch_waits_only_for_exclusive_locks_on_its_keys)
         {{.kind = FETCH_LEASE, .lease = other}, false},
     };
     for (uint32_t is_exclusive = 0; is_exclusive < 2; is_exclusive++) {
-        cr_assert_eq(run_step(site, is_exclusive, is_exclusive ? COMMAND_DELETE : COMMAND_GET),
+        cr_assert_eq(run_step(site, 1 + is_exclusive, is_exclusive ? COMMAND_DELETE : COMMAND_GET),
                      KV_PREPARED);
         for (size_t i = 0; i < TL_COUNT_OF(cases); i++)
             cr_assert_eq(is_locked(site, cases[i].fetch), is_exclusive && cases[i].has_key, "%zu",
                          i);
         cr_assert(is_locked(site, (struct fetch){.kind = FETCH_COUNT}));
-        cr_assert_eq(run_step(site, is_exclusive, COMMAND_FINISH), KV_DELETED);
+        cr_assert_eq(run_step(site, 1 + is_exclusive, COMMAND_FINISH), KV_DELETED);
     }
     cluster_destroy(cluster);
 }
