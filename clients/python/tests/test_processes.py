@@ -28,7 +28,10 @@ class Scripts(Base):
     def check_count(self, count, script):
         done = subprocess.run([sys.executable, "-c", textwrap.dedent(script)], capture_output=True, text=True,
                               timeout=PATIENCE)
-        self.assertEqual((done.returncode, done.stderr, self.db.get("n")), (0, "", b"%d" % count))
+        # greenlet 3 prints this warning when the interpreter ends a daemon thread.
+        errors = [line for line in done.stderr.splitlines()
+                  if not line.startswith("greenlet: WARNING: Interpreter is finalizing")]
+        self.assertEqual((done.returncode, errors, self.db.get("n")), (0, [], b"%d" % count))
 
     def test_a_name_is_resolved_after_the_main_thread_has_returned(self):
         self.check_count(2, """
