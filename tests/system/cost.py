@@ -57,8 +57,9 @@ def read_profile(path):
     """Returns the instructions, the system calls and the allocations in a profile of Callgrind."""
     with open(path) as file:
         text = file.read()
+    # The line "totals" is a sum over functions, in which system calls are missing or repeated, depending on the C library.
     totals = dict(zip(re.search(r"^events: (.*)", text, re.MULTILINE)[1].split(),
-                      map(int, re.search(r"^totals: (.*)", text, re.MULTILINE)[1].split())))
+                      map(int, re.search(r"^summary: (.*)", text, re.MULTILINE)[1].split())))
     calls = re.findall(r"^cfn=(?:malloc|calloc|realloc|aligned_alloc|posix_memalign)\ncalls=(\d+)", text, re.MULTILINE)
     return totals["Ir"], totals["sysCount"], sum(map(int, calls))
 
