@@ -98,7 +98,9 @@ static void on_connection(uv_stream_t *listener, int status)
     if (status != 0) {
         server->counters.accept_failures_count++;
     } else if (admission_may_accept(&server->http1->strangers, listener)) {
-        http_connection_accept(server, listener);
+        do {
+            http_connection_accept(server, listener);
+        } while (admission_may_accept_another(&server->http1->strangers, listener));
     }
 }
 

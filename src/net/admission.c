@@ -2,8 +2,11 @@
 
 #include "trilith/net/admission.h"
 
+#include <poll.h>
 #include <stddef.h>
+#include <sys/socket.h>
 #include <time.h>
+#include <unistd.h>
 #include <uv.h>
 
 #include "trilith/base/hash.h"
@@ -178,12 +181,29 @@ struct admission_entry *admission_dequeue(struct admission *admission)
     return entry;
 }
 
+/* ---- accepting ---- */
+
+static int descriptor_of(const uv_stream_t *listener)
+{
+    int fd;
+    return uv_fileno((const uv_handle_t *)listener, &fd) == 0 ? fd : -1;
+}
+
 bool admission_may_accept(struct admission *admission, uv_stream_t *listener)
 {
     if (admission->turn_accepts_count++ < ADMISSION_TURN_ACCEPTS_MAX) return true;
     TL_ASSERT(admission->postponed_count < LISTEN_SOCKETS_MAX);
     admission->postponed[admission->postponed_count++] = listener;
     return false;
+}
+
+bool admission_may_accept_another(struct admission *admission, const uv_stream_t *listener)
+{
+    if (admission->turn_accepts_count >= ADMISSION_TURN_ACCEPTS_MAX) return false;
+    struct pollfd backlog = {.fd = descriptor_of(listener), .events = POLLIN};
+    if (poll(&backlog, 1, 0) != 1) return false;
+    admission->turn_accepts_count++;
+    return true;
 }
 
 uv_stream_t *admission_take_listener(struct admission *admission)
@@ -193,4 +213,15 @@ uv_stream_t *admission_take_listener(struct admission *admission)
         if (!uv_is_closing((const uv_handle_t *)listener)) return listener;
     }
     return NULL;
+}
+
+bool admission_accept(uv_stream_t *listener, uv_tcp_t *tcp)
+{
+    int rc = uv_accept(listener, (uv_stream_t *)tcp);
+    if (rc != UV_EAGAIN) return rc == 0;
+    int fd = accept4(descriptor_of(listener), NULL, NULL, SOCK_CLOEXEC);
+    if (fd < 0) return false;
+    if (uv_tcp_open(tcp, fd) == 0) return true;
+    (void)close(fd);
+    return false;
 }

@@ -680,8 +680,7 @@ void connection_accept(struct transport *transport, uv_stream_t *listener)
     connection->has_tcp = true;
     connection->users_count++;
     connection->tcp.data = connection;
-    rc = uv_accept(listener, (uv_stream_t *)&connection->tcp);
-    if (rc != 0) {
+    if (!admission_accept(listener, &connection->tcp)) {
         connection_close(connection);
         return;
     }

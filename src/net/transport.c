@@ -19,7 +19,9 @@ static void on_connection(uv_stream_t *listener, int status)
     struct pump *pump = TL_CAST(pump, listener->data, PUMP_MAGIC);
     /* An error means that the client has gone, or that no descriptor is free. */
     if (status == 0 && admission_may_accept(&pump->transport.strangers, listener)) {
-        connection_accept(&pump->transport, listener);
+        do {
+            connection_accept(&pump->transport, listener);
+        } while (admission_may_accept_another(&pump->transport.strangers, listener));
     }
 }
 

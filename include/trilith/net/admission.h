@@ -19,9 +19,8 @@
 #define ADMISSION_TURN_NS 1000000u
 #define ADMISSION_BURST_NS 500000000u
 #define ADMISSION_SHARE_PERCENT 15u
-/* The limit of accepted connections in one turn; before version 1.45, libuv accepts until the
- * backlog is empty. Their rate has no limit, because the backlog would then overflow for all
- * addresses alike. */
+/* The limit of accepted connections in one turn. Their rate has no limit, because the backlog would
+ * then overflow for all addresses alike. */
 #define ADMISSION_TURN_ACCEPTS_MAX 16u
 #define ADMISSION_SOURCES_COUNT 1024u /* number of sources to which addresses are hashed */
 /* The number of times that an entry is queued ahead of the others of its address. That suffices for
@@ -121,12 +120,6 @@ bool admission_may_continue(struct admission *admission, struct admission_entry 
 /* Returns the next queued entry, or NULL if there is none or the time is used up. */
 struct admission_entry *admission_dequeue(struct admission *admission);
 
-/* Returns whether the listener's pending connection may be accepted in this turn. Otherwise the
- * listener is postponed; libuv does not poll a listener until uv_accept() is called. */
-bool admission_may_accept(struct admission *admission, struct uv_stream_s *listener);
-/* Returns a postponed listener whose connection the caller must accept now, or NULL. */
-struct uv_stream_s *admission_take_listener(struct admission *admission);
-
 static inline bool admission_has_time(const struct admission *admission)
 {
     return admission->turn_ns < ADMISSION_TURN_NS && admission->debt_ns < ADMISSION_BURST_NS;
@@ -143,5 +136,22 @@ static inline bool admission_has_work(const struct admission *admission)
     return admission->postponed_count > 0 ||
            (admission_has_queued(admission) && admission->debt_ns < ADMISSION_BURST_NS);
 }
+
+/* ---- accepting ----
+ *
+ * Before version 1.45, libuv reports connections until the backlog is empty, which makes a turn too
+ * long. Later versions report one connection in a turn, so the backlog of a busy node overflows.
+ * With these functions, the limit is ADMISSION_TURN_ACCEPTS_MAX in every version. */
+
+/* Returns whether the connection that libuv has reported may be accepted in this turn. Otherwise
+ * the listener is postponed; libuv does not poll a listener until that connection is accepted. */
+bool admission_may_accept(struct admission *admission, struct uv_stream_s *listener);
+/* Returns whether the backlog has another connection that may be accepted in this turn. */
+bool admission_may_accept_another(struct admission *admission, const struct uv_stream_s *listener);
+/* Returns a postponed listener whose connection the caller must accept now, or NULL. */
+struct uv_stream_s *admission_take_listener(struct admission *admission);
+/* Accepts the listener's next connection into `tcp`, an initialized handle without a socket.
+ * Returns false if that fails, for example because no descriptor is free. */
+bool admission_accept(struct uv_stream_s *listener, struct uv_tcp_s *tcp);
 
 #endif

@@ -673,7 +673,7 @@ void http_connection_accept(struct http_server *server, uv_stream_t *listener)
 {
     struct connection *connection = connection_create(server);
     uv_stream_t *stream = (uv_stream_t *)&connection->tcp;
-    if (uv_accept(listener, stream) != 0) {
+    if (!admission_accept(listener, &connection->tcp)) {
         server->counters.accept_failures_count++;
         uv_close((uv_handle_t *)stream, on_connection_closed);
         return;

@@ -496,6 +496,15 @@ Test(http_server, what_http_cannot_parse_is_counted)
     }
 }
 
+Test(http_server, a_turn_accepts_a_burst_of_connections_up_to_its_limit)
+{
+    int fds[2 * ADMISSION_TURN_ACCEPTS_MAX];
+    for (uint32_t i = 0; i < TL_COUNT_OF(fds); i++) fds[i] = client_connect();
+    (void)uv_run(server_loop(), UV_RUN_NOWAIT);
+    cr_assert_eq(server->counters.connections_accepted_count, ADMISSION_TURN_ACCEPTS_MAX);
+    for (uint32_t i = 0; i < TL_COUNT_OF(fds); i++) (void)close(fds[i]);
+}
+
 Test(http_server, connections_over_the_limit_are_closed_and_counted)
 {
     int fds[TEST_CONNECTIONS_MAX];

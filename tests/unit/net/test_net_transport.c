@@ -307,7 +307,7 @@ Test(net_transport, a_burst_of_connections_is_spread_over_turns)
     uint32_t count = TL_COUNT_OF(fds);
     for (uint32_t i = 0; i < count; i++) fds[i] = world_connect(ports[0]);
     (void)uv_run(&world_loop, UV_RUN_NOWAIT);
-    cr_assert_leq(pump_get_metrics(low)->connections_accepted_count, ADMISSION_TURN_ACCEPTS_MAX);
+    cr_assert_eq(pump_get_metrics(low)->connections_accepted_count, ADMISSION_TURN_ACCEPTS_MAX);
     cr_assert(world_run(has_accepted, &count, 10000));
     for (uint32_t i = 0; i < count; i++) (void)close(fds[i]);
 }
