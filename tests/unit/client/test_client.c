@@ -12,6 +12,7 @@
 #include "client_internal.h"
 #include "scene.h"
 #include "tests/lib/net_names.h"
+#include "trilith/client/client_credentials.h"
 
 Test(client, scan_path_has_what_is_asked_for_and_no_more)
 {
@@ -114,8 +115,11 @@ Test(client, bound_client_accepts_only_the_responses_of_its_node, .timeout = 600
     trilith_client_destroy(client);
 }
 
-#define TOKEN "trl_0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+#define DIGITS "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
+#define TOKEN "trl_" DIGITS
 
+/* The client trusts a single CA, because on a busy machine, loading those of the system can take
+ * longer than the time limit of a handshake. */
 static struct trilith_client *create_with_token(const char *scheme, const struct server *server)
 {
     char endpoint[80], message[TRILITH_MESSAGE_BYTES];
@@ -124,6 +128,9 @@ static struct trilith_client *create_with_token(const char *scheme, const struct
     struct trilith_credentials *credentials =
         trilith_credentials_create(&(struct trilith_credentials_options){.token = TOKEN}, message);
     cr_assert_not_null(credentials, "%s", message);
+    struct secrets secrets;
+    cr_assert(secrets_parse(DIGITS, strlen(DIGITS), &secrets, message));
+    credentials->authorities = secrets_authorities_pem(&secrets);
     cr_assert(trilith_client_set_credentials(client, credentials));
     trilith_credentials_destroy(credentials);
     return client;
