@@ -231,7 +231,7 @@ def test_bad_input(_):
         expect(1, "different clusters", new.nodes, "restore", path, other)
         good = read(path)
         with Proxy(old.nodes[0], CHUNK + "2", old.nodes[0].kill) as proxy:
-            expect(5, "group 1 made no progress", [proxy], "--timeout", "1", "backup", path)
+            expect(5, "group 1 made no progress", [proxy], "--timeout", "10", "backup", path)
         assert read(path) == good and not glob.glob(path + ".part*")
 
 
@@ -271,7 +271,7 @@ def test_failed_target(_):
             with contextlib.suppress(BrokenPipeError):
                 restore.stdin.close()
         with Proxy(new.nodes[0], "/v1/restore/seal.*", lambda: kill_all(new)) as proxy:
-            expect(1, "the restore is incomplete", [proxy], "--timeout", "2", "restore", path)
+            expect(1, "the restore is incomplete", [proxy], "--timeout", "10", "restore", path)
         back_up_directory(max(new.nodes, key=lambda node: log_ends(node)[0]), 1, "a restore into this cluster is not complete")
         for node in new.nodes:
             node.start()
