@@ -182,7 +182,8 @@ def stop(*nodes):
 # ---- creating certificates with openssl ----
 
 def openssl(*words):
-    done = subprocess.run(["openssl", *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT)
+    # The search for the primes of a large RSA key takes seconds of CPU time, and varies widely.
+    done = subprocess.run(["openssl", *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=10 * TIMEOUT)
     assert done.returncode == 0, done
 
 
