@@ -42,7 +42,7 @@ WRITER = "for i in `seq 100000`; do until trilith put count/$i $i; do sleep 1; d
 
 def start_s3(network, image, weed, secret_key):
     """Starts an S3 server and returns its container. The server stores its objects on the small file system
-    /objects."""
+    /objects, and does not reclaim the space of deleted objects, so that a full file system stays full."""
     identity = {"name": "trilith", "credentials": [{"accessKey": "trilith", "secretKey": secret_key}],
                 "actions": [f"{action}:backups" for action in ("List", "Read", "Write")]}
     server = Container(network.run(
@@ -50,7 +50,7 @@ def start_s3(network, image, weed, secret_key):
         "--env", f"CONFIG={json.dumps({'identities': [identity]})}", "--env", "WEED_LEVELDB2_ENABLED=true",
         "--env", "WEED_LEVELDB2_DIR=/srv", image, "sh", "-ec",
         'echo "$CONFIG" >/s3.json; exec weed server -ip=127.0.0.1 -ip.bind=0.0.0.0 -dir=/objects -master.dir=/srv -volume.max=30 '
-        "-s3 -s3.config=/s3.json"))
+        "-master.garbageThreshold=2 -s3 -s3.config=/s3.json"))
     wait_for(lambda: server.succeeds("sleep 1; curl http://s3:8333"), 60, "the S3 server")
     server.run("echo s3.bucket.create -name backups | weed shell")
     return server
