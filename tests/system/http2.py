@@ -8,17 +8,21 @@ The client in this file writes frames itself, so that it can break the rules. cu
 # This script runs with Debian's python3, for which scripts/install-packages installs the required modules.
 
 import json
+import os
 import signal
 import struct
 import subprocess
 
 import hpack
 
-from lib.cluster import Cluster, trusting, wait_for
+from lib.cluster import ROOT, Cluster, trusting, wait_for
 from lib.http2 import (CANCEL, CLIENT_MEMORY, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, HELD, INITIAL_WINDOW_SIZE, LARGEST,
                        MAX_CONCURRENT_STREAMS, NO_ERROR, PING, PROTOCOL_ERROR, RST_STREAM, SETTINGS, VALUE, Client, check_growth, fields_of,
                        finish, frame, single, u32)
 from lib.secured import MIB, TIMEOUT, Certificate, add_token, run
+
+# As many header fields as a browser sends, and 1 KiB of cookies of other services on the same host.
+BROWSER_FIELDS = [(f"x-field-{i}", 50 * "a") for i in range(15)] + [("cookie", 100 * "b")] * 10
 
 
 # ---- helpers for sending requests ----
@@ -112,13 +116,32 @@ def secured():
             for _ in range(200):
                 client.begin(fields_of("PUT", "/v1/kv/a"), bytes(10000), is_complete=False)
             client.sync()
-            assert MIB // 8 < node.metrics()["trilith_http_strangers_bytes"] < MIB // 2
+            assert MIB // 4 < node.metrics()["trilith_http_strangers_bytes"] < 3 * MIB // 4
         # A secured node closes a plaintext connection at the first request that is not a health check.
         with Client(node) as client:
             expect(client.request("GET", "/livez"), 200)
             expect(client.request("GET", "/v1/kv/large"), 403, b"tls_required")
             client.wait_closed()
             assert client.goaways == [(3, NO_ERROR)], client.goaways
+        finish(node)
+
+
+def dashboard():
+    """Checks that a browser without a token gets all files of the dashboard, even if it requests the last file before the first
+    has arrived."""
+    names = ["chart.min.js", *(name.replace("index.html", "") for name in os.listdir(os.path.join(ROOT, "src/http/ui")))]
+    with single(secured=True) as cluster:
+        node = cluster.nodes[0]
+        context = trusting(cluster.keys.ca_file)
+        context.set_alpn_protocols(["h2"])
+        with Client(node, context, window=0) as client:
+            streams = []
+            for name in names:
+                streams.append(client.begin(fields_of("GET", f"/ui/{name}", *BROWSER_FIELDS)))
+                client.sync()
+            client.send(frame(SETTINGS, payload=struct.pack(">HI", INITIAL_WINDOW_SIZE, LARGEST)))
+            for stream in streams:
+                expect(client.wait(stream), 200)
         finish(node)
 
 
@@ -309,7 +332,7 @@ def incomplete_bodies():
 
 def main():
     run("http2", __doc__, (zero_windows, unread_sockets, incomplete_bodies, floods, watch_and_stop, many_streams, secured, api,
-                           malformed))
+                           dashboard, malformed))
 
 
 if __name__ == "__main__":

@@ -434,6 +434,7 @@ struct exchange {
     bool has_responded;
     bool is_position_hidden;            /* true to omit the Trilith- headers and Server-Timing */
     bool is_head_minimal;               /* true to send only the headers that gRPC needs */
+    bool is_body_static;                /* true if the body is not counted as held memory */
     struct http_field *response_fields; /* the names are spelled as in the documentation */
     uint32_t response_fields_count;
     const struct http_field *trailers; /* used only if the protocol has peek(), that is, HTTP/2 */

@@ -194,7 +194,9 @@ void respond_begin(struct exchange *exchange, int status, size_t content_length)
     }
     if (!exchange->is_position_hidden) add_position(exchange);
     if (exchange->protocol->has_next(exchange)) exchange_use_turn(exchange, HTTP_AHEAD_BYTES);
-    exchange->response_bytes = TL_MAX(exchange->response_bytes, exchange->unsent.count);
+    if (!exchange->is_body_static) {
+        exchange->response_bytes = TL_MAX(exchange->response_bytes, exchange->unsent.count);
+    }
     exchange_keep(exchange, NULL); /* also counts the response */
     exchange->protocol->begin(exchange, status, content_length);
 }

@@ -30,7 +30,7 @@
 #define HTTP_STRANGERS_BYTES_MAX (64u * 1024u * 1024u)
 /* The memory limit for the requests of one stranger. It allows for a browser, which requests all
  * files of the dashboard at once and without a token. */
-#define HTTP_STRANGER_BYTES_MAX (16u * HTTP_SMALL_BYTES)
+#define HTTP_STRANGER_BYTES_MAX (32u * HTTP_SMALL_BYTES)
 /* The time for which one turn reads and parses the input of admitted connections. */
 #define HTTP_INPUT_TURN_NS 4000000u
 /* The time after which a connection lets the others read. */

@@ -45,6 +45,7 @@ void ui_serve(struct exchange *exchange)
     } else if (exchange_take_get(exchange, NULL, 0)) {
         respond_header(exchange, "Content-Security-Policy", bytes_of(CONTENT_POLICY));
         respond_header(exchange, "X-Content-Type-Options", bytes_of("nosniff"));
+        exchange->is_body_static = true;
         respond(exchange, 200, bytes_of(content_type_of(file)), file->bytes);
     }
 }
