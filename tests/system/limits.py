@@ -25,7 +25,7 @@ MEASURING = (
     ("failover", "--tries", "20"),
     ("handover", "--tries", "20"),
     ("hostile", "--seconds", "10"),
-    ("security_hostile", "floods"),
+    ("security_hostile", "floods", "unread_responses"),
     ("loop_latency", "--seconds", "20"),
     ("large_restart", "--rows", "1000000"),
     ("snapshot", "--rows", "400000", "--kills", "0"),

@@ -15,6 +15,7 @@ import socket
 import ssl
 import struct
 import subprocess
+import time
 
 from lib.cluster import ROOT, Cluster, Keys, Node, free_ports, trusting, wait_for
 from lib.limits import at_most
@@ -552,6 +553,31 @@ def stalled_handshakes_from_many_addresses():
         stop(node)
 
 
+def unread_responses():
+    """Checks that a new client is served promptly while strangers at its address hold all memory for handshakes in responses that
+    they do not read."""
+    with Cluster(1, ["--client-memory", "32MiB"], secured=True) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[0]
+        strangers = [stack.enter_context(socket.socket()) for _ in range(150)]
+        for i, sock in enumerate(strangers):
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
+            sock.settimeout(TIMEOUT)
+            sock.connect((node.host, node.port))
+            strangers[i] = stack.enter_context(cluster.tls.wrap_socket(sock, server_hostname=node.host))
+        with Session(node, cluster.tls, cluster.headers) as monitor:
+            expect(monitor.request("GET", "/v1/status"), 200)
+            for sock in strangers:
+                sock.sendall(head("GET", "/ui/chart.min.js"))
+            wait_for(lambda: int(re.search(rb"\ntrilith_http_strangers_bytes (\d+)", monitor.request("GET", "/metrics").body)[1]) > 10 * MIB,
+                     20, "the responses to fill the memory", node)
+        began = time.monotonic()
+        with Session(node, cluster.tls, cluster.headers) as session:
+            expect(session.request("GET", "/v1/status"), 200)
+        at_most("a new client's first request beside unread responses", time.monotonic() - began, 1, " s")
+        wait_metric(node, "trilith_http_strangers_evicted_total", 1)
+        stop(node)
+
+
 def vanishing_clients():
     """Checks that the node frees its memory when TLS clients reset their connections at any stage, even with unsent
     responses."""
@@ -583,7 +609,7 @@ def main():
         (strangers_at_formation, strangers_at_a_running_cluster, stalls, impostors, http_port_as_impostor, garbage,
          tls_to_an_open_node, records_without_data, large_bodies, pipelining, stalled_handshakes_from_many_addresses,
          vanishing_clients, expensive_handshakes),
-        (floods,))
+        (floods,), (unread_responses,))
 
 
 if __name__ == "__main__":

@@ -598,7 +598,7 @@ void http_connection_on_request_over(h2o_logger_t *logger, h2o_req_t *req)
     (void)logger;
     struct connection *connection = http_connection_of_request(req);
     connection->responded_bytes = connection->socket->bytes_written;
-    connection->has_had_request = true;
+    connection->has_had_request = true; /* h2o may have refused the request without a handler */
     connection->waiting_since_ms = uv_now(connection->server->loop);
     move_to_end(&connection->server->http1->connections, &connection->link);
     if (req->http1_is_persistent) {

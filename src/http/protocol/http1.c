@@ -165,6 +165,7 @@ static int on_request(h2o_handler_t *handler, h2o_req_t *req)
 {
     (void)handler;
     struct connection *connection = http_connection_of_request(req);
+    connection->has_had_request = true;
     if (http_connection_is_lost(connection)) { /* its pipelined requests are dropped too */
         connection->server->counters.abandoned_count++;
         h2o_send_error_503(req, "Service Unavailable", "", H2O_SEND_ERROR_HTTP1_CLOSE_CONNECTION);
