@@ -277,7 +277,9 @@ class Processes(Base):
         before = resources()
         with trilith.connect(timeout=60) as db:
             lock, mirror = db.lock("k", ttl=60), db.mirror()
-            waiters = [self.pool.submit(next, db.watch()), self.pool.submit(db.lock, "k")]
+            queue = db.watch(prefix="k~waiter~")
+            waiters = [self.pool.submit(next, db.watch("unchanged")), self.pool.submit(db.lock, "k")]
+            next(queue)
             self.assertEqual(mirror.get("k"), db.get("k"))
         self.assertEqual([waiter.exception().code for waiter in waiters], ["closed"] * 2)
         self.assertEqual((resources(), lock.is_lost), (before, True))
