@@ -1,4 +1,4 @@
-/* lmdb_env.c - checks of an LMDB data file that LMDB 0.9 does not make itself. */
+/* lmdb_env.c - creates LMDB data files, and makes the checks that LMDB 0.9 leaves out. */
 
 #include "lmdb_env.h"
 
@@ -96,6 +96,47 @@ size_t lmdb_env_map_bytes(const char *dir, size_t map_bytes, size_t headroom_byt
 
 static const char other_version[] = "a meta page has another version of LMDB";
 static const size_t tree_offsets[] = {META_FREE_AT, META_MAIN_AT};
+
+int lmdb_env_write_at(int fd, struct bytes bytes, size_t offset)
+{
+    for (size_t at = 0; at < bytes.count;) {
+        ssize_t count = pwrite(fd, bytes.data + at, bytes.count - at, (off_t)(offset + at));
+        if (count < 0 && errno == EINTR) continue;
+        if (count <= 0) return count < 0 ? errno : ENOSPC;
+        at += (size_t)count;
+    }
+    return 0;
+}
+
+/* Fills a zeroed page with the meta page of a file without a commit. The map size stays 0, because
+ * every env is opened with a size of its own. */
+static void init_meta(uint8_t *page, uint64_t number)
+{
+    memcpy(page, &number, sizeof number);
+    memcpy(page + PAGE_FLAGS_AT, &(uint16_t){PAGE_META}, sizeof(uint16_t));
+    memcpy(page + PAGE_HEADER_BYTES, &(uint32_t){META_MAGIC}, sizeof(uint32_t));
+    memcpy(page + PAGE_HEADER_BYTES + 4, &(uint32_t){META_VERSION}, sizeof(uint32_t));
+    memcpy(page + META_LAST_PAGE_AT, &(uint64_t){META_PAGES_COUNT - 1}, sizeof(uint64_t));
+
+    memcpy(page + META_FREE_AT, &(uint32_t){LMDB_ENV_PAGE_BYTES}, sizeof(uint32_t));
+    memcpy(page + META_FREE_AT + TREE_FLAGS_AT, &(uint16_t){MDB_INTEGERKEY}, sizeof(uint16_t));
+    const uint64_t root = TREE_ROOT_NONE;
+    for (size_t i = 0; i < TL_COUNT_OF(tree_offsets); i++) {
+        memcpy(page + tree_offsets[i] + TREE_ROOT_AT, &root, sizeof root);
+    }
+}
+
+int lmdb_env_create_file(const char *path, mode_t mode)
+{
+    uint8_t pages[META_PAGES_COUNT][LMDB_ENV_PAGE_BYTES] = {{0}};
+    for (uint64_t i = 0; i < META_PAGES_COUNT; i++) init_meta(pages[i], i);
+
+    int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode);
+    if (fd < 0) return errno;
+    int error = lmdb_env_write_at(fd, bytes_make(pages, sizeof pages), 0);
+    if (close(fd) != 0 && error == 0) error = errno;
+    return error;
+}
 
 const char *lmdb_meta_defect(const uint8_t *page)
 {

@@ -32,6 +32,18 @@ enum tl_err lmdb_env_fail(int rc, const char *call, const char *path, uint32_t g
  * limit, and above the end of a data file that is longer. */
 size_t lmdb_env_map_bytes(const char *dir, size_t map_bytes, size_t headroom_bytes);
 
+/* The page size of every new file. Files of earlier versions may have pages of up to 32 KiB. */
+#define LMDB_ENV_PAGE_BYTES 4096u
+
+/* Creates the data file of an empty env with pages of LMDB_ENV_PAGE_BYTES. LMDB itself would use
+ * the size of the machine's memory pages, but it keeps the page size of an existing file. `path`
+ * must not exist. The file becomes durable with the first flush of the env. Returns 0 or an errno;
+ * an error may leave an incomplete file. */
+TL_MUST_CHECK int lmdb_env_create_file(const char *path, mode_t mode);
+
+/* Writes all bytes at `offset`, also after a short write. Returns 0 or an errno. */
+TL_MUST_CHECK int lmdb_env_write_at(int fd, struct bytes bytes, size_t offset);
+
 /* Checks the meta pages of dir/data.mdb: magic, version, page size, key order, consecutive
  * transaction ids, roots inside the allocated pages and inside the file.
  *

@@ -121,18 +121,10 @@ static int fill_fd(int fd, size_t bytes)
     struct statfs system;
     if (fstatfs(fd, &system) == 0 && system.f_type == OVERLAYFS_SUPER_MAGIC)
         bytes = TL_MIN(bytes, OVERLAY_FILL_BYTES_MAX);
-    size_t at = (size_t)status.st_size;
-    while (at < bytes) {
-        ssize_t count = pwrite(fd, zeros, TL_MIN(sizeof zeros, bytes - at), (off_t)at);
-        if (count < 0 && errno == EINTR) {
-            continue;
-        }
-        if (count <= 0) {
-            return count < 0 ? errno : ENOSPC; /* a short write means a full file system */
-        }
-        at += (size_t)count;
+    for (size_t at = (size_t)status.st_size; at < bytes; at += sizeof zeros) {
+        int error = lmdb_env_write_at(fd, bytes_make(zeros, TL_MIN(sizeof zeros, bytes - at)), at);
+        if (error != 0) return error;
     }
-    TL_ASSERT(at >= bytes);
     return fsync(fd) == 0 ? 0 : errno;
 }
 
@@ -164,9 +156,13 @@ static enum tl_err build(const struct creation *creation, struct tl_fault *fault
     if (err != TL_OK) {
         return err;
     }
+    int rc = lmdb_env_create_file(creation->new_path, LOG_STORE_FILE_MODE);
+    if (rc != 0) {
+        return fail(creation->new_path, "creating the new log", rc, fault);
+    }
     MDB_env *env = NULL;
-    int rc = log_store_env_open(creation->new_path, LOG_STORE_ENV_FLAGS | MDB_NOSUBDIR,
-                                creation->options->map_bytes, &env);
+    rc = log_store_env_open(creation->new_path, LOG_STORE_ENV_FLAGS | MDB_NOSUBDIR,
+                            creation->options->map_bytes, &env);
     if (rc != MDB_SUCCESS) {
         return fail(creation->new_path, "mdb_env_open", rc, fault);
     }

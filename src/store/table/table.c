@@ -257,8 +257,12 @@ static enum tl_err table_create(struct table *table, const struct table_options 
     if (unlink(path_new) != 0 && errno != ENOENT) { /* left by an interrupted start */
         return table_fail(table, errno, "unlink of " FILE_NEW_NAME, out_fault);
     }
+    int rc = lmdb_env_create_file(path_new, FILE_MODE);
+    if (rc != 0) {
+        return table_fail(table, rc, "creating " FILE_NEW_NAME, out_fault);
+    }
     MDB_env *env = NULL;
-    int rc = env_open(options, path_new, MDB_NOSUBDIR, &env);
+    rc = env_open(options, path_new, MDB_NOSUBDIR, &env);
     if (rc != MDB_SUCCESS) {
         return table_fail(table, rc, "mdb_env_open of " FILE_NEW_NAME, out_fault);
     }

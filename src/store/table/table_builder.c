@@ -64,6 +64,7 @@ static int open_env(struct table_builder *builder, size_t map_bytes)
 {
     char path[PATH_MAX];
     int rc = file_path(builder, "stage.mdb", path);
+    if (rc == 0) rc = lmdb_env_create_file(path, FILE_MODE);
     if (rc == 0) rc = mdb_env_create(&builder->env);
     if (rc == MDB_SUCCESS) rc = mdb_env_set_mapsize(builder->env, map_bytes);
     if (rc == MDB_SUCCESS) {
