@@ -19,6 +19,15 @@ static void report_undeleted(struct node_group *group, raft_index index)
     }
 }
 
+static void table_switched(struct node_group *group)
+{
+    if (group == group->node->snapshots.rebuilding) {
+        node_rebuild_switched(group->node);
+    } else {
+        node_install_done(group);
+    }
+}
+
 static void batch_done(struct node *node, struct node_batch *batch)
 {
     TL_ASSERT(!node->is_failed);
@@ -37,7 +46,7 @@ static void batch_done(struct node *node, struct node_batch *batch)
             continue;
         }
         if (op->replica == LOG_REPLICA_NEW_TABLE) {
-            node_install_done(node_find_group(node, op->group));
+            table_switched(node_find_group(node, op->group));
             continue;
         }
         if (op->replica != LOG_REPLICA_STAYS) {
@@ -86,21 +95,17 @@ void node_on_flush_done(struct node *node, struct node_flush_job *job, enum tl_e
     TL_ASSERT(job == &node->flush.job);
     struct node_group *group = TL_TAKE(&node->flush.group);
     TL_ASSERT(group != NULL);
-    if (err != TL_OK) {
+
+    if (err == TL_ERR_PAGE_FULL) {
+        group->rebuild = (struct group_rebuild){.is_needed = true, .check_ns = node->now_ns};
+    } else if (err != TL_OK) {
         node_group_fail(group, err, fault);
-        return;
+    } else if (!node->is_failed) {
+        views_flushed(group->storage.views);
+        node_group_flushed(group, node->flush.began_ns);
+        TL_ASSERT(group->flush.durable_index == node->flush.index);
+        node_send_record_flush(group);
     }
-    if (node->is_failed) return;
-    group->flush.durable_index = node->flush.index;
-    /* Measure the free space again, because the flush may have changed it. */
-    node->store.space_read_ns = 0;
-    views_flushed(group->storage.views);
-    TL_ASSERT(views_base(group->storage.views) == group->flush.durable_index);
-    memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
-            sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
-    node_send_record_flush(group);
-    node->metrics.flushes_count++;
-    histogram_add(&node->metrics.flush_us, (node->now_ns - node->flush.began_ns) / 1000);
 }
 
 static void peer_read_done(struct node_group *group, struct node_job *job, enum tl_err err)
@@ -189,6 +194,8 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
         node_send_done(node, TL_CONTAINER_OF(job, struct node_sending, job), err, fault);
     } else if (job == &node->replica_job.job) {
         node_replica_job_done(node, err, fault);
+    } else if (job == &node->snapshots.rebuild) {
+        node_rebuild_job_done(node, err, fault);
     } else if (job == &node->snapshots.retiring) {
         node_install_retired(node, err, fault);
     } else {

@@ -167,8 +167,8 @@ bool node_is_drained(const struct node *node)
     if (!node->flush.has_drain_index || node->flush.group != NULL) return false;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct node_group *group = node->groups[i];
-        /* a damaged table is not flushed; the log keeps the entries */
-        if (group->repair.is_damaged) continue;
+        /* A damaged table is not flushed, and a rebuild may be slow. The log keeps the entries. */
+        if (group->repair.is_damaged || group->rebuild.is_needed) continue;
         if (group->flush.durable_index < group->flush.drain_index) return false;
     }
     return true;
@@ -215,6 +215,7 @@ static uint64_t next_deadline(const struct node *node)
     deadline_ns = TL_MIN(deadline_ns, node_backups_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_scrub_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_defrag_deadline(node));
+    deadline_ns = TL_MIN(deadline_ns, node_rebuild_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_watches_deadline(node));
     deadline_ns = TL_MIN(deadline_ns, node_prefetches_deadline(node));
     if (node->requests.has_new) deadline_ns = node->now_ns;
@@ -267,6 +268,7 @@ static void turn_groups(struct node *node)
     node_install_retire(node);
     node_replicas_step(node);
     node_maybe_flush(node);
+    node_rebuild_step(node);
     node_log_queries_step(node);
     node_readiness_step(node);
     node_space_step(node);

@@ -29,7 +29,7 @@ libstore_a_SOURCES += src/store/table/history_table.c src/store/table/history_ta
     src/store/table/spool.h src/store/table/table.c src/store/table/table_builder.c \
     src/store/table/table_builder.h src/store/table/table_cursor.c src/store/table/table_lmdb.h \
     src/store/table/table_delete.c src/store/table/table_internal.h src/store/table/table_sums.c \
-    src/store/table/table_verify.c
+    src/store/table/table_verify.c src/store/table/table_rebuild.c
 libstore_a_SOURCES += include/trilith/store/key_ranges.h src/store/table/key_ranges.c \
     include/trilith/store/salvage.h src/store/table/table_salvage.c src/store/log/log_salvage.c
 libstore_a_SOURCES += src/store/view/kv_table.c src/store/view/revision_scan.c \
@@ -85,6 +85,7 @@ check_PROGRAMS += tests/unit/test_snapshot
 tests_unit_test_snapshot_SOURCES = tests/lib/full_table.c tests/lib/lmdb_fault.c \
     tests/lib/sys_fault.c tests/lib/tmpdir.c tests/unit/store/test_snapshot.c \
     tests/unit/store/test_file_check.c tests/unit/store/test_salvage.c tests/unit/store/test_long_keys.c \
+    tests/unit/store/test_page_split.c \
     tests/unit/store/test_table_verify.c tests/lib/full_table.h tests/lib/lmdb_fault.h \
     tests/lib/sys_fault.h tests/lib/tmpdir.h
 tests_unit_test_snapshot_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \

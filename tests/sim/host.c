@@ -715,6 +715,7 @@ static void count_up(struct sim *sim, struct sim_node *node)
     counters->snapshots_delegated += metrics->snapshots_delegated_count;
     counters->snapshot_resumes += metrics->snapshot_resumes_count;
     counters->snapshots_failed += metrics->snapshots_failed_count;
+    counters->rebuilds += metrics->tables_rebuilt_count;
     counters->installs += metrics->snapshots_installed_count;
     for (raft_group g = 0; g < sim->groups_count; g++) {
         if (!host_has(node, g)) continue;
@@ -876,6 +877,19 @@ static void on_log_commit(struct sim *sim, struct sim_node *node)
     take_queue(sim, node);
 }
 
+/* Fails a flush at random, as LMDB does if it cannot split a page. Returns whether it did. */
+static bool maybe_fail_split(struct sim *sim, struct sim_node *node)
+{
+    if (node->flush == NULL || node->flush_is_durable || node->disk->is_cut_off) return false;
+    uint32_t ppm = sim->swarm.page_full_ppm;
+    if (ppm == 0 || sim_is_quiet(sim) || !prng_chance(&sim->disk_random, ppm)) return false;
+
+    sim_trace(sim, "n%u cannot split a page of g%" PRIu32, node->number, node->flush->group);
+    node_on_flush_done(node->node, TL_TAKE(&node->flush), TL_ERR_PAGE_FULL, NULL);
+    host_wake(sim, node);
+    return true;
+}
+
 static void on_flush_commit(struct sim *sim, struct sim_node *node)
 {
     if (node->flush == NULL || node->flush_is_durable || node->disk->is_cut_off) return;
@@ -1025,7 +1039,7 @@ void host_on_event(struct sim *sim, struct sim_node *node, const struct sim_even
         on_log_done(sim, node, event->data, (enum tl_err) - (int)event->a);
         break;
     case EVENT_FLUSH_COMMIT:
-        on_flush_commit(sim, node);
+        if (!maybe_fail_split(sim, node)) on_flush_commit(sim, node);
         break;
     case EVENT_FLUSH_DONE:
         /* The node may already have been notified of this flush, if the flush was completed early

@@ -157,8 +157,10 @@ static void insert_state(struct table_builder *builder, const struct group_state
 }
 
 enum tl_err table_builder_finish(struct table_builder *builder, const struct group_state *state,
-                                 struct bytes conf, struct tl_fault *out_fault)
+                                 struct bytes conf, uint64_t free_bytes_min,
+                                 struct tl_fault *out_fault)
 {
+    (void)free_bytes_min; /* a simulated table is never copied */
     insert_state(builder, state, conf);
     CRASH_POINT("stage-before-rename");
     enum tl_err err = mem_disk_may_write(builder->disk, out_fault);

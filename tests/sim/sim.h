@@ -33,6 +33,7 @@
     X(disk_stalls)              \
     X(freezes)                  \
     X(flushes)                  \
+    X(rebuilds)                 \
     X(entries_truncated)        \
     X(entries_deleted)          \
     X(entries_committed)        \
@@ -197,6 +198,9 @@
     X(at_stage_before_rename)   \
     X(at_stage_before_dir_sync) \
     X(at_stage_done)            \
+    X(at_rebuild_written)       \
+    X(at_rebuild_before_switch) \
+    X(at_rebuild_after_switch)  \
     X(at_install_begun)         \
     X(at_switch_before_commit)  \
     X(at_switch_after_commit)   \

@@ -135,6 +135,7 @@ struct swarm {
     uint32_t commit_error_ppm;
     uint32_t crash_in_commit_ppm; /* the chance of a crash during each log commit */
     uint32_t crash_in_flush_ppm;
+    uint32_t page_full_ppm;      /* the chance that LMDB cannot make a flush in place */
     uint32_t crash_at_point_ppm; /* the chance of a crash at each CRASH_POINT */
     /* The chance of a crash at each CRASH_POINT of the real LMDB log. */
     uint32_t crash_in_drain_ppm;

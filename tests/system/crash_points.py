@@ -3,7 +3,8 @@
 
 Nodes are killed at every step of three procedures: a follower receives a snapshot; members are added and
 removed through joint configurations; tablets get replicas on further nodes, which are later removed again.
-They are also killed while they move entries out of the log area that all Raft groups append to.
+They are also killed while they move entries out of the log area that all Raft groups append to, and while
+a flush builds a new table.
 After each kill, under load: the killed nodes become ready again, no acknowledged write is lost, digests are
 equal, no incomplete table is left, no configuration is joint, and the voters are the expected ones.
 
@@ -27,6 +28,7 @@ from concurrent.futures import ThreadPoolExecutor
 from lib.cluster import Cluster, program, wait_for
 from lib.load import Load
 from lib.shards import TABLETS, TABLET_REPLICAS, replicas
+from lib.shim import failing_splits
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "src")
 TRANSFER = {"Content-Type": "application/json"}
@@ -60,6 +62,11 @@ AT_RESHARDS = [
     (2, ("destroy-after-commit", "destroy-after-commit:3")),
 ]
 AT_DRAINS = ["drain-before-commit", "drain-after-commit"]
+# The crash points at which all three nodes are killed while a flush builds a new table.
+AT_REBUILDS = [
+    ("rebuild-written", "rebuild-before-switch", "rebuild-after-switch"),
+    ("stage-before-rename", "stage-before-dir-sync", "delete-half"),
+]
 
 
 def refuse_other_builds():
@@ -87,10 +94,10 @@ class Run:
         self.hits = {}                    # the roles of the nodes that were killed at each crash point
         self.armed = {}                   # the role and crash point of each node that has yet to be killed
 
-    def arm(self, node, role, point):
+    def arm(self, node, role, point, env=None):
         self.armed[node] = (role, point)
         node.deaths = node.log_text().count(death_line(point)) if os.path.exists(node.log) else 0
-        node.start(env={"TL_CRASH_POINT": point})
+        node.start(env={"TL_CRASH_POINT": point, **(env or {})})
 
     def take_death(self, node):
         """Returns whether the node has died, and checks that it died at its crash point."""
@@ -246,6 +253,15 @@ def install(run, point, is_new, at_start=None):
         run.arm(away, "starting", at_start)
         wait_for(lambda: run.take_death(away), 30, at_start)
     away.start()
+    run.settle()
+
+
+def rebuild(run, points):
+    """Kills each node in its first flush, which has to build a new table."""
+    for node, point in zip(run.cluster.nodes, points):
+        node.kill(signal.SIGTERM)
+        run.arm(node, "rebuilder", point, failing_splits())
+    wait_for(run.revive, 60, f"deaths at {points}")
     run.settle()
 
 
@@ -412,6 +428,8 @@ def main():
                 install(run, point, is_new=True)
             for point in AT_START:
                 install(run, "stage-chunk", is_new=False, at_start=point)
+            for points in AT_REBUILDS:
+                rebuild(run, points)
             joiner = None
             for points in AT_CHANGES:
                 joiner = die_changing(run, joiner, points)

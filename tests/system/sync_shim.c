@@ -14,6 +14,9 @@
  * the machine at once, as the disks of shared machines do. Any system test can be run with it:
  * LD_PRELOAD=$PWD/tests/system/sync_shim.so TL_SHIM_HANGS=1 make system NAME=export
  *
+ * TL_SHIM_PAGE_FULL=1 fails every flush of a table as if LMDB could not split a page, so that each
+ * flush builds a new table. `page_full` fails the commits of the log in that way.
+ *
  * TL_SHIM_PLANT=40 opens tables, =41 the log with a flag of LMDB that must never be set: planted
  * bugs (docs/testing/planted-bugs.md) in the program as it ships.
  */
@@ -46,6 +49,7 @@ struct shared {
     _Atomic uint64_t fail;           /* nonzero to fail fdatasync() on the log with EIO */
     _Atomic uint64_t lose;           /* nonzero to keep the log's next meta page off the disk */
     _Atomic uint64_t table_delay_us; /* the delay before each fdatasync() on a table */
+    _Atomic uint64_t page_full;      /* nonzero to fail the log's commits with MDB_PAGE_FULL */
 };
 
 static struct shared *shared;
@@ -206,4 +210,25 @@ int mdb_env_open(MDB_env *env, const char *path, unsigned flags, mdb_mode_t mode
     if (planted != NULL && strcmp(planted, "40") == 0 && is_of_table) flags |= MDB_NOSYNC;
     if (planted != NULL && strcmp(planted, "41") == 0 && !is_of_table) flags |= MDB_NOMETASYNC;
     return real_open(env, path, flags, mode);
+}
+
+static bool fails_to_split(MDB_txn *txn)
+{
+    MDB_env *(*env_of)(MDB_txn *) = (MDB_env * (*)(MDB_txn *)) dlsym(RTLD_NEXT, "mdb_txn_env");
+    int (*get_path)(MDB_env *, const char **) =
+        (int (*)(MDB_env *, const char **))dlsym(RTLD_NEXT, "mdb_env_get_path");
+    const char *path = NULL;
+    if (get_path(env_of(txn), &path) != MDB_SUCCESS) abort();
+
+    /* An env in use is opened by its directory, and an env that is being built by its file. */
+    if (strstr(path, ".mdb") != NULL) return false;
+    if (strstr(path, "/kv.") != NULL) return getenv("TL_SHIM_PAGE_FULL") != NULL;
+    return shared_get() != NULL && shared_get()->page_full != 0;
+}
+
+int mdb_txn_commit(MDB_txn *txn)
+{
+    if (!fails_to_split(txn)) return ((int (*)(MDB_txn *))dlsym(RTLD_NEXT, "mdb_txn_commit"))(txn);
+    ((void (*)(MDB_txn *))dlsym(RTLD_NEXT, "mdb_txn_abort"))(txn);
+    return MDB_PAGE_FULL;
 }

@@ -46,7 +46,8 @@
     X(TL_ERR_OTHER_CLUSTER, -29, "the address belongs to a member of another cluster")       \
     X(TL_ERR_DAMAGED, -30, "the replica's table is damaged")                                 \
     X(TL_ERR_LOCKED, -31, "a transaction across tablets or a checkpoint has locked the key") \
-    X(TL_ERR_OLDER_FORMAT, -32, "the data has a format that is too old for this version")
+    X(TL_ERR_OLDER_FORMAT, -32, "the data has a format that is too old for this version")    \
+    X(TL_ERR_PAGE_FULL, -33, "LMDB cannot split a page")
 
 enum tl_err {
 #define TL_ERR_ENUM(name, number, text) name = number,

@@ -77,6 +77,9 @@ struct snapshot_stage_options {
     const char *dir; /* directory from data_dir_table_make() for the new table; will be emptied */
     raft_group group;
     size_t map_bytes;
+    /* The free space that must remain in the rare case that the new table has to be copied before
+     * it is complete (src/store/FORMAT.md 5). */
+    uint64_t free_bytes_min;
 };
 
 /* Starts to build a table from chunk 0 of a snapshot, as received from a peer.

@@ -9,7 +9,7 @@
  * Errors:     TL_ERR_IO, TL_ERR_FULL, TL_ERR_NO_SPACE, TL_ERR_CORRUPT of a flush make all later
  *             flushes fail. A read returns no damaged data. After TL_ERR_CORRUPT or
  *             TL_ERR_NEWER_FORMAT of a read or a flush the table must be replaced; after the other
- *             errors the process must end.
+ *             errors, except TL_ERR_PAGE_FULL, the process must end.
  */
 
 #ifndef TL_TABLE_H
@@ -83,9 +83,34 @@ uint64_t table_file_bytes(const struct table *table);
 
 /* Writes a frozen memtable and its final state in one synced transaction, in key order.
  * memtable_first() must equal the table's index. After TL_OK the data is durable; after an error
- * the outcome is unknown. Also returns TL_ERR_IO if the data file was deleted meanwhile. */
+ * the outcome is unknown. Also returns TL_ERR_IO if the data file was deleted meanwhile.
+ *
+ * TL_ERR_PAGE_FULL: LMDB cannot make these changes in place. The table is unchanged and may be
+ * read; the caller continues with table_rebuild(). */
 TL_MUST_CHECK enum tl_err table_flush(struct table *table, const struct memtable *memtable,
                                       struct tl_fault *out_fault);
+
+struct table_rebuild_options {
+    /* The existing directory for the new table. A table that is there loses its files at once, but
+     * can be read as long as it is open. */
+    const char *dir;
+    size_t map_bytes;        /* the size limit of the new file */
+    uint64_t free_bytes_min; /* as in struct snapshot_stage_options */
+    /* A callback after about each MiB, or NULL. It returns true to end with TL_ERR_CANCELED. */
+    bool (*is_stopped)(void *context);
+    void *context;
+};
+
+/* Builds a durable new table with the contents that the reader's table would have after
+ * table_flush() of the memtable. The reader is borrowed, and its table must not be flushed during
+ * the call. May be called on any thread. After an error the caller deletes options->dir.
+ *
+ * TL_ERR_CORRUPT, TL_ERR_NEWER_FORMAT: the old table is damaged.
+ * TL_ERR_CANCELED, TL_ERR_IO, TL_ERR_NO_SPACE, TL_ERR_NO_MEMORY, TL_ERR_FULL (the map) */
+TL_MUST_CHECK enum tl_err table_rebuild(struct table_reader *reader,
+                                        const struct memtable *memtable,
+                                        const struct table_rebuild_options *options,
+                                        struct tl_fault *out_fault);
 
 TL_MUST_CHECK enum tl_err table_reader_create(struct table *table,
                                               struct table_reader **out_reader);

@@ -45,6 +45,10 @@ void views_freeze(struct views *views, const struct group_state *final, struct b
  * called between kv_table_begin() and kv_table_end(), or while a flush runs. */
 void views_flushed(struct views *views);
 
+/* Replaces the table and the oldest frozen memtable by the table that table_rebuild() has built
+ * from both, which is borrowed. Readers see the same rows as before. No kv_table may exist. */
+void views_rebuilt(struct views *views, struct table *table);
+
 /* Replaces the table and drops all memtables. New readers see `table`, which is borrowed like
  * that of views_create(), at its index. This index becomes the applied index. It may be lower than
  * before only if no other thread is in view_begin(). No kv_table may exist and no flush may run

@@ -188,6 +188,7 @@ static bool is_in_use(struct node_group *group)
     struct node *node = group->node;
     if (is_receiving(node, group->id) || node_send_is_using(group)) return true;
     if (node_backup_is_using(group) || node_scrub_is_using(group)) return true;
+    if (group == node->snapshots.rebuilding) return true;
     if (raft_role_of(group->raft) == RAFT_LEADER || has_job_in_flight(node, group->id)) return true;
     if (group->writes.proposed.first != NULL || has_log_query(node, group->id)) return true;
     /* An old LMDB table of this replica, replaced by a snapshot, may still await deletion. Such

@@ -141,7 +141,10 @@ void node_mark_damaged(struct node *node)
 
 void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *fault)
 {
-    if (err == TL_ERR_CORRUPT && !node->is_failed) node_mark_damaged(node);
+    /* The marker makes the next start copy the log into a new file. That also cures a failed split,
+     * which is possible only in an older file with large pages (src/store/FORMAT.md 5). */
+    bool needs_new_file = err == TL_ERR_CORRUPT || err == TL_ERR_PAGE_FULL;
+    if (needs_new_file && !node->is_failed) node_mark_damaged(node);
     node_fail(node, fault);
 }
 

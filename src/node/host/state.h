@@ -249,6 +249,7 @@ enum snapshot_job_kind {
     SNAPSHOT_JOB_ABORT,   /* deletes a partly or completely built table */
     SNAPSHOT_JOB_OPEN,    /* creates and opens an empty table */
     SNAPSHOT_JOB_COPY,    /* copies a table to defragment it, and opens the copy */
+    SNAPSHOT_JOB_REBUILD, /* builds a table from `reader` and `memtable`, and opens it */
     /* checks the next slice_bytes of an LMDB table for damage; frees the job's `reader` and `check`
      * at the end of the table */
     SNAPSHOT_JOB_CHECK,
@@ -265,6 +266,7 @@ struct node_snapshot_job {
     uint64_t began_ns;
     /* the read transaction of a job that snapshots, copies or checks a table */
     struct table_reader *reader;
+    const struct memtable *memtable; /* the memtable that a rebuild flushes; borrowed */
     struct table *table;
     struct snapshot *snapshot;
     struct snapshot_stage *stage;
@@ -377,7 +379,6 @@ struct node_receiving {
     struct snapshot_stage *stage;
     struct table *table; /* the complete table; valid from RECEIVING_READY on */
     struct snapshot_info info;
-    uint64_t table_number;
     /* ring of received chunks not yet written to the table */
     struct buf *chunks[SNAPSHOT_QUEUE_CHUNKS];
     uint32_t chunks_first;
@@ -637,6 +638,14 @@ struct group_flush {
     struct flush_point points[NODE_BACKUPS_MAX];
 };
 
+/* A flush that has to build a new table (snapshot/rebuild.c). */
+struct group_rebuild {
+    bool is_needed;         /* true if LMDB cannot write the oldest frozen memtable in place */
+    uint64_t check_ns;      /* the earliest time of the next attempt */
+    uint64_t table_bytes;   /* the estimated size of the new table; 0 until it is estimated */
+    uint64_t missing_bytes; /* the additional free space for which the rebuild waits */
+};
+
 /* The state of a damaged table (host/host.c, snapshot/repair.c). */
 struct group_repair {
     bool is_damaged;
@@ -734,6 +743,7 @@ struct node_group {
     struct group_apply apply;
     struct group_flush flush;
     struct group_repair repair;
+    struct group_rebuild rebuild;
     struct group_snapshot snapshot;
     struct group_transfer transfer;
     struct group_log log;
@@ -1002,6 +1012,8 @@ struct node_snapshots {
     uint64_t announced_ns;             /* when that rewrite was announced, or has begun */
     uint64_t defrag_check_ns;          /* when the tables are next checked for free pages */
     struct node_snapshot_job retiring; /* the job that deletes a replaced table */
+    struct node_group *rebuilding;     /* the group whose table is being rebuilt, or NULL */
+    struct node_snapshot_job rebuild;  /* the job of that rebuild, which owns the new table */
     /* the earliest time to log again that a snapshot was refused for lack of space */
     uint64_t refused_ns;
 };

@@ -262,6 +262,7 @@ void node_maybe_flush(struct node *node)
         struct node_group *group = node->groups[i];
         if (views_frozen_count(group->storage.views) == 0 || !node_group_is_table_usable(group))
             continue;
+        if (group->rebuild.is_needed) continue;
         if (oldest == NULL || group->flush.frozen_order[0] < oldest->flush.frozen_order[0])
             oldest = group;
     }
@@ -279,4 +280,17 @@ void node_maybe_flush(struct node *node)
         .memtable = memtable,
     };
     node->io.flush(node->io.context, &node->flush.job);
+}
+
+void node_group_flushed(struct node_group *group, uint64_t began_ns)
+{
+    struct node *node = group->node;
+    group->flush.durable_index = views_base(group->storage.views);
+    memmove(&group->flush.frozen_order[0], &group->flush.frozen_order[1],
+            sizeof group->flush.frozen_order - sizeof group->flush.frozen_order[0]);
+
+    /* Measure the free space again, because the flush may have changed it. */
+    node->store.space_read_ns = 0;
+    node->metrics.flushes_count++;
+    histogram_add(&node->metrics.flush_us, (node->now_ns - began_ns) / 1000);
 }

@@ -52,6 +52,8 @@ void node_group_released(struct node_group *group, uint64_t checkpoint);
 /* Returns true if the memtable must be frozen before the next entry is applied. */
 bool node_group_is_at_flush_point(const struct node_group *group);
 void node_maybe_flush(struct node *node);
+/* Records the end of a flush that began at began_ns, after the views have dropped its memtable. */
+void node_group_flushed(struct node_group *group, uint64_t began_ns);
 /* Divides the node's memory limit for memtables (rows not yet flushed to disk) among the groups
  * that are being written to. The event loop calls this once per iteration. */
 void node_share_memtables(struct node *node);

@@ -78,6 +78,7 @@ static void begin_copy(struct node_group *group, struct node_receiving *receivin
         node_receive_end(node, receiving, "the table has too many readers");
         return;
     }
+    node_snapshot_prepare_table(group, job);
     job->free_bytes_min = node_last_reserve_bytes(node);
     job->is_spooled = false;
     job->info = &receiving->copied;
@@ -96,8 +97,14 @@ void node_defrag_step(struct node *node, struct node_receiving *receiving)
         if (receiving->job.is_in_flight) return;
         node_receive_end(node, receiving,
                          is_log_damaged ? "the log is damaged" : "the replica has stopped");
-    } else if (!receiving->job.is_in_flight &&
-               group->flush.durable_index >= receiving->info.state.index) {
+        return;
+    }
+
+    if (receiving->job.is_in_flight) return;
+    if (group->rebuild.missing_bytes > 0) {
+        node_receive_end(node, receiving, "the table's flush waits for free space");
+    } else if (group->flush.durable_index >= receiving->info.state.index &&
+               group != node->snapshots.rebuilding) {
         begin_copy(group, receiving);
     }
 }

@@ -37,6 +37,17 @@ static bool may_lose_entries(const struct node_group *group)
     return false;
 }
 
+void node_issue_table_switch(struct node_group *group, uint64_t table_number)
+{
+    struct node_batch *batch = node_take_batch(group->node);
+    batch->log.ops[batch->log.ops_count++] = (struct log_op){
+        .group = group->id,
+        .replica = LOG_REPLICA_NEW_TABLE,
+        .table_number = table_number,
+    };
+    node_issue_batch(group->node, batch);
+}
+
 /* Starts replacing the group's LMDB table with a snapshot whose last entry this replica already
  * knows to be committed. Only the table changes; the Raft log and state stay as they are. */
 static void begin_table_switch(struct node_group *group, struct node_receiving *receiving)
@@ -55,14 +66,8 @@ static void begin_table_switch(struct node_group *group, struct node_receiving *
      * function is called again after each log write. */
     if (index > group->core.applicable || may_lose_entries(group)) return;
     receiving->state = RECEIVING_INSTALLING;
-    struct node_batch *batch = node_take_batch(node);
-    batch->log.ops[batch->log.ops_count++] = (struct log_op){
-        .group = group->id,
-        .replica = LOG_REPLICA_NEW_TABLE,
-        .table_number = receiving->table_number,
-    };
     CRASH_POINT("install-begun");
-    node_issue_batch(node, batch);
+    node_issue_table_switch(group, receiving->job.table_name.number);
 }
 
 static void begin_install(struct node *node, struct node_receiving *receiving)
@@ -98,7 +103,7 @@ static void begin_install(struct node *node, struct node_receiving *receiving)
     if (err == TL_OK) {
         receiving->state = RECEIVING_INSTALLING;
         receiving->install = (struct log_install){
-            .base = base, .table_number = receiving->table_number, .conf = conf_bytes};
+            .base = base, .table_number = receiving->job.table_name.number, .conf = conf_bytes};
         group->log.install = &receiving->install;
         CRASH_POINT("install-begun");
         return;
@@ -147,6 +152,7 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     group->core.applicable = TL_MAX(group->core.applicable, state->index);
     group->core.commit = TL_MAX(group->core.commit, state->index);
     group->flush.memtable_began_ns = 0;
+    group->rebuild = (struct group_rebuild){.is_needed = false};
     group->apply.is_stalled = false;
     node_group_reset_prefetch(group);
     memset(group->flush.frozen_order, 0, sizeof group->flush.frozen_order);
@@ -198,7 +204,7 @@ void node_install_done(struct node_group *group)
     raft_index before = group->state.group.index;
     node_group_drop_replay(group); /* the pending log reads were for the old table */
     memcpy(group->storage.table_dir, receiving->job.dir, sizeof group->storage.table_dir);
-    group->storage.table_number = receiving->table_number;
+    group->storage.table_number = receiving->job.table_name.number;
     enum tl_err err = replace_table(group, TL_TAKE(&receiving->table));
     if (err != TL_OK) {
         struct tl_fault fault;
@@ -284,4 +290,5 @@ void node_install_close(struct node *node)
 {
     TL_ASSERT(node->is_failed);
     node_snapshot_job_clear(&node->snapshots.retiring);
+    node_snapshot_job_clear(&node->snapshots.rebuild);
 }

@@ -15,6 +15,7 @@ static void job_check(const struct node_snapshot_job *job)
     switch (job->kind) {
     case SNAPSHOT_JOB_CUT:
     case SNAPSHOT_JOB_COPY:
+    case SNAPSHOT_JOB_REBUILD:
         TL_ASSERT(job->reader != NULL);
         TL_ASSERT(job->snapshot == NULL);
         break;
@@ -59,6 +60,8 @@ void node_snapshot_give(struct node *node, struct node_snapshot_job *job,
     job->is_in_flight = true;
     job->io = &node->io;
     job->began_ns = node->now_ns;
+    job->stop_reason = NULL;
+    job->lacks_space = false;
     atomic_store(&job->is_canceled, false);
     node->io.snapshot(node->io.context, job);
 }
@@ -79,6 +82,11 @@ const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault)
 {
     bool has_reason = fault != NULL && fault->reason[0] != '\0';
     return has_reason ? fault->reason : tl_err_text(err);
+}
+
+bool node_snapshot_is_shortage(enum tl_err err)
+{
+    return err == TL_ERR_FULL || err == TL_ERR_NO_MEMORY;
 }
 
 uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes)
@@ -107,17 +115,29 @@ bool node_snapshot_prepare_cut(const struct node_group *group, struct node_snaps
     return true;
 }
 
+void node_snapshot_prepare_table(const struct node_group *group, struct node_snapshot_job *job)
+{
+    const struct node *node = group->node;
+    job->group = group->id;
+    job->map_bytes = node->options.table_map_bytes;
+    job->map_headroom_bytes = node->options.map_headroom_bytes;
+    job->data_dir = node->store.data_dir;
+    job->table_name =
+        (struct data_dir_table){.group = group->id, .number = group->storage.table_number + 1};
+}
+
 static bool cut_is_stopped(void *context)
 {
     struct node_snapshot_job *job = context;
     uint64_t now_ns = job->io->now_ns(job->io->context);
-    bool is_writing = job->is_spooled || job->kind == SNAPSHOT_JOB_COPY;
+    bool is_writing =
+        job->is_spooled || job->kind == SNAPSHOT_JOB_COPY || job->kind == SNAPSHOT_JOB_REBUILD;
     if (atomic_load(&job->is_canceled)) {
         job->stop_reason = "the job was canceled";
     } else if (is_writing && data_dir_free_bytes(job->data_dir) < job->free_bytes_min) {
         job->stop_reason = "too little space is left";
         job->lacks_space = true;
-    } else if (now_ns > job->began_ns + job->cut_ns_max) {
+    } else if (now_ns - TL_MIN(now_ns, job->began_ns) > job->cut_ns_max) {
         job->stop_reason = "reading the table took too long";
     }
     return job->stop_reason != NULL;
@@ -128,8 +148,6 @@ static enum tl_err cut(struct node_snapshot_job *job, struct tl_fault *out_fault
     TL_ASSERT(job->cut_ns_max >= SNAPSHOT_CUT_NS);
     /* The job's time limit counts from now, and so excludes its wait in the queue. */
     job->began_ns = job->io->now_ns(job->io->context);
-    job->stop_reason = NULL;
-    job->lacks_space = false;
     const struct snapshot_cut_options options = {
         .dir = job->dir,
         .group = job->group,
@@ -172,6 +190,7 @@ static enum tl_err stage(struct node_snapshot_job *job, struct tl_fault *out_fau
         .dir = job->dir,
         .group = job->group,
         .map_bytes = job->map_bytes + job->map_headroom_bytes,
+        .free_bytes_min = job->free_bytes_min,
     };
     return snapshot_stage_create(&options, buf_bytes(job->chunk), &job->stage, out_fault);
 }
@@ -200,16 +219,43 @@ static enum tl_err open_new(struct node_snapshot_job *job, struct tl_fault *out_
     return err;
 }
 
-static enum tl_err finish(struct node_snapshot_job *job, struct tl_fault *out_fault)
+/* Opens the table that the job has built with the result `err`. A table that is incomplete or
+ * cannot be opened is deleted, to free disk space for the next attempt. */
+static enum tl_err open_built(struct node_snapshot_job *job, enum tl_err err,
+                              struct tl_fault *out_fault)
 {
-    enum tl_err err = snapshot_stage_finish(TL_TAKE(&job->stage), out_fault);
-    if (err != TL_OK) return err;
-    err = open_table(job, out_fault);
+    if (err == TL_OK) err = open_table(job, out_fault);
     if (err != TL_OK) {
-        /* A new table that cannot be opened is deleted, to free disk space for the next attempt. */
         enum tl_err delete_err = table_delete(job->dir, NULL);
         (void)delete_err; /* the next startup deletes any remaining files of the table */
     }
+    return err;
+}
+
+static enum tl_err finish(struct node_snapshot_job *job, struct tl_fault *out_fault)
+{
+    enum tl_err err = snapshot_stage_finish(TL_TAKE(&job->stage), out_fault);
+    return err == TL_OK ? open_built(job, err, out_fault) : err;
+}
+
+static enum tl_err rebuild(struct node_snapshot_job *job, struct tl_fault *out_fault)
+{
+    const struct table_rebuild_options options = {
+        .dir = job->dir,
+        .map_bytes = job->map_bytes + job->map_headroom_bytes,
+        .free_bytes_min = job->free_bytes_min,
+        .is_stopped = cut_is_stopped,
+        .context = job,
+    };
+    enum tl_err err =
+        data_dir_table_make(job->data_dir, job->table_name, job->dir, sizeof job->dir, out_fault);
+    if (err != TL_OK) return err;
+
+    err = table_rebuild(job->reader, job->memtable, &options, out_fault);
+    if (job->stop_reason != NULL)
+        tl_fault_set(out_fault, job->dir, job->group, 0, "%s", job->stop_reason);
+    err = open_built(job, err, out_fault);
+    if (err == TL_OK) CRASH_POINT("rebuild-before-switch");
     return err;
 }
 
@@ -336,6 +382,8 @@ enum tl_err node_snapshot_job_run(struct node_snapshot_job *job, struct tl_fault
         return open_new(job, out_fault);
     case SNAPSHOT_JOB_COPY:
         return copy(job, out_fault);
+    case SNAPSHOT_JOB_REBUILD:
+        return rebuild(job, out_fault);
     case SNAPSHOT_JOB_CHECK:
         return check_slice(job, out_fault);
     }

@@ -220,6 +220,8 @@ static void failed(struct node *node, struct node_receiving *receiving, enum tl_
     if (receiving->state == RECEIVING_COPYING && err == TL_ERR_CORRUPT) {
         node_group_fail(node_find_group(node, receiving->group), err, fault);
     }
+    if (receiving->state == RECEIVING_FINISHING && err == TL_ERR_NO_SPACE)
+        node_find_group(node, receiving->group)->snapshot.overruns_count++;
     node_receive_reply(node, receiving, SNAPSHOT_REPLY_BROKEN, 0);
     node_receive_end(node, receiving, node_snapshot_reason(err, fault));
 }
@@ -287,16 +289,9 @@ struct node_receiving *node_receive_take(const struct node_group *group, raft_id
     TL_ASSERT(!receiving->job.is_in_flight);
     receiving->group = group->id;
     receiving->peer = peer;
-    receiving->table_number = group->storage.table_number + 1;
     receiving->chunks_first = 0;
     receiving->arrived = receiving->stored = 0;
     receiving->began_ns = receiving->heard_ns = node->now_ns;
-    receiving->job.group = group->id;
-    receiving->job.map_bytes = node->options.table_map_bytes;
-    receiving->job.map_headroom_bytes = node->options.map_headroom_bytes;
-    receiving->job.data_dir = node->store.data_dir;
-    receiving->job.table_name =
-        (struct data_dir_table){.group = group->id, .number = receiving->table_number};
     return receiving;
 }
 
@@ -315,6 +310,8 @@ static enum tl_err begin(struct node_group *group, raft_id peer, const struct sn
     struct node_receiving *receiving = node_receive_take(group, peer);
     receiving->state = RECEIVING_STAGING;
     receiving->info = *info;
+    node_snapshot_prepare_table(group, &receiving->job);
+    receiving->job.free_bytes_min = node_receive_reserve_bytes(group);
     node_log(node, LOG_LEVEL_INFO, "snapshot_receive_begin",
              "group=%u from=%s index=%llu rows=%llu bytes=%llu chunks=%u", group->id,
              address_of(node, peer), (unsigned long long)info->state.index,
@@ -369,9 +366,9 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     struct node_receiving *receiving = node_receive_find(node, info.group);
     /* A replica is not destroyed while it receives a snapshot. */
     if (receiving != NULL) TL_ASSERT(group != NULL);
-    if (group == NULL || group->replica.is_muted ||
+    if (group == NULL || group->replica.is_muted || group == node->snapshots.rebuilding ||
         (receiving != NULL && receiving->peer == node->self)) {
-        reply(node, peer, &busy); /* the replica is being created, destroyed or defragmented */
+        reply(node, peer, &busy); /* the replica is being created, destroyed or rewritten */
     } else if (receiving == NULL) {
         return begin(group, peer, &info, chunk);
     } else if (is_same_snapshot(&receiving->info, &info) &&

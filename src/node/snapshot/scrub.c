@@ -291,12 +291,6 @@ static void report_disk(struct node *node, const struct node_snapshot_job *job)
              job->dir, (unsigned long long)job->disk.rewritten_count);
 }
 
-/* Returns whether an error says nothing about the file: descriptors or address space are short. */
-static bool is_shortage(enum tl_err err)
-{
-    return err == TL_ERR_FULL || err == TL_ERR_NO_MEMORY;
-}
-
 /* Returns the length of the pause after the portion that has just been checked. */
 static uint64_t pause_ns(const struct node *node)
 {
@@ -314,7 +308,7 @@ void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *
     scrub->next_ns = node->now_ns + pause_ns(node);
     if (job->file_check != NULL) return; /* the check is not finished yet */
     if (err == TL_OK) report_disk(node, job);
-    if (is_shortage(err)) {
+    if (node_snapshot_is_shortage(err)) {
         retry_later(node, node_snapshot_reason(err, fault));
     } else if (err == TL_OK && job->disk.is_inconclusive) {
         scrub->stage = SCRUB_IDLE; /* the same file is checked again */
@@ -341,11 +335,11 @@ static enum tl_err check_at_open(struct node_group *group, struct tl_fault *out_
     job->kind = SNAPSHOT_JOB_CHECK;
     enum tl_err err = TL_OK;
     while (job->reader != NULL) err = node_snapshot_job_run(job, out_fault);
-    group->repair.is_unchecked = is_shortage(err);
+    group->repair.is_unchecked = node_snapshot_is_shortage(err);
     /* The mark of group 0 does not keep its table from being opened, so it may be outdated. */
     if (err == TL_OK && table_get_marker(job->dir) != TABLE_MARKER_NONE)
         return table_mark_damaged(job->dir, TABLE_MARKER_NONE, out_fault);
-    if (err == TL_OK || is_shortage(err)) return TL_OK;
+    if (err == TL_OK || node_snapshot_is_shortage(err)) return TL_OK;
     if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
     node_group_fail(group, err, out_fault);
     return TL_OK;

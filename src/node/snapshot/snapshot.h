@@ -11,6 +11,7 @@
  *   repair.c    a replica with a damaged table asks for a snapshot
  *   delegate.c  a busy leader asks a follower to send a snapshot
  *   defrag.c    a replica replaces its table by a compact copy
+ *   rebuild.c   a flush that LMDB cannot make in place builds a new table
  *   backup.c    snapshots that clients download
  *   scrub.c     the background check of tables and logs for damage
  *   ../rules/send_rate.c   the limit on the send rate
@@ -113,6 +114,14 @@ uint64_t node_delegations_deadline(const struct node *node);
 void node_delegation_confirm(struct node_group *group, raft_id source,
                              const struct repair_request *confirmation);
 
+/* ---- rebuild.c ---- */
+/* Begins or cancels the rebuild of a table whose flush has failed with TL_ERR_PAGE_FULL. */
+void node_rebuild_step(struct node *node);
+uint64_t node_rebuild_deadline(const struct node *node);
+void node_rebuild_job_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
+/* Makes the group use its rebuilt table, after the log has durably recorded the switch. */
+void node_rebuild_switched(struct node *node);
+
 /* ---- repair.c ---- */
 void node_repair_send(struct node *node, raft_id peer, const struct repair_request *request);
 void node_repairs_step(struct node *node);
@@ -130,6 +139,8 @@ bool node_scrub_is_using(const struct node_group *group);
 
 /* ---- install.c ---- */
 void node_receive_step(struct node *node);
+/* Starts the transaction that names another table of the group, and leaves its log unchanged. */
+void node_issue_table_switch(struct node_group *group, uint64_t table_number);
 /* Replaces the group's table with the table of a snapshot. It is called after the log has durably
  * recorded the replacement and the Raft core has been notified. */
 void node_install_done(struct node_group *group);
@@ -150,11 +161,15 @@ uint64_t node_snapshot_cut_ns_max(uint64_t table_bytes);
  * already has the maximum number of readers. */
 TL_MUST_CHECK bool node_snapshot_prepare_cut(const struct node_group *group,
                                              struct node_snapshot_job *job);
+/* Prepares a job that builds the table which will replace the group's present table. */
+void node_snapshot_prepare_table(const struct node_group *group, struct node_snapshot_job *job);
 /* Returns true if a temporary copy of the table fits on the disk without making this node refuse
  * writes for lack of space. */
 bool node_snapshot_has_spool_space(const struct node_group *group);
 /* Returns a description of why a job has failed. */
 const char *node_snapshot_reason(enum tl_err err, const struct tl_fault *fault);
+/* Returns whether an error says nothing about a file: descriptors or address space are short. */
+bool node_snapshot_is_shortage(enum tl_err err);
 /* Frees the contents of a job that will not be executed. */
 void node_snapshot_job_clear(struct node_snapshot_job *job);
 

@@ -32,11 +32,12 @@ enum tl_err lmdb_env_error(int rc)
         return TL_ERR_FULL;
     case MDB_CORRUPTED:
     case MDB_PAGE_NOTFOUND:
-    case MDB_CURSOR_FULL: /* this and MDB_PAGE_FULL occur only with damaged pages */
-    case MDB_PAGE_FULL:
+    case MDB_CURSOR_FULL: /* occurs only with damaged pages */
     case MDB_INVALID:
     case MDB_INCOMPATIBLE:
         return TL_ERR_CORRUPT;
+    case MDB_PAGE_FULL:
+        return TL_ERR_PAGE_FULL;
     case MDB_VERSION_MISMATCH:
         return TL_ERR_NEWER_FORMAT;
     case ENOSPC:

@@ -24,6 +24,7 @@ struct snapshot_stage {
     uint32_t next;        /* number of the next expected chunk */
     uint64_t bytes;       /* total size of the chunks written so far */
     uint64_t items_count; /* number of items written so far */
+    uint64_t free_bytes_min;
     bool is_broken;
     char *dir;
 };
@@ -60,6 +61,7 @@ enum tl_err snapshot_stage_create(const struct snapshot_stage_options *options, 
     struct snapshot_stage *stage = calloc(1, sizeof *stage);
     TL_ASSERT(stage != NULL);
     stage->next = 1;
+    stage->free_bytes_min = options->free_bytes_min;
     stage->dir = strdup(options->dir);
     TL_ASSERT(stage->dir != NULL);
     enum tl_err err = snapshot_info_decode(chunk, &stage->info);
@@ -203,7 +205,8 @@ enum tl_err snapshot_stage_finish(struct snapshot_stage *stage, struct tl_fault 
     if (err == TL_OK) {
         CRASH_POINT("stage-before-sync");
         err = table_builder_finish(stage->builder, &stage->info.state,
-                                   bytes_make(stage->info.conf, stage->info.conf_bytes), out_fault);
+                                   bytes_make(stage->info.conf, stage->info.conf_bytes),
+                                   stage->free_bytes_min, out_fault);
     }
     if (err != TL_OK) {
         snapshot_stage_abort(stage);

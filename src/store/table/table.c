@@ -13,7 +13,7 @@
  *
  * Invariants:
  * (1) `state` is that of the last flush that has succeeded, and its index rises
- * (2) after a failed flush the table is never written again
+ * (2) after a flush with an unknown outcome the table is never written again
  * (3) values are borrowed from a reader's transaction, so they are read inside begin/end only
  * (4) the table is open as long as a reader exists
  */
@@ -788,11 +788,12 @@ enum tl_err table_flush(struct table *table, const struct memtable *memtable,
         return table->latched;
     }
     (void)lmdb_map_set_current(&table->map);
-    table->latched = flush_steps(table, memtable, out_fault);
+    enum tl_err err = flush_steps(table, memtable, out_fault);
     (void)lmdb_map_set_current(NULL);
-    if (table->latched != TL_OK) {
-        return table->latched;
-    }
+
+    /* A split fails before the commit has written anything, so the table's state is known. */
+    if (err != TL_ERR_PAGE_FULL) table->latched = err;
+    if (err != TL_OK) return err;
     table->state = *memtable_final(memtable);
     reserve_blocks(table);
     return TL_OK;

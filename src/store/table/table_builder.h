@@ -10,6 +10,9 @@
 
 #include "trilith/wire/row.h"
 
+/* A size of a batch that makes commits cheap, and needs little memory. */
+#define TABLE_BUILDER_BATCH_BYTES (1024u * 1024u)
+
 struct table_builder;
 
 /* Begins a table in an existing directory, and deletes the files of an earlier table there. Errors
@@ -20,7 +23,7 @@ TL_MUST_CHECK enum tl_err table_builder_create(const char *dir, raft_group group
                                                struct tl_fault *out_fault);
 void table_builder_destroy(struct table_builder *builder); /* accepts NULL; leaves the files */
 
-/* These three functions write a batch of items atomically. Keys must increase across all batches,
+/* These three functions write a batch of items. Keys must increase across all batches,
  * and must not include the state row's key.
  */
 TL_MUST_CHECK enum tl_err table_builder_begin(struct table_builder *builder,
@@ -35,9 +38,11 @@ TL_MUST_CHECK enum tl_err table_builder_insert(struct table_builder *builder, st
                                                struct bytes value, bool *out_is_new,
                                                struct tl_fault *out_fault);
 
-/* Writes the state row, flushes the table, and renames it to its final name. */
+/* Writes the state row, flushes the table, and renames it to its final name. In rare cases
+ * the table has to be copied first; that fails with TL_ERR_NO_SPACE when less than free_bytes_min
+ * is free. */
 TL_MUST_CHECK enum tl_err table_builder_finish(struct table_builder *builder,
                                                const struct group_state *state, struct bytes conf,
-                                               struct tl_fault *out_fault);
+                                               uint64_t free_bytes_min, struct tl_fault *out_fault);
 
 #endif

@@ -26,7 +26,6 @@
 #include "trilith/wire/formats.h"
 #include "trilith/wire/lease.h"
 
-#define BATCH_BYTES_MAX (4u * 1024u * 1024u)
 #define COPY_EXPANSION 3u /* the maximum ratio of the copy's size to the original's */
 #define COPY_HEADROOM_BYTES ((size_t)1 << 30)
 
@@ -70,7 +69,7 @@ static bool put(struct copy *copy, struct bytes key, struct bytes value)
     bool is_new = true;
     copy->err = table_builder_insert(copy->builder, key, value, &is_new, copy->fault);
     copy->batch_bytes += key.count + value.count;
-    if (copy->err == TL_OK && copy->batch_bytes > BATCH_BYTES_MAX) {
+    if (copy->err == TL_OK && copy->batch_bytes > TABLE_BUILDER_BATCH_BYTES) {
         copy->batch_bytes = 0;
         copy->err = table_builder_commit(copy->builder, copy->fault);
         if (copy->err == TL_OK) copy->err = table_builder_begin(copy->builder, copy->fault);
@@ -481,7 +480,8 @@ enum tl_err table_salvage(const char *dir, raft_group group, const char *copy_di
     if (err == TL_OK && copy_dir != NULL) {
         const struct buf *conf = out_salvage->conf;
         err = table_builder_finish(copy.builder, &out_salvage->state,
-                                   conf != NULL ? buf_bytes(conf) : bytes_make(NULL, 0), out_fault);
+                                   conf != NULL ? buf_bytes(conf) : bytes_make(NULL, 0), 0,
+                                   out_fault);
     }
     table_builder_destroy(copy.builder);
     lmdb_file_close(&file);

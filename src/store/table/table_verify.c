@@ -14,16 +14,17 @@ struct table_check {
     uint64_t items_count;
 };
 
-static enum tl_err fail_item(const struct table_check *check, enum tl_err err, const char *reason,
-                             struct tl_fault *out_fault)
+enum tl_err table_check_item(const struct table *table, raft_index index, struct table_sums *sums,
+                             struct bytes env_key, struct bytes value, struct tl_fault *out_fault)
 {
-    TL_ASSERT(err != TL_OK);
-    TL_ASSERT(reason != NULL);
-    const struct table *table = table_reader_table(check->reader);
+    const char *reason = NULL;
+    enum tl_err err = table_sums_add(sums, env_key, value, &reason);
+    if (err == TL_OK) return TL_OK;
+
     char item[ITEM_TEXT_BYTES];
-    tl_fault_set(out_fault, table_dir(table), table_group(table), check->state.index, "%s: %s",
-                 reason, table_item_text(check->cursor.env_key, item));
-    if (table_sums_is_in_order(&check->sums, check->cursor.env_key)) tl_fault_confine(out_fault);
+    tl_fault_set(out_fault, table_dir(table), table_group(table), index, "%s: %s", reason,
+                 table_item_text(env_key, item));
+    if (table_sums_is_in_order(sums, env_key)) tl_fault_confine(out_fault);
     return err;
 }
 
@@ -58,9 +59,9 @@ void table_check_end(struct table_check *check)
 static enum tl_err check_item(struct table_check *check, struct tl_fault *out_fault)
 {
     const struct table_cursor *cursor = &check->cursor;
-    const char *reason = NULL;
-    enum tl_err err = table_sums_add(&check->sums, cursor->env_key, cursor->value, &reason);
-    if (err != TL_OK) return fail_item(check, err, reason, out_fault);
+    enum tl_err err = table_check_item(table_reader_table(check->reader), check->state.index,
+                                       &check->sums, cursor->env_key, cursor->value, out_fault);
+    if (err != TL_OK) return err;
     check->items_done++;
     return table_cursor_check_lookup(cursor, out_fault);
 }

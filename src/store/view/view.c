@@ -292,6 +292,14 @@ void views_flushed(struct views *views)
     views_replace(views, view_create(views, base, view->memtables, left_count));
 }
 
+void views_rebuilt(struct views *views, struct table *table)
+{
+    TL_ASSERT(table != views_table(views));
+    TL_ASSERT(views->kv_tables_count == 0);
+    views->use = table_use_create(table);
+    views_flushed(views);
+}
+
 void views_install(struct views *views, struct table *table)
 {
     raft_index index = table_state(table)->index;

@@ -135,7 +135,7 @@ static struct bytes read_value(const struct replay *replay, const char *key)
  * After the first membership change, the placement contains the genesis. */
 static void read_group_0(const struct replay *replay)
 {
-    if (kv_table_begin(replay->rows) != TL_OK) return;
+    if (replay->rows == NULL || kv_table_begin(replay->rows) != TL_OK) return;
     struct placement *placement = malloc(sizeof *placement);
     TL_ASSERT(placement != NULL);
     if (!replay->result->has_genesis &&
@@ -211,6 +211,33 @@ static enum tl_err copy_table(struct replay *replay, const struct data_dir *dir,
 
 /* ---- applying the log ---- */
 
+/* Replaces the copy by a new table that includes the frozen memtable. The copy need not survive a
+ * crash, so the new table is built in the same directory. */
+static enum tl_err rebuild_copy(struct replay *replay)
+{
+    const char *dir = table_dir(replay->copy);
+    struct table_reader *reader = NULL;
+    enum tl_err err = table_reader_create(replay->copy, &reader);
+    if (err != TL_OK) return fail_reader(dir, replay->group, err, replay->fault);
+
+    const struct table_rebuild_options options = {
+        .dir = dir, .map_bytes = table_file_bytes(replay->copy) + COPY_HEADROOM_BYTES};
+    err = table_rebuild(reader, views_oldest_frozen(replay->views), &options, replay->fault);
+    table_reader_destroy(reader);
+    if (err == TL_OK)
+        err = replay_open_table(dir, replay->group, false, &replay->copy, replay->fault);
+    if (err != TL_OK) return err;
+
+    kv_table_destroy(TL_TAKE(&replay->rows));
+    views_rebuilt(replay->views, replay->copy);
+    views_collect(replay->views);
+    table_close(views_take_retired(replay->views));
+    err = kv_table_create(replay->views, &replay->rows);
+    replay->taint.rows = replay->rows;
+    return err == TL_OK ? err
+                        : fail_reader(table_dir(replay->copy), replay->group, err, replay->fault);
+}
+
 /* Flushes the applied entries to the copy. Every flush stores the newest configuration, because
  * only the final state is used. */
 static enum tl_err flush(struct replay *replay)
@@ -220,6 +247,7 @@ static enum tl_err flush(struct replay *replay)
     views_freeze(replay->views, &replay->state.group,
                  conf != NULL ? buf_bytes(conf) : bytes_make(NULL, 0));
     enum tl_err err = table_flush(replay->copy, views_oldest_frozen(replay->views), replay->fault);
+    if (err == TL_ERR_PAGE_FULL) return rebuild_copy(replay);
     if (err != TL_OK) return err;
     views_flushed(replay->views);
     views_collect(replay->views);

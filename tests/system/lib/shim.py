@@ -7,7 +7,7 @@ import time
 
 from lib.cluster import program
 
-FIELDS = ("commits", "syncs", "hold", "delay_us", "fail", "lose", "table_delay_us")
+FIELDS = ("commits", "syncs", "hold", "delay_us", "fail", "lose", "table_delay_us", "page_full")
 ALLOW_PRELOAD = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 
 
@@ -26,6 +26,11 @@ class Shim:
 
     def set(self, name, value):
         struct.pack_into("=Q", self.map, 8 * FIELDS.index(name), value)
+
+
+def failing_splits():
+    """Returns the environment of a node whose flushes all have to build a new table."""
+    return {"LD_PRELOAD": os.path.abspath(program("tests/system/sync_shim.so")), "TL_SHIM_PAGE_FULL": "1", **ALLOW_PRELOAD}
 
 
 def read_clocks():

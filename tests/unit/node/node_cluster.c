@@ -658,7 +658,7 @@ static void run_flush(struct site *site)
     enum tl_err err = site->flush_err;
     if (err == TL_OK) {
         err = table_flush(job->table, job->memtable, &fault);
-        cr_assert_eq(err, TL_OK, "%s", fault.reason);
+        cr_assert(err == TL_OK || err == TL_ERR_PAGE_FULL, "%s", fault.reason);
     }
     node_on_flush_done(site->node, job, err, &fault);
 }

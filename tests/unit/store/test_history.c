@@ -157,6 +157,47 @@ static void end_table(void)
 
 TestSuite(history_table, .init = begin_table, .fini = end_table, .timeout = 600);
 
+/* Returns a digest of all items of a table, including its history. */
+static struct hash128 digest_items(struct table *read)
+{
+    struct table_reader *reader;
+    struct table_cursor cursor;
+    raft_index index;
+    cr_assert_eq(table_reader_create(read, &reader), TL_OK);
+    cr_assert_eq(table_reader_begin(reader, &index, NULL), TL_OK);
+    cr_assert_eq(table_cursor_open(&cursor, reader, bytes_make(NULL, 0), false, NULL), TL_OK);
+
+    struct hash128 digest = {0, 0};
+    while (cursor.is_found) {
+        digest_add(&digest, hash_parts((struct bytes[]){cursor.env_key, cursor.value}, 2));
+        cr_assert_eq(table_cursor_next(&cursor, NULL), TL_OK);
+    }
+    table_cursor_close(&cursor);
+    table_reader_destroy(reader);
+    return digest;
+}
+
+/* Flushes the memtable, and checks that a rebuild has the same result. */
+static void flush_in_both_ways(const struct memtable *memtable)
+{
+    char other_dir[TMPDIR_PATH_BYTES_MAX];
+    tmpdir_create(other_dir);
+    const struct table_rebuild_options rebuild = {.dir = other_dir, .map_bytes = 1u << 30};
+    struct table_reader *reader;
+    cr_assert_eq(table_reader_create(table, &reader), TL_OK);
+    cr_assert_eq(table_rebuild(reader, memtable, &rebuild, NULL), TL_OK);
+    table_reader_destroy(reader);
+    cr_assert_eq(table_flush(table, memtable, NULL), TL_OK);
+
+    const struct table_options options = {
+        .dir = other_dir, .map_bytes = 1u << 30, .readers_max = 1};
+    struct table *other;
+    cr_assert_eq(table_open(&options, &other, NULL), TL_OK);
+    cr_assert(hash_equal(digest_items(other), digest_items(table)));
+    table_close(other);
+    tmpdir_destroy(other_dir);
+}
+
 /* Flushes the history up to `revision`, reloads it from the table, and returns its oldest
  * revision. */
 static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t last_with_events)
@@ -172,7 +213,7 @@ static uint64_t flush_and_load(uint64_t revision, size_t bytes_max, uint64_t las
         .index = state.index + 1, .revision = revision, .formats = FORMATS_OLDEST};
     memtable_publish(memtable, state.index);
     memtable_freeze(memtable, &state, bytes_make(NULL, 0));
-    cr_assert_eq(table_flush(table, memtable, NULL), TL_OK);
+    flush_in_both_ways(memtable);
     memtable_destroy(memtable);
 
     struct table_reader *reader;
