@@ -52,6 +52,7 @@ void tl_fault_set(struct tl_fault *fault, const char *file, uint32_t group, uint
     fault->group = group;
     fault->index = index;
     fault->is_confined = false;
+    fault->is_unproven = false;
     va_list args;
     va_start(args, format);
     (void)vsnprintf(fault->reason, sizeof fault->reason, format, args);

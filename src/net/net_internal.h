@@ -45,7 +45,7 @@
 
 /* ---- threads ---- */
 
-/* Starts a thread that blocks all signals but SIGSEGV and SIGBUS, so that the blocked signals are
+/* Starts a thread that blocks all signals but those of faults, so that the blocked signals are
  * delivered to the event loop's thread and interrupt its system calls. `name` has at most 15 bytes.
  * Returns TL_ERR_FULL if the system cannot create another thread. */
 TL_MUST_CHECK enum tl_err thread_start(pthread_t *out_thread, const char *name,

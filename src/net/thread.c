@@ -10,10 +10,10 @@ enum tl_err thread_start(pthread_t *out_thread, const char *name, void *(*run)(v
     sigset_t all;
     sigset_t present;
     (void)sigfillset(&all);
-    /* Leave SIGSEGV and SIGBUS unblocked: if they were blocked, a memory fault would end the
-     * process without calling the signal handler. */
-    (void)sigdelset(&all, SIGSEGV);
-    (void)sigdelset(&all, SIGBUS);
+    /* Leave the signals of faults unblocked: if they were blocked, a fault would end the process
+     * without calling the signal handler. */
+    static const int faults[] = {SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTRAP};
+    for (size_t i = 0; i < TL_COUNT_OF(faults); i++) (void)sigdelset(&all, faults[i]);
     /* The new thread inherits this signal mask. */
     int rc = pthread_sigmask(SIG_SETMASK, &all, &present);
     TL_ASSERT(rc == 0);

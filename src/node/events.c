@@ -187,6 +187,8 @@ void node_on_snapshot_done(struct node *node, struct node_snapshot_job *job, enu
     if (node->is_failed) return; /* the job's resources are freed when the node is closed */
     if (job->is_for_client) {
         node_backup_done(node, TL_CONTAINER_OF(job, struct node_backup, job), err, fault);
+    } else if (job == &node->recheck.job) {
+        node_recheck_done(node, err, fault);
     } else if (job == &node->scrub.job) {
         node_scrub_done(node, err, fault);
     } else if (job->kind == SNAPSHOT_JOB_CUT || job->kind == SNAPSHOT_JOB_SPOOL ||

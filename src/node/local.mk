@@ -23,6 +23,7 @@ libnode_a_SOURCES = src/node/cluster/bootstrap.c src/node/cluster/bootstrap_mess
     src/node/snapshot/defrag.c src/node/snapshot/delegate.c src/node/snapshot/install.c \
     src/node/snapshot/rebuild.c \
     src/node/snapshot/job.c src/node/snapshot/receive.c src/node/snapshot/repair.c \
+    src/node/snapshot/recheck.c \
     src/node/snapshot/scrub.c src/node/snapshot/send.c src/node/status.c src/node/turn.c \
     include/trilith/node/admin.h include/trilith/node/node.h \
     include/trilith/node/placement_change.h include/trilith/node/placement_plan.h \
@@ -53,7 +54,7 @@ tests_unit_test_node_SOURCES = tests/unit/node/test_node_repair.c tests/unit/nod
     tests/unit/node/test_node_read.c tests/unit/node/test_node_readiness.c \
     tests/unit/node/test_node_records.c tests/unit/node/test_node_replicas.c \
     tests/unit/node/test_node_locks.c tests/unit/node/test_node_pace.c \
-    tests/unit/node/test_node_replace.c \
+    tests/unit/node/test_node_recheck.c tests/unit/node/test_node_replace.c \
     tests/unit/node/test_node_report.c tests/unit/node/test_node_shards.c \
     tests/unit/node/test_node_snapshot.c tests/unit/node/test_node_space.c \
     tests/unit/node/test_node_store.c tests/unit/node/test_node_tentative.c \

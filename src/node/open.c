@@ -350,6 +350,7 @@ void node_close(struct node *node)
     node_reads_close(node);
     node_prefetches_close(node);
     node_snapshot_job_clear(&node->scrub.job);
+    node_recheck_close(node);
     node_send_close(node);
     node_receive_close(node);
     node_install_close(node);

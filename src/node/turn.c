@@ -234,6 +234,7 @@ static void turn_groups(struct node *node)
     node_receive_step(node);
     if (node->is_failed) return;
     node_repairs_step(node);
+    if (node->is_failed) return;
     for (uint32_t i = 0; i < node->routes_count; i++) {
         node->groups[i]->apply.turn_bytes = 0;
         node->groups[i]->writes.turn_bytes = 0;

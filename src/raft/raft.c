@@ -476,6 +476,19 @@ void raft_applied(struct raft *raft, raft_index index)
     raft_check(raft);
 }
 
+enum tl_err raft_recover_applied(struct raft *raft, raft_index index, struct hash128 hash)
+{
+    TL_ASSERT(raft->install.state == RAFT_INSTALL_NONE);
+    if (index < raft->log.base.index || index > raft->ops.durable) return TL_ERR_CORRUPT;
+    if (!raft_log_has(&raft->log, index)) return TL_ERR_NOT_FOUND;
+    if (!hash_equal(raft_log_hash(&raft->log, index), hash)) return TL_ERR_CORRUPT;
+
+    if (index > raft->commit) raft_commit_to(raft, index);
+    raft->leader_commit = TL_MAX(raft->leader_commit, index);
+    raft_check(raft);
+    return TL_OK;
+}
+
 void raft_compacted(struct raft *raft, const struct raft_base *base)
 {
     TL_ASSERT(base->index >= raft->log.base.index);

@@ -1,4 +1,4 @@
-/* backoff.c - counts storage failures across restarts.
+/* backoff.c - counts storage failures and crashes across restarts.
  *
  * The length of the file is the number of failures, and its modification time is that of the last
  * failure. The file has no data blocks, so a full disk does not prevent the counting.

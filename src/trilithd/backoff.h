@@ -1,7 +1,7 @@
-/* backoff.h - delays the start of a node whose storage has failed repeatedly.
+/* backoff.h - delays the start of a node after repeated storage failures or crashes.
  *
- * Role:       A supervisor restarts the node for ever, so the node itself keeps a failing disk from
- *             causing a tight loop. It counts its storage failures in a file. The file is in the
+ * Role:       A supervisor restarts the node for ever, so the node itself keeps a failing disk or a
+ *             bug from causing a tight loop. It counts its failures in a file. The file is in the
  *             directory that the variable RUNTIME_DIRECTORY names, as systemd sets it, because a
  *             failing disk may accept no write. Without that variable it is in the data directory.
  * Thread:     backoff_init() is called before any other thread runs. backoff_count_failure() and

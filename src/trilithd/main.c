@@ -46,6 +46,7 @@
 #define HTTP_CLOSE_TIMEOUT_MS 4000u
 #define DRAIN_TIMEOUT_NS 4000000000ull
 #define FILES_MAX ((rlim_t)1 << 20)
+#define SIGNAL_STACK_BYTES (128u * 1024u)
 #define START_RETRY_US 200000u
 #define FILES_RESERVED 256u /* descriptors for storage and peers, not for clients */
 #define FILES_MIN (2 * FILES_RESERVED)
@@ -102,7 +103,8 @@ struct prepared_line {
 };
 static struct prepared_line sigbus_line;
 static struct prepared_line page_line;
-static struct sigaction usual_sigsegv;
+static const int crash_signals[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTRAP};
+static struct sigaction usual_actions[NSIG];
 
 static _Noreturn void exit_with(const struct prepared_line *line)
 {
@@ -111,15 +113,35 @@ static _Noreturn void exit_with(const struct prepared_line *line)
     _exit(EXIT_STORAGE);
 }
 
-static void on_invalid_access(int number, siginfo_t *info, void *context)
+static void on_crash(int number, siginfo_t *info, void *context)
 {
     (void)context;
     bool is_fault = info->si_code > 0; /* otherwise kill(2) has sent the signal */
-    if (is_fault && store_record_crash(info->si_addr)) exit_with(&page_line);
+    bool is_access = is_fault && (number == SIGSEGV || number == SIGBUS);
+    if (is_access && store_record_crash(info->si_addr)) exit_with(&page_line);
     if (number == SIGBUS) exit_with(&sigbus_line);
-    /* A real fault recurs when the handler returns, and then reaches the original handler. */
-    (void)sigaction(SIGSEGV, &usual_sigsegv, NULL);
-    if (!is_fault) (void)raise(SIGSEGV);
+
+    /* Any other crash may recur after each start, too. */
+    backoff_count_failure();
+
+    /* An invalid access recurs when the handler returns, and then reaches the original handler. */
+    (void)sigaction(number, &usual_actions[number], NULL);
+    if (!is_access) (void)raise(number);
+}
+
+/* Installs on_crash(). The loop thread gets a stack for it, in case its own stack overflows. */
+static void handle_crashes(void)
+{
+    static char stack[SIGNAL_STACK_BYTES];
+    stack_t present;
+    if (sigaltstack(NULL, &present) == 0 && (present.ss_flags & SS_DISABLE) != 0)
+        (void)sigaltstack(&(stack_t){.ss_sp = stack, .ss_size = sizeof stack}, NULL);
+
+    const struct sigaction action = {.sa_sigaction = on_crash, .sa_flags = SA_SIGINFO | SA_ONSTACK};
+    for (size_t i = 0; i < TL_COUNT_OF(crash_signals); i++) {
+        int rc = sigaction(crash_signals[i], &action, &usual_actions[crash_signals[i]]);
+        TL_ASSERT(rc == 0);
+    }
 }
 
 /* Ends the process after LMDB has failed an assertion, on any thread. */
@@ -172,15 +194,11 @@ static void handle_signals(const struct options *options)
                  &page_line);
     store_crash_init(options->data_dir, on_lmdb_assertion);
     struct sigaction ignore = {.sa_handler = SIG_IGN};
-    struct sigaction access = {.sa_sigaction = on_invalid_access, .sa_flags = SA_SIGINFO};
     int rc = sigaction(SIGPIPE, &ignore, NULL); /* a write to a closed socket returns an error */
     TL_ASSERT(rc == 0);
     rc = sigaction(SIGXFSZ, &ignore, NULL); /* a write beyond ulimit -f returns an error instead */
     TL_ASSERT(rc == 0);
-    rc = sigaction(SIGBUS, &access, NULL);
-    TL_ASSERT(rc == 0);
-    rc = sigaction(SIGSEGV, &access, &usual_sigsegv);
-    TL_ASSERT(rc == 0);
+    handle_crashes();
     is_on_terminal =
         isatty(STDIN_FILENO) == 1 || isatty(STDOUT_FILENO) == 1 || isatty(STDERR_FILENO) == 1;
     struct sigaction early = {.sa_handler = on_early_signal, .sa_flags = SA_RESTART};
@@ -666,7 +684,7 @@ static void pause_after_storage_failures(const struct options *options)
         backoff_delay_s((uint32_t)(options->start_timeout_ns / 1000000000u), &failures_count);
     if (delay_s == 0) return;
     log_event(LOG_LEVEL_WARN, "start_paused",
-              "storage_failures=%u seconds=%u reason=\"the storage has failed repeatedly\"",
+              "storage_failures=%u seconds=%u reason=\"the node has failed or crashed repeatedly\"",
               failures_count, delay_s);
     while (delay_s > 0) delay_s = sleep(delay_s);
 }

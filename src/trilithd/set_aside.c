@@ -162,6 +162,7 @@ static const struct member *ask_all(const struct options *options, const struct 
 struct tables {
     const struct options *options;
     const struct data_dir *dir;
+    bool is_group_0_suspect; /* true once a rebuild has failed for that reason */
 };
 
 static bool is_table_intact(struct table *table)
@@ -181,10 +182,11 @@ static bool is_table_intact(struct table *table)
 }
 
 /* Implements log_rebuild.get_flushed. The table of group 0 is checked completely, because its
- * damage causes the same mark as that of the log. */
+ * damage causes the same mark as that of the log. If it is suspect, only the second rebuild uses
+ * it. */
 static bool get_flushed(void *context, raft_group group, uint64_t number, struct raft_base *out)
 {
-    const struct tables *tables = context;
+    struct tables *tables = context;
     char path[PATH_MAX];
     struct tl_fault fault;
     struct table *table = NULL;
@@ -194,11 +196,16 @@ static bool get_flushed(void *context, raft_group group, uint64_t number, struct
                                           .group = group,
                                           .map_bytes = tables->options->maps.table_bytes,
                                           .readers_max = 4};
-    if (data_dir_table_path(tables->dir, name, path, sizeof path, &fault) != TL_OK ||
-        table_get_marker(path) != TABLE_MARKER_NONE ||
-        table_open(&options, &table, &fault) != TL_OK) {
-        return false;
+    if (data_dir_table_path(tables->dir, name, path, sizeof path, &fault) != TL_OK) return false;
+
+    enum table_marker mark = table_get_marker(path);
+    bool may_open = mark == TABLE_MARKER_NONE;
+    if (group == 0 && table_marker_is_suspect(mark)) {
+        may_open = tables->is_group_0_suspect;
+        tables->is_group_0_suspect = true;
     }
+    if (!may_open || table_open(&options, &table, &fault) != TL_OK) return false;
+
     const struct group_state *state = table_state(table);
     *out = (struct raft_base){.index = state->index,
                               .term = state->term,
@@ -211,20 +218,19 @@ static bool get_flushed(void *context, raft_group group, uint64_t number, struct
 
 /* Returns whether the log was rebuilt. Sets *out_tentative_count to the number of tentative writes
  * in the log, or to -1 if that is unknown. */
-static bool rebuild_log(const struct options *options, const struct data_dir *dir,
-                        int64_t *out_tentative_count)
+static bool rebuild_log(struct tables *tables, int64_t *out_tentative_count)
 {
+    const struct options *options = tables->options;
     char path[PATH_MAX];
     (void)snprintf(path, sizeof path, "%s/log", options->data_dir);
     struct node_options defaults;
     node_options_init(&defaults);
-    struct tables tables = {.options = options, .dir = dir};
     struct log_rebuild rebuild = {.options = {.dir = path,
                                               .map_bytes = options->maps.log_bytes,
                                               .map_headroom_bytes = options->maps.headroom_bytes,
                                               .prefill_bytes = defaults.log_prefill_bytes},
                                   .get_flushed = get_flushed,
-                                  .context = &tables};
+                                  .context = tables};
     struct tl_fault fault = {.group = UINT32_MAX};
     enum tl_err err = log_rebuild_run(&rebuild, &fault);
     *out_tentative_count = rebuild.outbox_count;
@@ -240,25 +246,28 @@ static bool rebuild_log(const struct options *options, const struct data_dir *di
     return true;
 }
 
-static enum tl_err keep_store(const char *reason)
+/* Returns a member that confirms that the store may be set aside, or logs why there is none. */
+static const struct member *find_confirmation(const struct options *options,
+                                              const struct data_dir *dir,
+                                              const struct data_dir_members *marked,
+                                              const struct credentials *credentials)
 {
-    log_event(LOG_LEVEL_WARN, "damaged_store_kept", "reason=\"%s\"", reason);
-    return TL_OK;
+    const char *reason = "no member confirms that every group has a quorum without this store";
+    const struct member *member = NULL;
+    if (data_dir_has_set_aside(dir)) {
+        reason = "the folder set-aside exists already";
+    } else if (options->bootstrap_refusal[0] != '\0') {
+        reason = "a node without data cannot start with this --view or --join";
+    } else {
+        member = ask_all(options, dir, marked, credentials);
+    }
+    if (member == NULL) log_event(LOG_LEVEL_WARN, "damaged_store_kept", "reason=\"%s\"", reason);
+    return member;
 }
 
-static enum tl_err set_aside(const struct options *options, const struct data_dir *dir,
-                             const struct data_dir_members *marked,
-                             const struct credentials *credentials, int64_t tentative_count,
-                             struct tl_fault *out_fault)
+static enum tl_err set_aside(const struct data_dir *dir, const struct member *member,
+                             int64_t tentative_count, struct tl_fault *out_fault)
 {
-    if (data_dir_has_set_aside(dir)) return keep_store("the folder set-aside exists already");
-    if (options->bootstrap_refusal[0] != '\0') {
-        return keep_store("a node without data cannot start with this --view or --join");
-    }
-    const struct member *member = ask_all(options, dir, marked, credentials);
-    if (member == NULL) {
-        return keep_store("no member confirms that every group has a quorum without this store");
-    }
     char count[24] = "unknown";
     if (tentative_count >= 0)
         (void)snprintf(count, sizeof count, "%lld", (long long)tentative_count);
@@ -282,11 +291,19 @@ enum tl_err repair_if_damaged(const struct options *options, const struct creden
     enum tl_err err = TL_OK;
     if (strcmp(data_dir_address(dir), options->address) == 0 && data_dir_damaged(dir, &marked)) {
         int64_t tentative_count = -1;
-        bool is_rebuilt =
-            *repair == STORE_REPAIR_NONE && rebuild_log(options, dir, &tentative_count);
+        struct tables tables = {.options = options, .dir = dir};
+        bool is_rebuilt = *repair == STORE_REPAIR_NONE && rebuild_log(&tables, &tentative_count);
+        const struct member *member =
+            is_rebuilt ? NULL : find_confirmation(options, dir, &marked, credentials);
+
+        if (member != NULL) {
+            err = set_aside(dir, member, tentative_count, out_fault);
+        } else if (tables.is_group_0_suspect) {
+            /* No peer can replace the table, so the node will check it. The directory's marker may
+             * also stand for the log, and so is deleted only after a rebuild. */
+            is_rebuilt = rebuild_log(&tables, &tentative_count);
+        }
         *repair = is_rebuilt ? STORE_REPAIR_REBUILT : STORE_REPAIR_ENDED;
-        if (!is_rebuilt)
-            err = set_aside(options, dir, &marked, credentials, tentative_count, out_fault);
     }
     data_dir_close(dir);
     return err;

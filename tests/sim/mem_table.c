@@ -138,14 +138,21 @@ enum tl_err table_mark_damaged(const char *dir, enum table_marker mark, struct t
 {
     struct mem_disk *disk = mem_disk_at(dir);
     enum tl_err err = mem_disk_may_write(disk, out_fault);
-    if (err == TL_OK) mem_disk_table(disk, dir)->mark = mark;
-    return err;
+    if (err != TL_OK) return err;
+    struct mem_table *durable = mem_disk_table(disk, dir);
+    durable->mark = mark == TABLE_MARKER_NONE ? mark : table_marker_add(durable->mark, mark);
+    return TL_OK;
 }
 
 enum table_marker table_get_marker(const char *dir)
 {
-    const struct mem_table *durable = mem_disk_find_table(mem_disk_at(dir), dir);
-    return durable != NULL ? durable->mark : TABLE_MARKER_NONE;
+    struct mem_disk *disk = mem_disk_at(dir);
+    const struct mem_table *durable = mem_disk_find_table(disk, dir);
+    if (durable == NULL) return TABLE_MARKER_NONE;
+    /* Evidence against the table of group 0 permits the process to exit. */
+    if (durable->mark >= TABLE_MARKER_CONFINED && strstr(dir, "/kv.0.") != NULL)
+        disk->is_damage_given = true;
+    return durable->mark;
 }
 
 void table_close(struct table *table)

@@ -577,10 +577,12 @@ static void check_order(struct sim *sim, struct sim_node *node, raft_group group
 {
     const struct raft_status *raft = &status->raft;
     struct sim_node_group *seen = &node->groups[group];
-    /* Repairing or compacting a table may move the applied state back, once per new table. Raft's
-     * applied index then stands still until the state has caught up. */
+    /* Repairing or compacting a table may move the applied state back, once per new table, and so
+     * may closing a suspect table. Raft's applied index then stands still until the state has
+     * caught up. */
     uint64_t table_number = node->disk->logs[group].table_number;
-    if (status->state.index < raft->applied && table_number != seen->rewound_table) {
+    bool may_rewind = table_number != seen->rewound_table || status->is_damaged;
+    if (status->state.index < raft->applied && may_rewind) {
         seen->rewound_table = table_number;
         seen->rewound_from = raft->applied;
     }

@@ -130,6 +130,19 @@ static void maintain(struct sim *sim, struct sim_node *node)
     sim_trace(sim, "n%u: %s: %s", node->number, is_scrub ? "scrub" : "defrag", tl_err_name(err));
 }
 
+/* Reports an error of LMDB in the intact tables of all replicas of a group. No peer can repair
+ * them, so they have to return to service after their own checks. */
+static void suspect_all(struct sim *sim, raft_group group)
+{
+    const struct tl_fault fault = {.group = group, .reason = "a bug of LMDB", .is_unproven = true};
+    for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
+        struct sim_node *node = &sim->nodes[i];
+        if (!host_has_cluster(node) || !node_serves(node->node, group)) continue;
+        node_report_read_error(node->node, group, TL_ERR_CORRUPT, &fault);
+        sim->result->counters.tables_suspected++;
+    }
+}
+
 void rot_inject(struct sim *sim, struct sim_node *node)
 {
     struct sim_node *rotten = find_rotten(sim);
@@ -142,7 +155,9 @@ void rot_inject(struct sim *sim, struct sim_node *node)
     raft_group group = prng_chance(&sim->more_random, 800000) ? draw_data_group(sim) : 0;
     if (!node->disk->logs[group].exists) return;
     uint64_t dice = prng_below(&sim->more_random, 10);
-    if (dice == 0) {
+    if (dice == 9 && group > 0 && sim->result->counters.tables_suspected == 0) {
+        suspect_all(sim, group); /* only once, because the pauses would outlast the run */
+    } else if (dice == 0) {
         node->disk->logs[group].is_head_damaged = true;
         sim->result->counters.heads_damaged++;
         sim_trace(sim, "n%u: the hard state of g%" PRIu32 " rots", node->number, group);

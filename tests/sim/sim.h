@@ -68,6 +68,7 @@
     X(outcomes_no_space)        \
     X(outcomes_map_full)        \
     X(records_damaged)          \
+    X(tables_suspected)         \
     X(items_damaged)            \
     X(heads_damaged)            \
     X(entries_altered)          \

@@ -313,7 +313,7 @@ def alone(args, chance):
             assert "1 waiting without a healthy peer" in trilith(1, [node], "scrub")
             assert table_dirs(node, 1) == [directory] and os.path.exists(os.path.join(directory, "data.mdb"))
         node.kill()
-        # Imitate a crash inside LMDB, which leaves the marker file `damaged` empty.
+        # An empty marker has no cause, so the node checks the table, and finds the damage again.
         os.truncate(os.path.join(directory, "damaged"), 0)
         node.start()
         wait_for(is_damaged, 10, "a damaged table", node)

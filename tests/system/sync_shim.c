@@ -10,6 +10,9 @@
  * device on the file TL_SHIM_IMAGE, refuses writes meanwhile, since that file is immutable. The
  * kernel then has the new page in its cache, calls it clean, and the disk has the old one.
  *
+ * `put_errors` and `put_crashes` are sets of groups. In their tables, LMDB's puts return
+ * MDB_CORRUPTED or crash, as they would because of a bug in LMDB.
+ *
  * TL_SHIM_HANGS=1 is a disk that hangs for up to a second every few seconds, for all processes of
  * the machine at once, as the disks of shared machines do. Any system test can be run with it:
  * LD_PRELOAD=$PWD/tests/system/sync_shim.so TL_SHIM_HANGS=1 make system NAME=export
@@ -50,6 +53,8 @@ struct shared {
     _Atomic uint64_t lose;           /* nonzero to keep the log's next meta page off the disk */
     _Atomic uint64_t table_delay_us; /* the delay before each fdatasync() on a table */
     _Atomic uint64_t page_full;      /* nonzero to fail the log's commits with MDB_PAGE_FULL */
+    _Atomic uint64_t put_errors;     /* the set of groups whose flushes fail */
+    _Atomic uint64_t put_crashes;    /* the set of groups whose flushes crash */
 };
 
 static struct shared *shared;
@@ -231,4 +236,28 @@ int mdb_txn_commit(MDB_txn *txn)
     if (!fails_to_split(txn)) return ((int (*)(MDB_txn *))dlsym(RTLD_NEXT, "mdb_txn_commit"))(txn);
     ((void (*)(MDB_txn *))dlsym(RTLD_NEXT, "mdb_txn_abort"))(txn);
     return MDB_PAGE_FULL;
+}
+
+/* Returns the set that has the group of the transaction's table. The set is empty for the log. */
+static uint64_t groups_of(MDB_txn *txn)
+{
+    __typeof__(mdb_txn_env) *env_of = dlsym(RTLD_NEXT, "mdb_txn_env");
+    __typeof__(mdb_env_get_path) *get_path = dlsym(RTLD_NEXT, "mdb_env_get_path");
+    const char *path = "";
+    (void)get_path(env_of(txn), &path);
+    const char *name = strstr(path, "/kv.");
+    return name == NULL ? 0 : UINT64_C(1) << strtoul(name + strlen("/kv."), NULL, 10);
+}
+
+int mdb_put(MDB_txn *txn, MDB_dbi dbi, MDB_val *key, MDB_val *value, unsigned flags)
+{
+    static _Thread_local __typeof__(mdb_put) *real_put;
+    if (real_put == NULL) real_put = dlsym(RTLD_NEXT, "mdb_put");
+
+    const struct shared *s = shared_get();
+    if (s != NULL && (s->put_errors | s->put_crashes) != 0) {
+        if ((s->put_errors & groups_of(txn)) != 0) return MDB_CORRUPTED;
+        if ((s->put_crashes & groups_of(txn)) != 0) key->mv_data = NULL;
+    }
+    return real_put(txn, dbi, key, value, flags);
 }

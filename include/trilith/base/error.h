@@ -71,6 +71,9 @@ struct tl_fault {
     /* True if one item of a table has failed its own check, so that the other items can still be
      * trusted. False for damage of unknown extent, such as a wrong page or digest. */
     bool is_confined;
+    /* True if a call of LMDB or of the system has failed, rather than a check of the data. That is
+     * no evidence of damage. */
+    bool is_unproven;
 };
 
 /* Sets all fields of *fault, the reason from a printf format. Double quotes and control characters

@@ -330,6 +330,15 @@ void raft_log_read_done(struct raft *raft, raft_id peer, struct buf *const *entr
  * output.applicable. */
 void raft_applied(struct raft *raft, raft_index index);
 
+/* Reports the last entry of a table that this replica has flushed earlier, and opens only now. That
+ * entry is committed, even if the stored commit index is lower, as with raft_options.applied.
+ *
+ * TL_ERR_CORRUPT    the log does not have this entry, either durably or as its base.
+ * TL_ERR_NOT_FOUND  the entry at `index` is committed but not in memory; the caller compares it.
+ */
+TL_MUST_CHECK enum tl_err raft_recover_applied(struct raft *raft, raft_index index,
+                                               struct hash128 hash);
+
 /* Reports that the log store has deleted entries: `base` is the newest deleted one, below
  * `applied`. */
 void raft_compacted(struct raft *raft, const struct raft_base *base);

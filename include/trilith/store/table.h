@@ -51,14 +51,34 @@ void table_close(struct table *table); /* accepts NULL; readers must be destroye
 struct table *table_open_stand_in(const struct table_options *options,
                                   const struct group_state *state);
 
+/* The cause for which a table is out of service. */
 enum table_marker {
     TABLE_MARKER_NONE = 0,
-    TABLE_MARKER_CONFINED, /* single items are damaged; the others may be read */
-    TABLE_MARKER_UNUSABLE, /* the table must not be opened */
+    /* With these causes the table is only suspect: a full check may return it to service. */
+    TABLE_MARKER_UNKNOWN, /* an earlier version has not recorded the cause */
+    TABLE_MARKER_ERROR,   /* LMDB has returned an error */
+    TABLE_MARKER_CRASH,   /* the process has crashed while it accessed the table */
+    /* These causes are evidence of damage: the table must be replaced. */
+    TABLE_MARKER_CONFINED, /* single items have failed their checks; the others may be read */
+    TABLE_MARKER_UNUSABLE, /* a check has failed, and the table must not be opened */
 };
 
-/* Records durably that the table in `dir` is damaged. The marker is deleted with the table, or by
- * TABLE_MARKER_NONE. */
+static inline bool table_marker_is_suspect(enum table_marker mark)
+{
+    return mark != TABLE_MARKER_NONE && mark < TABLE_MARKER_CONFINED;
+}
+
+/* Returns the marker of a table that has the marker `present`, and fails with the cause `added`.
+ * Evidence is never lost, and damage is confined only if there is no other cause. */
+static inline enum table_marker table_marker_add(enum table_marker present, enum table_marker added)
+{
+    if (present == TABLE_MARKER_NONE || present == added) return added;
+    bool is_suspect = table_marker_is_suspect(present) && table_marker_is_suspect(added);
+    return is_suspect ? present : TABLE_MARKER_UNUSABLE;
+}
+
+/* Adds a cause durably to the marker of the table in `dir`, as table_marker_add() does. The marker
+ * is deleted with the table, or by TABLE_MARKER_NONE. */
 TL_MUST_CHECK enum tl_err table_mark_damaged(const char *dir, enum table_marker mark,
                                              struct tl_fault *out_fault);
 enum table_marker table_get_marker(const char *dir);

@@ -207,7 +207,12 @@ void node_member_refresh(struct node *node)
     if (node->groups[0]->state.group.index == node->membership.placement_index) return;
     struct tl_fault fault;
     enum tl_err err = node_member_load(node, &fault);
-    if (err != TL_OK && err != TL_ERR_NOT_FOUND) node_store_fail(node, err, &fault);
+    if (err == TL_OK || err == TL_ERR_NOT_FOUND) return;
+    if (node->membership.is_row_invalid) {
+        node_fail(node, &fault);
+    } else {
+        node_group_fail(node->groups[0], err, &fault);
+    }
 }
 
 bool node_member_learn_placement(struct node *node, struct bytes encoded)

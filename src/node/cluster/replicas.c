@@ -186,6 +186,7 @@ static bool is_in_use(struct node_group *group)
 {
     TL_ASSERT(group->replica.is_muted);
     struct node *node = group->node;
+    if (group == node->recheck.group) return true;
     if (is_receiving(node, group->id) || node_send_is_using(group)) return true;
     if (node_backup_is_using(group) || node_scrub_is_using(group)) return true;
     if (group == node->snapshots.rebuilding) return true;

@@ -8,6 +8,10 @@
 /* How long a measurement of the free disk space is reused. A stale value is harmless, because the
  * node writes far less in this time than the space that it must keep free. */
 #define NODE_SPACE_AGE_NS 1000000000ull
+/* The pauses of a table that becomes suspect repeatedly, and the time that ends such a series. */
+#define SUSPICION_PAUSE_NS 4000000000ull
+#define SUSPICION_PAUSE_NS_MAX 300000000000ull
+#define SUSPICION_SERIES_NS (3 * SUSPICION_PAUSE_NS_MAX)
 
 void node_group_check(const struct node_group *group)
 {
@@ -157,33 +161,66 @@ static void mark_table(const struct node_group *group, enum table_marker mark)
              fault.reason);
 }
 
-void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
+enum table_marker node_marker_of(enum tl_err err, const struct tl_fault *fault)
 {
-    struct node *node = group->node;
     /* Treat data in an unknown format as damage too. It cannot come from a newer program version,
      * because the data directory's recorded format version was checked at startup. */
-    bool is_damage = err == TL_ERR_CORRUPT || err == TL_ERR_NEWER_FORMAT;
-    if (!is_damage || group->id == 0) {
-        /* This mark keeps the next start from repairing only the log. */
-        if (is_damage && !node->is_failed) mark_table(group, TABLE_MARKER_UNUSABLE);
-        node_store_fail(node, err, fault);
+    if (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT) return TABLE_MARKER_NONE;
+    if (fault->is_unproven) return TABLE_MARKER_ERROR;
+    return fault->is_confined ? TABLE_MARKER_CONFINED : TABLE_MARKER_UNUSABLE;
+}
+
+void node_group_count_suspicion(struct node_group *group)
+{
+    struct group_suspicions *suspicions = &group->suspicions;
+    uint64_t now_ns = group->node->now_ns;
+    if (now_ns > suspicions->paused_until_ns + SUSPICION_SERIES_NS) suspicions->count = 0;
+
+    uint32_t count = suspicions->count++;
+    uint64_t pause_ns = count == 0 ? 0 : SUSPICION_PAUSE_NS << TL_MIN(count - 1, 16u);
+    suspicions->paused_until_ns = now_ns + TL_MIN(pause_ns, SUSPICION_PAUSE_NS_MAX);
+}
+
+void node_group_mark(struct node_group *group, enum table_marker cause, const char *reason)
+{
+    static const char *const names[] = {
+        [TABLE_MARKER_UNKNOWN] = "unknown", [TABLE_MARKER_ERROR] = "error",
+        [TABLE_MARKER_CRASH] = "crash",     [TABLE_MARKER_CONFINED] = "item",
+        [TABLE_MARKER_UNUSABLE] = "check",
+    };
+    TL_ASSERT(cause != TABLE_MARKER_NONE);
+    struct node *node = group->node;
+    if (group->id == 0) {
+        /* This marker keeps the next start from repairing only the log. */
+        if (!node->is_failed) mark_table(group, cause);
         return;
     }
-    enum table_marker mark = fault->is_confined ? TABLE_MARKER_CONFINED : TABLE_MARKER_UNUSABLE;
-    if (mark <= group->repair.mark) return;
+
+    enum table_marker mark = table_marker_add(group->repair.mark, cause);
+    if (mark == group->repair.mark) return;
+    if (table_marker_is_suspect(mark)) node_group_count_suspicion(group);
     if (!group->repair.is_damaged) node->metrics.tables_damaged_count++;
+
     group->repair.is_damaged = true;
     group->repair.mark = mark;
-    group->repair.is_readable = fault->is_confined;
+    group->repair.is_readable = mark == TABLE_MARKER_CONFINED;
     group->log.is_held = true;
     group->apply.replay_target = 0;
     group->apply.is_stalled = false;
     group->transfer.retry_ns = 0;
     node->reports.sent_ns = 0;
     node->requests.has_new = true;
-    node_log(node, LOG_LEVEL_ERROR, "table_damaged", "group=%u dir=\"%s\" reason=\"%s\"", group->id,
-             group->storage.table_dir, fault->reason);
+
     mark_table(group, mark);
+    node_log(node, LOG_LEVEL_ERROR, "table_damaged", "group=%u dir=\"%s\" reason=\"%s\" cause=%s",
+             group->id, group->storage.table_dir, reason, names[mark]);
+}
+
+void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault)
+{
+    enum table_marker cause = node_marker_of(err, fault);
+    if (cause != TABLE_MARKER_NONE) node_group_mark(group, cause, fault->reason);
+    if (cause == TABLE_MARKER_NONE || group->id == 0) node_store_fail(group->node, err, fault);
 }
 
 uint64_t node_find_unchecked(const struct node *node)

@@ -51,6 +51,13 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
  * the metadata group, records the damage on disk, and the replica waits for a snapshot from a peer.
  * Any other error stops the node. */
 void node_group_fail(struct node_group *group, enum tl_err err, const struct tl_fault *fault);
+/* Returns the cause with which an error marks a table, or TABLE_MARKER_NONE if it marks none. */
+enum table_marker node_marker_of(enum tl_err err, const struct tl_fault *fault);
+/* Adds a cause to the marker of the group's table. A data group's replica then stops serving; for
+ * group 0 the caller has to stop the node. */
+void node_group_mark(struct node_group *group, enum table_marker cause, const char *reason);
+/* Counts a failure of a suspect table, and begins a pause that doubles with each such failure. */
+void node_group_count_suspicion(struct node_group *group);
 /* Returns the lowest index that a replacement of the group's table may have. The log cannot supply
  * the entries up to this index, because they are deleted or damaged. */
 raft_index node_group_table_index_min(const struct node_group *group);

@@ -660,7 +660,24 @@ struct group_repair {
     uint64_t ask_ns; /* when to next request a snapshot to replace the damaged table */
     /* the free space that the repair lacks, in bytes */
     uint64_t missing_bytes;
-    bool is_log_full; /* true if the replica accepts no entries until it is repaired */
+    bool is_log_full;  /* true if the replica accepts no entries until it is repaired */
+    bool has_stand_in; /* true if storage.table is a stand-in without data */
+    /* the table that the stand-in has replaced, until its last reader has ended; or NULL */
+    const struct table *closing;
+};
+
+/* The failures of a replica's tables that were no evidence of damage. They are counted across
+ * repairs, because their cause may not be in the table. */
+struct group_suspicions {
+    uint32_t count;
+    uint64_t paused_until_ns; /* the time before which a suspect table stays out of service */
+};
+
+/* The check of a suspect table (snapshot/recheck.c). */
+struct node_recheck {
+    struct node_group *group; /* the group whose table is being checked, or NULL */
+    struct table *table;      /* that table, once it is open */
+    struct node_snapshot_job job;
 };
 
 /* The state of sending and installing this group's snapshots (snapshot/). */
@@ -745,6 +762,7 @@ struct node_group {
     struct group_repair repair;
     struct group_rebuild rebuild;
     struct group_snapshot snapshot;
+    struct group_suspicions suspicions;
     struct group_transfer transfer;
     struct group_log log;
     struct group_digests digests;
@@ -1079,6 +1097,7 @@ struct node {
     struct node_flush flush;
     struct node_snapshots snapshots;
     struct node_scrub scrub;
+    struct node_recheck recheck;
 
     struct node_requests requests;
     struct node_forwards forwards;

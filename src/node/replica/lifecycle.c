@@ -218,17 +218,19 @@ static enum tl_err open_core(struct node_group *group, const struct log_group_in
 static enum tl_err open_table_file(struct node_group *group, const struct table_options *options,
                                    struct tl_fault *out_fault)
 {
-    /* An LMDB table that was marked as damaged before the restart is replaced with a copy from a
-     * peer, and is opened only if its damage is confined. Group 0 (the cluster's metadata) cannot
-     * be repaired that way; its damage is marked in the data directory. */
-    enum table_marker mark = group->id > 0 ? table_get_marker(options->dir) : TABLE_MARKER_NONE;
+    /* A data group opens a marked table here only if its damage is confined; a suspect table is
+     * checked later (snapshot/recheck.c). The node cannot run without the table of group 0, so
+     * the start itself checks that table if it is suspect (snapshot/scrub.c). */
+    enum table_marker mark = table_get_marker(options->dir);
     if (mark != TABLE_MARKER_NONE) {
         tl_fault_set(out_fault, options->dir, group->id, 0,
                      "the table was marked as damaged before the restart");
-        if (mark == TABLE_MARKER_UNUSABLE) return TL_ERR_CORRUPT;
-        tl_fault_confine(out_fault);
-        node_group_fail(group, TL_ERR_CORRUPT, out_fault);
+        out_fault->is_unproven = table_marker_is_suspect(mark);
+        node_group_mark(group, mark, out_fault->reason);
+        bool may_open = group->id == 0 ? out_fault->is_unproven : mark == TABLE_MARKER_CONFINED;
+        if (!may_open) return TL_ERR_CORRUPT;
     }
+
     enum tl_err err = table_open(options, &group->storage.table, out_fault);
     if (err != TL_OK) return err;
     raft_index index = table_state(group->storage.table)->index;
@@ -274,6 +276,7 @@ static enum tl_err open_table(struct node_group *group, const struct log_group_i
         .chain_hash = info->base.hash,
     };
     group->storage.table = table_open_stand_in(&options, &state);
+    group->repair.has_stand_in = true;
     return TL_OK;
 }
 
@@ -281,7 +284,7 @@ void node_group_load_history(struct node_group *group, enum env_key_kind kind)
 {
     struct history *history =
         kind == ENV_KEY_HISTORY ? group->state.history : group->state.deletions;
-    if (history_load(history, group->storage.table, kind)) return;
+    if (group->repair.has_stand_in || history_load(history, group->storage.table, kind)) return;
     node_log(group->node, LOG_LEVEL_WARN, "history_dropped",
              "group=%u reason=\"the events in the table cannot be read\"", group->id);
 }
@@ -317,11 +320,10 @@ static enum tl_err open_state(struct node_group *group, struct tl_fault *out_fau
     return TL_OK;
 }
 
-/* Loads the Raft configuration at the table's applied index into apply.conf. */
-static enum tl_err load_conf(struct node_group *group, struct tl_fault *out_fault)
+enum tl_err node_group_load_conf(struct node_group *group, struct tl_fault *out_fault)
 {
-    TL_ASSERT(group->apply.conf == NULL);
-    if (group->repair.mark == TABLE_MARKER_UNUSABLE) {
+    buf_release(TL_TAKE(&group->apply.conf));
+    if (group->repair.has_stand_in) {
         if (group->log.base_index == 0) return TL_OK;
         return log_store_base_conf(group->node->store.log, group->id, group->log.base_index,
                                    &group->apply.conf, out_fault);
@@ -407,7 +409,7 @@ enum tl_err node_group_open(struct node *node, raft_group id, const struct log_g
     if (err == TL_OK) err = open_table(group, info, out_fault);
     if (err == TL_OK) err = check_relations(group, info, reader, out_fault);
     if (err == TL_OK) err = open_state(group, out_fault);
-    if (err == TL_OK) err = load_conf(group, out_fault);
+    if (err == TL_OK) err = node_group_load_conf(group, out_fault);
     if (err == TL_OK) err = open_core(group, info, reader, out_fault);
     log_reader_destroy(reader);
     if (err != TL_OK) {

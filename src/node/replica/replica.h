@@ -65,6 +65,9 @@ bool node_group_is_memtable_full(const struct node_group *group);
 /* ---- lifecycle.c ---- */
 /* Reloads a data group's history of events (ENV_KEY_HISTORY) or of deletions from its table. */
 void node_group_load_history(struct node_group *group, enum env_key_kind kind);
+/* Loads the Raft configuration at the table's applied index into apply.conf. */
+TL_MUST_CHECK enum tl_err node_group_load_conf(struct node_group *group,
+                                               struct tl_fault *out_fault);
 /* Opens the replica of the group whose log `info` describes: its table, memtables and Raft core.
  * This function blocks, because it reads the log. */
 TL_MUST_CHECK enum tl_err node_group_open(struct node *node, raft_group id,

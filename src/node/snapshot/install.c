@@ -160,6 +160,28 @@ static enum tl_err replace_table(struct node_group *group, struct table *table)
     return kv_table_create(group->storage.views, &group->storage.kv);
 }
 
+bool node_install_table(struct node_group *group, struct table *table, bool is_stand_in)
+{
+    group->repair.has_stand_in = is_stand_in;
+    node_group_drop_replay(group); /* the pending log reads were for the old table */
+    enum tl_err err = replace_table(group, table);
+    if (err == TL_OK) return true;
+
+    struct tl_fault fault;
+    tl_fault_set(&fault, group->storage.table_dir, group->id, 0, "no reader: %s", tl_err_text(err));
+    node_fail(group->node, &fault);
+    return false;
+}
+
+void node_install_end_damage(struct node_group *group)
+{
+    group->repair = (struct group_repair){.is_damaged = false};
+    group->log.is_held = false;
+    raft_set_log_full(group->raft, false);
+    group->node->metrics.tables_repaired_count++;
+    node_reports_wake(group->node);
+}
+
 static void report_installed(struct node_group *group, const struct node_receiving *receiving,
                              raft_index before, bool keeps_suffix)
 {
@@ -183,11 +205,8 @@ static void end_repair(struct node_group *group)
     group->snapshot.overruns_count = 0;
     group->snapshot.stored_max = 0;
     if (!group->repair.is_damaged) return;
-    group->repair = (struct group_repair){.is_damaged = false};
-    raft_set_log_full(group->raft, false);
+    node_install_end_damage(group);
     node_group_end_divergence(group);
-    node->metrics.tables_repaired_count++;
-    node_reports_wake(node);
     node_log(node, LOG_LEVEL_INFO, "table_repaired", "group=%u index=%llu", group->id,
              (unsigned long long)group->state.group.index);
 }
@@ -202,17 +221,9 @@ void node_install_done(struct node_group *group)
     bool keeps_log = TL_TAKE(&group->log.install) == NULL;
     if (!keeps_log) group->log.base_index = info->state.index;
     raft_index before = group->state.group.index;
-    node_group_drop_replay(group); /* the pending log reads were for the old table */
     memcpy(group->storage.table_dir, receiving->job.dir, sizeof group->storage.table_dir);
     group->storage.table_number = receiving->job.table_name.number;
-    enum tl_err err = replace_table(group, TL_TAKE(&receiving->table));
-    if (err != TL_OK) {
-        struct tl_fault fault;
-        tl_fault_set(&fault, group->storage.table_dir, group->id, 0, "no reader: %s",
-                     tl_err_text(err));
-        node_fail(node, &fault);
-        return;
-    }
+    if (!node_install_table(group, TL_TAKE(&receiving->table), false)) return;
     buf_release(group->apply.conf);
     group->apply.conf = buf_copy(bytes_make(info->conf, info->conf_bytes));
     if (keeps_log) {
@@ -265,10 +276,19 @@ void node_install_retire(struct node *node)
 {
     struct node_snapshot_job *job = &node->snapshots.retiring;
     for (uint32_t i = 0; i < node->groups_count && !job->is_in_flight; i++) {
-        struct table *table = views_take_retired(node->groups[i]->storage.views);
+        struct node_group *group = node->groups[i];
+        struct table *table = views_take_retired(group->storage.views);
         if (table == NULL) continue;
+
+        /* A suspect table and its stand-in replace each other, and have the same directory. */
+        if (strcmp(table_dir(table), group->storage.table_dir) == 0) {
+            if (table == group->repair.closing) group->repair.closing = NULL;
+            table_close(table);
+            continue;
+        }
+
         TL_ASSERT(job->table == NULL);
-        job->group = node->groups[i]->id;
+        job->group = group->id;
         job->table = table;
         text_format(job->dir, sizeof job->dir, "%s", table_dir(table));
         node_snapshot_give(node, job, SNAPSHOT_JOB_ABORT);

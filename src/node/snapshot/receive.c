@@ -367,8 +367,8 @@ static enum tl_err on_offer(struct node *node, raft_id peer, struct bytes chunk)
     /* A replica is not destroyed while it receives a snapshot. */
     if (receiving != NULL) TL_ASSERT(group != NULL);
     if (group == NULL || group->replica.is_muted || group == node->snapshots.rebuilding ||
-        (receiving != NULL && receiving->peer == node->self)) {
-        reply(node, peer, &busy); /* the replica is being created, destroyed or rewritten */
+        group == node->recheck.group || (receiving != NULL && receiving->peer == node->self)) {
+        reply(node, peer, &busy); /* the table is being created, deleted, rewritten or checked */
     } else if (receiving == NULL) {
         return begin(group, peer, &info, chunk);
     } else if (is_same_snapshot(&receiving->info, &info) &&

@@ -135,19 +135,30 @@ static void check_space(struct node_group *group)
 
 /* ---- periodic work in the event loop ---- */
 
+static bool may_begin_repair(const struct node_group *group)
+{
+    struct node *node = group->node;
+    /* If every table meets the same error, the replicas would otherwise keep copying each other. */
+    bool is_paused = table_marker_is_suspect(group->repair.mark) &&
+                     node->now_ns < group->suspicions.paused_until_ns;
+    return !is_paused && !node->is_draining && !group->replica.is_muted &&
+           node_receive_find(node, group->id) == NULL && node->recheck.group != group;
+}
+
 void node_repairs_step(struct node *node)
 {
-    for (uint32_t i = 0; i < node->groups_count; i++) {
+    for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
         struct node_group *group = node->groups[i];
         if (!group->repair.is_damaged) continue;
         group->repair.is_last_resort = count_healthy_voters(group) == 0;
         if (!node_group_is_readable(group)) node_group_refuse_reads(group, TL_ERR_DAMAGED);
         node_group_lose_writes(group);
         check_space(group);
-        if (node->now_ns < group->repair.ask_ns) continue;
-        group->repair.ask_ns = node->now_ns + SNAPSHOT_ASK_NS;
-        bool is_wanted = !node->is_draining && !group->replica.is_muted;
-        if (is_wanted && node_receive_find(node, group->id) == NULL) ask(group);
+        bool is_due = node->now_ns >= group->repair.ask_ns;
+        if (is_due) group->repair.ask_ns = node->now_ns + SNAPSHOT_ASK_NS;
+        if (!may_begin_repair(group)) continue;
+        if (is_due) ask(group);
+        node_recheck_step(group);
     }
 }
 

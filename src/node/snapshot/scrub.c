@@ -276,7 +276,7 @@ static void step_table(struct node *node)
     }
 }
 
-static void report_disk(struct node *node, const struct node_snapshot_job *job)
+void node_scrub_report_disk(struct node *node, const struct node_snapshot_job *job)
 {
     if (job->disk.lacks_direct_io && job->group == NO_GROUP) {
         node_log(node, LOG_LEVEL_WARN, "scrub_reads_cache",
@@ -307,7 +307,7 @@ void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *
     const struct node_snapshot_job *job = &scrub->job;
     scrub->next_ns = node->now_ns + pause_ns(node);
     if (job->file_check != NULL) return; /* the check is not finished yet */
-    if (err == TL_OK) report_disk(node, job);
+    if (err == TL_OK) node_scrub_report_disk(node, job);
     if (node_snapshot_is_shortage(err)) {
         retry_later(node, node_snapshot_reason(err, fault));
     } else if (err == TL_OK && job->disk.is_inconclusive) {
@@ -327,29 +327,50 @@ void node_scrub_done(struct node *node, enum tl_err err, const struct tl_fault *
 
 /* ---- the start of the node ---- */
 
-/* Verifies a table on the calling thread. Returns an error only if the node cannot start. */
-static enum tl_err check_at_open(struct node_group *group, struct tl_fault *out_fault)
+/* Verifies a table on the calling thread, and marks the table if it fails. */
+static enum tl_err check_now(struct node_group *group, bool reads_disk, struct tl_fault *out_fault)
 {
     struct node_snapshot_job *job = &group->node->scrub.job;
-    if (!prepare_table(group)) return TL_OK;
     job->kind = SNAPSHOT_JOB_CHECK;
+    job->reads_disk = reads_disk;
+    if (!prepare_table(group)) {
+        tl_fault_set(out_fault, job->dir, group->id, 0, "the table has too many readers");
+        return TL_ERR_FULL;
+    }
+
     enum tl_err err = TL_OK;
     while (job->reader != NULL) err = node_snapshot_job_run(job, out_fault);
+    enum table_marker cause = node_marker_of(err, out_fault);
+    if (cause != TABLE_MARKER_NONE) node_group_mark(group, cause, out_fault->reason);
+    return err;
+}
+
+/* Verifies a table before the node serves. Returns an error only if the node cannot start. */
+static enum tl_err check_at_open(struct node_group *group, struct tl_fault *out_fault)
+{
+    enum tl_err err = check_now(group, false, out_fault);
     group->repair.is_unchecked = node_snapshot_is_shortage(err);
-    /* The mark of group 0 does not keep its table from being opened, so it may be outdated. */
-    if (err == TL_OK && table_get_marker(job->dir) != TABLE_MARKER_NONE)
-        return table_mark_damaged(job->dir, TABLE_MARKER_NONE, out_fault);
-    if (err == TL_OK || node_snapshot_is_shortage(err)) return TL_OK;
-    if (group->id == 0 || (err != TL_ERR_CORRUPT && err != TL_ERR_NEWER_FORMAT)) return err;
-    node_group_fail(group, err, out_fault);
-    return TL_OK;
+    return group->repair.is_unchecked || group->repair.is_damaged ? TL_OK : err;
+}
+
+/* Returns the table of group 0 to service if it is suspect and passes the check from the disk. The
+ * table was compared with the log when it was opened. */
+static enum tl_err recheck_group_0(struct node_group *group, struct tl_fault *out_fault)
+{
+    const struct node_snapshot_job *job = &group->node->scrub.job;
+    if (table_get_marker(group->storage.table_dir) == TABLE_MARKER_NONE) return TL_OK;
+    enum tl_err err = check_now(group, true, out_fault);
+    if (err != TL_OK) return err;
+    return node_recheck_unmark(group, job, out_fault);
 }
 
 enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault)
 {
     schedule_first(node);
     node->scrub.job.slice_bytes = node_limit(node, SCRUB_SLICE_BYTES);
-    if (node->options.skips_start_check) return TL_OK;
+    enum tl_err err = node->groups_count > 0 ? recheck_group_0(node->groups[0], out_fault) : TL_OK;
+    if (err != TL_OK || node->options.skips_start_check) return err;
+
     uint64_t left_bytes = node_limit(node, SCRUB_AT_OPEN_BYTES);
     for (uint32_t i = 0; i < node->groups_count; i++) {
         struct node_group *group = node->groups[i];
@@ -358,7 +379,7 @@ enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault)
         uint64_t bytes = group->id == 0 ? 0 : table_data_bytes(group->storage.table);
         if (bytes > left_bytes) continue;
         left_bytes -= bytes;
-        enum tl_err err = check_at_open(group, out_fault);
+        err = check_at_open(group, out_fault);
         if (err != TL_OK) return err;
     }
     return TL_OK;

@@ -9,6 +9,7 @@
  *   receive.c   the receiver: accepts an offer, and builds a new table from the chunks
  *   install.c   the switch to the received table, and the deletion of the replaced one
  *   repair.c    a replica with a damaged table asks for a snapshot
+ *   recheck.c   a suspect table that no peer replaces returns to service after a check
  *   delegate.c  a busy leader asks a follower to send a snapshot
  *   defrag.c    a replica replaces its table by a compact copy
  *   rebuild.c   a flush that LMDB cannot make in place builds a new table
@@ -128,7 +129,21 @@ void node_repairs_step(struct node *node);
 uint64_t node_repairs_deadline(const struct node *node);
 TL_MUST_CHECK enum tl_err node_on_repair(struct node *node, raft_id peer, struct bytes payload);
 
+/* ---- recheck.c ---- */
+/* Begins the check of a damaged replica's table, if the table is only suspect and no peer has
+ * replaced it in time. */
+void node_recheck_step(struct node_group *group);
+void node_recheck_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
+/* Deletes the marker of a suspect table that matches its log, and in which the job has found no
+ * damage. Fails if the job's result is inconclusive. */
+TL_MUST_CHECK enum tl_err node_recheck_unmark(struct node_group *group,
+                                              const struct node_snapshot_job *job,
+                                              struct tl_fault *out_fault);
+void node_recheck_close(struct node *node);
+
 /* ---- scrub.c ---- */
+/* Logs and counts what a successful check has found on the disk. */
+void node_scrub_report_disk(struct node *node, const struct node_snapshot_job *job);
 /* Schedules the first scrub, and verifies the small tables of a node that has recovered its groups.
  * Returns an error if the table of group 0 is damaged, or if a table cannot be read. */
 TL_MUST_CHECK enum tl_err node_scrub_open(struct node *node, struct tl_fault *out_fault);
@@ -144,6 +159,12 @@ void node_issue_table_switch(struct node_group *group, uint64_t table_number);
 /* Replaces the group's table with the table of a snapshot. It is called after the log has durably
  * recorded the replacement and the Raft core has been notified. */
 void node_install_done(struct node_group *group);
+/* Makes the replica continue from the state of `table`, which it takes over, and discards its
+ * memtables. No flush of the group may be running. Returns false if the node has failed. */
+TL_MUST_CHECK bool node_install_table(struct node_group *group, struct table *table,
+                                      bool is_stand_in);
+/* Lets a damaged replica serve again, with the table that it has now. */
+void node_install_end_damage(struct node_group *group);
 /* Closes and deletes a replaced table that has no readers left. The event loop calls this once per
  * iteration, after views_collect(). */
 void node_install_retire(struct node *node);

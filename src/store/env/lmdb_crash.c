@@ -9,6 +9,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <sched.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <sys/stat.h>
@@ -18,6 +19,11 @@
 #define FILE_MODE 0600
 #define WATCHED_MAX 256u /* more than the number of tables that a node has open at once */
 #define MEMBERS_BYTES_MAX (CLUSTER_MEMBERS_MAX * 2u * ADDRESS_BYTES_MAX + 1u)
+
+/* The causes in a table's marker file, indexed by the file's length. */
+static const enum table_marker causes[] = {TABLE_MARKER_UNKNOWN, TABLE_MARKER_CONFINED,
+                                           TABLE_MARKER_UNUSABLE, TABLE_MARKER_ERROR,
+                                           TABLE_MARKER_CRASH};
 
 static _Atomic(const struct lmdb_map *) watched[WATCHED_MAX];
 /* the environment that this thread is accessing, or NULL */
@@ -49,16 +55,30 @@ static int mark_store(const char *dir, const char *text)
     return 0;
 }
 
+static int write_marker(const char *path, enum table_marker mark)
+{
+    off_t length = 0;
+    while (causes[length] != mark) length++;
+
+    int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
+    if (fd < 0) return errno;
+    int error = ftruncate(fd, length) == 0 && fsync(fd) == 0 ? 0 : errno;
+    (void)close(fd); /* nothing was written */
+    return error;
+}
+
 int lmdb_set_table_marker(const char *dir, enum table_marker mark)
 {
     char path[PATH_MAX];
     if (!make_path(dir, path)) return ENAMETOOLONG;
     if (mark == TABLE_MARKER_NONE) return unlink(path) == 0 || errno == ENOENT ? 0 : errno;
-    int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
-    if (fd < 0) return errno;
-    bool is_set = ftruncate(fd, mark == TABLE_MARKER_CONFINED ? 1 : 0) == 0 && fsync(fd) == 0;
-    int error = is_set ? 0 : errno;
-    (void)close(fd); /* nothing was written */
+
+    /* The lock keeps a crashing thread from overwriting the evidence that another thread records.
+     * Its holder accesses no table, and so is never interrupted by a handler that needs it. */
+    static atomic_flag is_locked = ATOMIC_FLAG_INIT;
+    while (atomic_flag_test_and_set(&is_locked)) (void)sched_yield();
+    int error = write_marker(path, table_marker_add(lmdb_get_table_marker(dir), mark));
+    atomic_flag_clear(&is_locked);
     return error;
 }
 
@@ -67,7 +87,8 @@ enum table_marker lmdb_get_table_marker(const char *dir)
     char path[PATH_MAX];
     struct stat status;
     if (!make_path(dir, path) || stat(path, &status) != 0) return TABLE_MARKER_NONE;
-    return status.st_size == 1 ? TABLE_MARKER_CONFINED : TABLE_MARKER_UNUSABLE;
+    bool is_known = (size_t)status.st_size < TL_COUNT_OF(causes);
+    return is_known ? causes[status.st_size] : TABLE_MARKER_UNUSABLE;
 }
 
 void lmdb_map_watch(const struct lmdb_map *map)
@@ -92,10 +113,21 @@ const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map)
     return previous;
 }
 
+/* Marks a table after a crash. A suspect table is opened only for its check, so a crash there
+ * means that the table does not pass. Otherwise each start would repeat that crash. */
+static bool mark_table(const char *dir)
+{
+    static atomic_flag has_crashed = ATOMIC_FLAG_INIT;
+    bool was_marked = lmdb_get_table_marker(dir) != TABLE_MARKER_NONE;
+    /* If several threads crash at once, the later ones find the marker of the first. */
+    bool is_first = !atomic_flag_test_and_set(&has_crashed);
+    enum table_marker cause = was_marked && is_first ? TABLE_MARKER_UNUSABLE : TABLE_MARKER_CRASH;
+    return lmdb_set_table_marker(dir, cause) == 0;
+}
+
 static bool mark(const struct lmdb_map *map)
 {
-    bool is_marked =
-        map->marks_table && lmdb_set_table_marker(map->dir, TABLE_MARKER_UNUSABLE) == 0;
+    bool is_marked = map->marks_table && mark_table(map->dir);
     if (!map->marks_store) return is_marked;
     return store_dir != NULL &&
            mark_store(store_dir, members_texts[atomic_load(&members_version) % 2]) == 0;

@@ -33,8 +33,8 @@ const struct lmdb_map *lmdb_map_set_current(const struct lmdb_map *map);
 /* Attributes the failed assertions of `env` to the map, which is borrowed until `env` is closed. */
 void lmdb_map_catch_assertions(struct lmdb_map *map, MDB_env *env);
 
-/* Sets the marker file `damaged` in a table's directory. Returns 0 or an errno. The file's length
- * is the kind of the marker, so the file needs no free block. */
+/* Adds a cause to the marker file `damaged` in a table's directory, or deletes the file. Returns 0
+ * or an errno. The file's length is the cause, so the file needs no free block. */
 int lmdb_set_table_marker(const char *dir, enum table_marker mark);
 enum table_marker lmdb_get_table_marker(const char *dir);
 

@@ -78,6 +78,7 @@ enum tl_err lmdb_env_fail(int rc, const char *call, const char *path, uint32_t g
         return TL_ERR_NO_SPACE;
     }
     tl_fault_set(fault, path, group, 0, "%s: %s", call, mdb_strerror(rc));
+    if (fault != NULL) fault->is_unproven = true;
     return lmdb_env_error(rc);
 }
 

@@ -24,7 +24,7 @@ enum tl_err lmdb_env_error(int rc);
 
 /* Returns lmdb_env_error(rc), and records the call and the path in *fault, which may be NULL. LMDB
  * reports a short write, which is the sign of a full file system, as EIO. So EIO becomes
- * TL_ERR_NO_SPACE if the file system has no free block. */
+ * TL_ERR_NO_SPACE if the file system has no free block. The fault has is_unproven. */
 enum tl_err lmdb_env_fail(int rc, const char *call, const char *path, uint32_t group,
                           struct tl_fault *fault);
 

@@ -874,7 +874,8 @@ enum tl_err table_reader_begin(struct table_reader *reader, raft_index *out_inde
                                struct tl_fault *out_fault)
 {
     if (reader->txn == NULL) {
-        return table_corrupt(reader->table, 0, "the table is marked as damaged", out_fault);
+        /* A read of a stand-in says nothing about the file, so the fault must be unproven. */
+        return table_fail(reader->table, MDB_INVALID, "reading a marked table", out_fault);
     }
     table_reader_end(reader);
     int rc = mdb_txn_renew(reader->txn);

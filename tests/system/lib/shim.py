@@ -7,7 +7,7 @@ import time
 
 from lib.cluster import program
 
-FIELDS = ("commits", "syncs", "hold", "delay_us", "fail", "lose", "table_delay_us", "page_full")
+FIELDS = ("commits", "syncs", "hold", "delay_us", "fail", "lose", "table_delay_us", "page_full", "put_errors", "put_crashes")
 ALLOW_PRELOAD = {"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
 
 

@@ -654,7 +654,7 @@ void site_commit_oldest(struct site *site, uint32_t count)
 static void run_flush(struct site *site)
 {
     struct node_flush_job *job = TL_TAKE(&site->flush);
-    struct tl_fault fault = {.reason = "planted"};
+    struct tl_fault fault = {.reason = "planted", .is_unproven = true};
     enum tl_err err = site->flush_err;
     if (err == TL_OK) {
         err = table_flush(job->table, job->memtable, &fault);

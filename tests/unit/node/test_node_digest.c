@@ -480,3 +480,20 @@ Test(node_digest, the_repair_of_a_damaged_table_ends_a_divergence)
     cr_assert_not(is_diverged(site));
     cluster_destroy(cluster);
 }
+
+Test(node_digest, a_suspect_table_that_has_diverged_does_not_return_to_service)
+{
+    struct cluster *cluster = diverged_cluster(0);
+    struct site *site = &cluster->sites[0];
+    cluster_isolate(cluster, 0);
+    const struct tl_fault fault = {.reason = "LMDB has failed", .is_unproven = true};
+    node_report_read_error(site->node, NODE_DATA_GROUP, TL_ERR_CORRUPT, &fault);
+    for (uint32_t i = 0; i < 2; i++) {
+        cluster_pass(cluster, 60 * CLUSTER_S);
+        cr_assert(status_of(site).is_damaged);
+        cr_assert(is_diverged(site));
+        site_kill(site);
+        site_start(site);
+    }
+    cluster_destroy(cluster);
+}
