@@ -41,6 +41,12 @@ STORE_LIBS = libstore.a libwire.a libsecurity.a libbase.a $(LMDB_LIBS) $(XXHASH_
 
 include tests/lib/local.mk
 
+noinst_PROGRAMS += tests/lib/page_shim.so
+tests_lib_page_shim_so_SOURCES = tests/lib/page_shim.c
+tests_lib_page_shim_so_CFLAGS = $(AM_CFLAGS) -fPIC -Wno-pedantic
+tests_lib_page_shim_so_LDFLAGS = -shared
+tests_lib_page_shim_so_LDADD = -ldl
+
 check_PROGRAMS += tests/unit/test_view_threads
 tests_unit_test_view_threads_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c \
     tests/unit/store/test_view_threads.c tests/lib/rows.h tests/lib/tmpdir.h
@@ -68,11 +74,12 @@ tests_unit_test_memtable_SOURCES = tests/lib/lmdb_fault.c tests/lib/rows.c tests
     tests/unit/store/test_history.c tests/unit/store/test_revision_scan.c \
     tests/unit/store/test_scan.c tests/unit/store/test_table.c tests/unit/store/test_view.c \
     tests/unit/store/test_view_install.c tests/lib/lmdb_fault.h tests/lib/rows.h \
+    tests/lib/large_pages.c tests/lib/large_pages.h tests/unit/store/test_page_size.c \
     tests/lib/sys_fault.h tests/lib/tmpdir.h
 tests_unit_test_memtable_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir)/tests/lib -I$(top_srcdir) \
     $(LMDB_CFLAGS) $(CRITERION_CFLAGS)
 tests_unit_test_memtable_LDADD = $(STORE_LIBS) $(CRITERION_LIBS)
-tests_unit_test_memtable_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS)
+tests_unit_test_memtable_LDFLAGS = $(LMDB_FAULT_WRAPS) $(SYS_FAULT_WRAPS) -Wl,--wrap=lmdb_env_create_file
 
 check_PROGRAMS += tests/unit/test_prefetch
 tests_unit_test_prefetch_SOURCES = tests/lib/rows.c tests/lib/tmpdir.c \

@@ -463,9 +463,9 @@ enum tl_err table_reader_state(struct table_reader *reader, struct group_state *
     return TL_OK;
 }
 
-uint64_t table_leaf_pages(const struct table *table)
+struct leaf_pages table_leaf_pages(const struct table *table)
 {
-    return table->durable->current->items_count / 16 + 1;
+    return (struct leaf_pages){.count = table->durable->current->items_count / 16 + 1};
 }
 
 enum tl_err table_corrupt(const struct table *table, raft_index index, const char *reason,

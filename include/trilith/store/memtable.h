@@ -81,12 +81,16 @@ uint32_t memtable_keys_count(const struct memtable *memtable);
 size_t memtable_bytes(const struct memtable *memtable);
 bool memtable_is_frozen(const struct memtable *memtable);
 
-/* Sets the number of leaf pages of the table, which bounds the pages that a flush can dirty. Before
- * the first call the number is UINT64_MAX (unknown). */
-void memtable_set_leaf_pages(struct memtable *memtable, uint64_t leaf_pages);
-uint64_t memtable_leaf_pages(const struct memtable *memtable);
+/* The leaf pages of a table, which bound the pages that a flush can dirty. */
+struct leaf_pages {
+    uint64_t count;    /* UINT64_MAX if unknown, as in a new memtable */
+    size_t page_bytes; /* 0 for MEMTABLE_PAGE_BYTES */
+};
+void memtable_set_leaf_pages(struct memtable *memtable, struct leaf_pages leaf_pages);
+struct leaf_pages memtable_leaf_pages(const struct memtable *memtable);
 
-/* Estimates how many LMDB pages a flush of the memtable would dirty. */
+/* Estimates the size of the LMDB pages that a flush of the memtable would dirty, in units of
+ * MEMTABLE_PAGE_BYTES. */
 uint64_t memtable_pages(const struct memtable *memtable);
 
 /* Returns whether the memtable has reached `permille` thousandths (500 ... 1000) of one of its

@@ -162,7 +162,10 @@ static size_t compare_chunk(struct file_check *check, size_t offset, size_t byte
     size_t total_bytes = 0;
     size_t run_bytes = 0;
     for (size_t at = 0; at <= bytes; at += check->page_bytes) {
-        if (at < bytes && (is_cached[at / unit_bytes] & 1) != 0) {
+        bool has_cached_part = false; /* a page of the file may span several memory pages */
+        for (size_t part = at; part < TL_MIN(at + check->page_bytes, bytes); part += unit_bytes)
+            has_cached_part |= (is_cached[part / unit_bytes] & 1) != 0;
+        if (has_cached_part) {
             run_bytes += check->page_bytes;
         } else if (run_bytes > 0) {
             compare_run(check, offset + at - run_bytes, run_bytes);

@@ -3,6 +3,7 @@
 #include "lmdb_tree.h"
 
 #include <errno.h>
+#include <stdlib.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -12,6 +13,7 @@
  * least this large by default. */
 #define REQUEST_BYTES_MAX (128u * 1024u)
 #define LARGE_VALUE_BYTES (12u * 1024u) /* a smaller value costs at most four page faults */
+#define CURSOR_DEPTH_MAX 32u            /* the deepest tree that LMDB can read */
 #define LEAVES_BEFORE_READ_AHEAD 4u
 #define LEAVES_AHEAD_MAX 512u
 #define VALUES_AHEAD_BYTES_MIN (64u * 1024u)
@@ -40,6 +42,43 @@ uint64_t lmdb_tree_newest_root(const uint8_t *map, size_t page_bytes)
     const uint8_t *second = map + page_bytes;
     bool is_second = native_u64(second + META_TXN_ID_AT) > native_u64(map + META_TXN_ID_AT);
     return native_u64((is_second ? second : map) + META_MAIN_AT + TREE_ROOT_AT);
+}
+
+static int read_pages(int fd, uint8_t *out_pages, size_t bytes, size_t offset)
+{
+    ssize_t count = pread(fd, out_pages, bytes, (off_t)offset);
+    return count == (ssize_t)bytes ? MDB_SUCCESS : count < 0 ? errno : MDB_CORRUPTED;
+}
+
+/* Implements lmdb_tree_find_first_key() with a buffer for both meta pages. */
+static int find_first_key(int fd, uint8_t *page, size_t page_bytes, size_t *out_offset)
+{
+    int rc = read_pages(fd, page, META_PAGES_COUNT * page_bytes, 0);
+    if (rc != MDB_SUCCESS) return rc;
+
+    const struct lmdb_tree tree = {.page_bytes = page_bytes};
+    uint64_t number = lmdb_tree_newest_root(page, page_bytes);
+    for (uint32_t depth = 0; depth < CURSOR_DEPTH_MAX; depth++) {
+        rc = read_pages(fd, page, page_bytes, number * page_bytes);
+        if (rc != MDB_SUCCESS) return rc;
+        const uint8_t *key = page_node_at(&tree, page, 0).key.data;
+        if (key == NULL) break;
+        if (page_is_leaf(page)) {
+            *out_offset = number * page_bytes + (size_t)(key - page);
+            return native_u64(page) == number ? MDB_SUCCESS : MDB_CORRUPTED;
+        }
+        number = page_child_at(&tree, page, 0);
+    }
+    return MDB_CORRUPTED;
+}
+
+int lmdb_tree_find_first_key(int fd, size_t page_bytes, size_t *out_offset)
+{
+    uint8_t *buffer = malloc(META_PAGES_COUNT * page_bytes);
+    TL_ASSERT(buffer != NULL);
+    int rc = find_first_key(fd, buffer, page_bytes, out_offset);
+    free(buffer);
+    return rc;
 }
 
 /* Returns the index of the first key >= `key` in a leaf, or of the child of a branch page that

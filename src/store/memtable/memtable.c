@@ -95,7 +95,8 @@ struct memtable {
     uint32_t keys_count;
     uint64_t leaf_bytes; /* leaf page bytes of the newest versions, less the bytes they replace */
     uint64_t overflow_pages; /* pages for the newest versions that are too large for a leaf page */
-    uint64_t leaf_pages_max; /* number of leaf pages of the table */
+    uint64_t segments_count; /* segments of long keys, without the first of each key */
+    struct leaf_pages leaf_pages;
 
     /* Constant once frozen. */
     struct group_state final;
@@ -157,7 +158,7 @@ struct memtable *memtable_create(raft_index first)
     memtable->first = first;
     memtable->put_index = first;
     memtable->published = first;
-    memtable->leaf_pages_max = UINT64_MAX;
+    memtable->leaf_pages.count = UINT64_MAX;
     return memtable;
 }
 
@@ -313,8 +314,8 @@ static void count_pages(struct memtable *memtable, const struct node *node,
         /* Each segment after the first may be on a leaf of its own, and the value has the key. */
         uint64_t bytes =
             version->is_deletion ? 0 : (uint64_t)node->key_bytes + version->value_bytes;
-        memtable->overflow_pages +=
-            unit * (node->key_bytes / SEGMENT_LATER_BYTES + bytes / MEMTABLE_PAGE_BYTES + 1);
+        memtable->segments_count += unit * (node->key_bytes / SEGMENT_LATER_BYTES);
+        memtable->overflow_pages += unit * (bytes / MEMTABLE_PAGE_BYTES + 1);
         return;
     }
     if (version->is_deletion) {
@@ -604,14 +605,14 @@ bool memtable_is_frozen(const struct memtable *memtable)
     return memtable->is_frozen;
 }
 
-void memtable_set_leaf_pages(struct memtable *memtable, uint64_t leaf_pages)
+void memtable_set_leaf_pages(struct memtable *memtable, struct leaf_pages leaf_pages)
 {
-    memtable->leaf_pages_max = leaf_pages;
+    memtable->leaf_pages = leaf_pages;
 }
 
-uint64_t memtable_leaf_pages(const struct memtable *memtable)
+struct leaf_pages memtable_leaf_pages(const struct memtable *memtable)
 {
-    return memtable->leaf_pages_max;
+    return memtable->leaf_pages;
 }
 
 /* Estimates how many of L leaves hold k random rows. The expected number is L (1 - exp(-k / L)), of
@@ -632,8 +633,13 @@ static uint64_t touched_leaves(uint64_t rows_count, uint64_t leaves_count)
 uint64_t memtable_pages(const struct memtable *memtable)
 {
     uint64_t new_leaves = memtable->leaf_bytes / PAGE_FILL_BYTES;
-    return touched_leaves(memtable->keys_count, memtable->leaf_pages_max) + new_leaves +
-           memtable->overflow_pages;
+    uint64_t old_leaves =
+        touched_leaves(memtable->keys_count, memtable->leaf_pages.count) + memtable->segments_count;
+
+    /* In a file with larger pages, a change copies more bytes, and the pages of large values may be
+     * only half full. */
+    uint64_t scale = TL_MAX(memtable->leaf_pages.page_bytes / MEMTABLE_PAGE_BYTES, 1u);
+    return old_leaves * scale + new_leaves + memtable->overflow_pages * TL_MIN(scale, 2u);
 }
 
 bool memtable_is_full(const struct memtable *memtable, uint32_t permille)

@@ -169,7 +169,8 @@ enum tl_err table_reader_seek(struct table_reader *reader, struct bytes stored_k
     struct neighbours found;
     enum tl_err err = seek(table, reader->cursor, stored_key, out_value, &found, fault);
     if (err != TL_ERR_NOT_FOUND) return err;
-    uintptr_t distance = (uintptr_t)found.before.mv_data ^ (uintptr_t)found.after.mv_data;
+    uintptr_t distance = ((uintptr_t)found.before.mv_data - table->map.begin) ^
+                         ((uintptr_t)found.after.mv_data - table->map.begin);
     if (distance < table->page_bytes) return err; /* both are in the same leaf */
     if (leads_to(reader, found.before, MDB_NEXT, found.after) &&
         leads_to(reader, found.after, MDB_PREV, found.before)) {
@@ -331,9 +332,9 @@ static struct lmdb_tree tree_of(const struct table *table)
                               .root = root};
 }
 
-/* Finds the address range of the table's memory map. LMDB does not reveal the address of its map.
- * But the first key is in the map, and each page begins with its number. That number may be
- * damaged, so the page is compared with the file. */
+/* Finds the address range of the table's memory map. LMDB does not reveal the address of its map,
+ * which need not be a multiple of the file's page size. But the first key is in the map, and its
+ * offset can be read from the file. */
 static int find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
 {
     MDB_envinfo info;
@@ -345,19 +346,11 @@ static int find_map(struct table *table, MDB_txn *txn, size_t page_bytes)
     MDB_val value;
     rc = mdb_cursor_get(cursor, &key, &value, MDB_FIRST);
     mdb_cursor_close(cursor);
+
+    size_t offset = 0;
+    if (rc == MDB_SUCCESS) rc = lmdb_tree_find_first_key(table->fd, page_bytes, &offset);
     if (rc != MDB_SUCCESS) return rc;
-    const uint8_t *page = (const uint8_t *)key.mv_data - (uintptr_t)key.mv_data % page_bytes;
-    size_t number;
-    memcpy(&number, page, sizeof number);
-    if (number > info.me_last_pgno) return MDB_CORRUPTED;
-    uint8_t *copy = malloc(page_bytes);
-    TL_ASSERT(copy != NULL);
-    ssize_t count = pread(table->fd, copy, page_bytes, (off_t)(number * page_bytes));
-    if (count != (ssize_t)page_bytes || memcmp(copy, page, page_bytes) != 0)
-        rc = count < 0 ? errno : MDB_CORRUPTED;
-    free(copy);
-    if (rc != MDB_SUCCESS) return rc;
-    table->map.begin = (uintptr_t)page - number * page_bytes;
+    table->map.begin = (uintptr_t)key.mv_data - offset;
     table->map.bytes = info.me_mapsize;
     table->page_bytes = page_bytes;
     return MDB_SUCCESS;
@@ -513,9 +506,9 @@ const struct group_state *table_state(const struct table *table)
     return &table->state;
 }
 
-uint64_t table_leaf_pages(const struct table *table)
+struct leaf_pages table_leaf_pages(const struct table *table)
 {
-    return table->leaf_pages;
+    return (struct leaf_pages){.count = table->leaf_pages, .page_bytes = table->page_bytes};
 }
 
 uint64_t table_data_bytes(const struct table *table)

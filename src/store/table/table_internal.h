@@ -14,9 +14,9 @@
 
 raft_group table_group(const struct table *table); /* may be called from any thread */
 
-/* Returns the number of leaf pages after the last flush. Called on the thread that opened the
+/* Returns the leaf pages after the last flush. Called on the thread that opened the
  * table, while no flush runs. */
-uint64_t table_leaf_pages(const struct table *table);
+struct leaf_pages table_leaf_pages(const struct table *table);
 
 struct table *table_reader_table(const struct table_reader *reader);
 

@@ -314,7 +314,7 @@ static void put_numbered(raft_index index, uint32_t number, size_t value_bytes)
 
 Test(memtable, is_full_at_the_limit_of_rows_and_at_the_scaled_one)
 {
-    memtable_set_leaf_pages(memtable, 0);
+    memtable_set_leaf_pages(memtable, (struct leaf_pages){.count = 0});
     for (uint32_t i = 0; i < MEMTABLE_ROWS_MAX / 2; i++) put_numbered(11, i, 8);
     cr_assert(memtable_is_full(memtable, 500));
     cr_assert(!memtable_is_full(memtable, 501));
@@ -344,10 +344,10 @@ Test(memtable, pages_are_a_leaf_for_each_row_but_no_more_than_the_table_has)
 {
     for (uint32_t i = 0; i < 1000; i++) put_numbered(11, i, 8);
     cr_assert_geq(memtable_pages(memtable), 1000, "unknown table");
-    memtable_set_leaf_pages(memtable, 1000);
+    memtable_set_leaf_pages(memtable, (struct leaf_pages){.count = 1000});
     cr_assert_geq(memtable_pages(memtable), 632, "some rows share a leaf: 1000 (1 - 1/e)");
     cr_assert_leq(memtable_pages(memtable), 632 * 11 / 10 + 1000 * 32 / 2048);
-    memtable_set_leaf_pages(memtable, 100);
+    memtable_set_leaf_pages(memtable, (struct leaf_pages){.count = 100});
     cr_assert_geq(memtable_pages(memtable), 100);
     cr_assert_leq(memtable_pages(memtable), 100 + 1000 * 32 / 2048 + 1);
 }
@@ -362,7 +362,7 @@ static uint8_t *overwrite_numbered(raft_index index, uint32_t number, size_t val
 
 Test(memtable, pages_of_overwrites_are_the_leaves_they_are_on)
 {
-    memtable_set_leaf_pages(memtable, 100);
+    memtable_set_leaf_pages(memtable, (struct leaf_pages){.count = 100});
     for (uint32_t i = 0; i < 1000; i++) (void)overwrite_numbered(11, i, 300, 300);
     cr_assert_eq(memtable_pages(memtable), 100, "as long as before, or shorter: no new leaves");
     for (uint32_t i = 0; i < 1000; i++) (void)overwrite_numbered(12, i, 200, 300);
@@ -376,7 +376,7 @@ Test(memtable, pages_of_overwrites_are_the_leaves_they_are_on)
 
 Test(memtable, pages_count_large_values_by_their_overflow_pages)
 {
-    memtable_set_leaf_pages(memtable, 0);
+    memtable_set_leaf_pages(memtable, (struct leaf_pages){.count = 0});
     put_numbered(11, 1, 1024u * 1024u);
     cr_assert_eq(memtable_pages(memtable), 257, "1 MiB and a page header");
     put_numbered(12, 1, 8);

@@ -29,12 +29,15 @@ int __wrap_madvise(void *address, size_t bytes, int advice)
 {
     (void)advice;
     uintptr_t offset = (uintptr_t)address - (uintptr_t)tree.map;
-    cr_assert_eq((uintptr_t)address % (uintptr_t)sysconf(_SC_PAGESIZE), 0);
+    size_t memory_page_bytes = (size_t)sysconf(_SC_PAGESIZE);
+    cr_assert_eq((uintptr_t)address % memory_page_bytes, 0);
     /* Ignore addresses outside the table's mapped file, which belong to memtable values. */
     if (offset >= tree.pages_count * tree.page_bytes) return 0;
     cr_assert_leq(offset + bytes, tree.pages_count * tree.page_bytes);
     for (size_t page = offset / tree.page_bytes; page * tree.page_bytes < offset + bytes; page++) {
-        requested_count += !is_requested[page];
+        /* A memory page counts once, even if it holds several pages of the file. */
+        bool is_first = page * tree.page_bytes % memory_page_bytes == 0;
+        requested_count += is_first && !is_requested[page];
         is_requested[page] = true;
     }
     return 0;

@@ -45,11 +45,13 @@ Test(salvage, a_walk_continues_after_an_unreadable_branch_page)
     struct tl_fault fault;
     cr_assert_eq(lmdb_file_open(dir, FULL_TABLE_GROUP, &file, &fault), TL_OK);
     const struct lmdb_tree *tree = &file.version.main;
-    const uint8_t *branch = page_at(tree, page_child_at(tree, page_at(tree, tree->root), 1));
+    const uint8_t *branch = page_at(tree, page_child_at(tree, page_at(tree, tree->root), 2));
     cr_assert_eq(madvise(NULL, 0, MADV_POPULATE_READ), 0, "the test needs Linux 5.14");
     int empty = memfd_create("empty", 0);
-    void *at = (void *)(uintptr_t)branch;
-    cr_assert_eq(mmap(at, tree->page_bytes, PROT_READ, MAP_SHARED | MAP_FIXED, empty, 0), at);
+    /* A large memory page has other pages of the file too, which become unreadable as well. */
+    size_t bytes = (size_t)sysconf(_SC_PAGESIZE);
+    void *at = (void *)((uintptr_t)branch / bytes * bytes);
+    cr_assert_eq(mmap(at, bytes, PROT_READ, MAP_SHARED | MAP_FIXED, empty, 0), at);
 
     struct lmdb_walk walk = {.tree = *tree, .seen = lmdb_pages_create(tree->pages_count)};
     struct lmdb_item item;
@@ -58,7 +60,7 @@ Test(salvage, a_walk_continues_after_an_unreadable_branch_page)
         later_count += gaps_count;
         gaps_count += item.key.data == NULL;
     }
-    cr_assert_eq(gaps_count, 1);
+    cr_assert(gaps_count >= 1 && gaps_count <= bytes / tree->page_bytes);
     cr_assert_gt(later_count, 0);
     lmdb_pages_destroy(&walk.seen);
     close(empty);
