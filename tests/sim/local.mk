@@ -1,3 +1,6 @@
+model_sources = tests/sim/model.c tests/sim/model.h tests/sim/model_internal.h \
+    tests/sim/model_records.c tests/sim/model_restore.c tests/sim/model_value.c
+
 # The whole-node simulator (docs/testing/simulator.md). Its disks are simulated; memtables, views and
 # the state machine are the code of the server.
 check_LIBRARIES += libsim.a
@@ -7,8 +10,8 @@ libsim_a_SOURCES = tests/sim/bandwidth.c tests/sim/checkpoints.c tests/sim/clock
     tests/sim/event_heap.c tests/sim/event_heap.h tests/sim/full.c tests/sim/host.c \
     tests/sim/liveness.c tests/sim/mem_data_dir.c tests/sim/mem_disk.c tests/sim/mem_disk.h \
     tests/sim/mem_file_check.c tests/sim/mem_log_store.c \
-    tests/sim/mem_snapshot.c tests/sim/mem_table.c tests/sim/model.c \
-    tests/sim/model.h tests/sim/members.c tests/sim/moments.c tests/sim/nemesis.c \
+    tests/sim/mem_snapshot.c tests/sim/mem_table.c $(model_sources) \
+    tests/sim/members.c tests/sim/moments.c tests/sim/nemesis.c \
     tests/sim/network.c tests/sim/oracle.c tests/sim/oracle_ack.c tests/sim/oracle_conf.c \
     tests/sim/oracle_read.c tests/sim/oracle_read.h \
     tests/sim/reading.c tests/sim/rollback.c tests/sim/rot.c tests/sim/sim.c tests/sim/sim.h \

@@ -1,15 +1,10 @@
-/* model.c - the sequential reference model. It uses only linear searches, because a run has few
- * keys and the model must be obviously correct. */
+/* model.c - the sequential reference model. It has no index but the order of its keys, because it must be obviously correct. */
 
-#include "model.h"
+#include "model_internal.h"
 
-#include <inttypes.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "trilith/wire/formats.h"
-
-#define MODEL_RESULTS_BYTES_MAX 65536u /* a size limit that no simulated result reaches */
 
 void model_init(struct model *model)
 {
@@ -26,6 +21,8 @@ void model_deinit(struct model *model)
     }
     for (size_t i = 0; i < model->steps_count; i++) buf_release(model->steps[i].results);
     for (size_t i = 0; i < model->intents_count; i++) buf_release(model->intents[i].prepare);
+    for (size_t i = 0; i < model->texts_count; i++) free(model->texts[i]);
+    free(model->texts);
     free(model->intents);
     free(model->commits);
     free(model->keys);
@@ -40,18 +37,32 @@ void model_deinit(struct model *model)
 void *model_grow(void *array, size_t count, size_t *capacity, size_t item_bytes)
 {
     if (count < *capacity) return array;
-    *capacity = *capacity == 0 ? 64 : 2 * *capacity;
+    *capacity = *capacity == 0 ? 2 : 2 * *capacity;
     array = realloc(array, *capacity * item_bytes);
     TL_ASSERT(array != NULL);
     return array;
 }
 
+const char *model_keep_text(struct model *model, struct bytes text)
+{
+    if (text.count == 0) return "";
+    char *copy = calloc(1, text.count + 1);
+    TL_ASSERT(copy != NULL);
+    model->texts =
+        model_grow(model->texts, model->texts_count, &model->texts_capacity, sizeof copy);
+    return model->texts[model->texts_count++] = memcpy(copy, text.data, text.count);
+}
+
+static int compare_key(const void *wanted, const void *key)
+{
+    return bytes_compare(*(const struct bytes *)wanted,
+                         buf_bytes(((const struct model_key *)key)->key));
+}
+
 static struct model_key *key_of(const struct model *model, struct bytes key)
 {
-    for (size_t i = 0; i < model->keys_count; i++) {
-        if (bytes_equal(buf_bytes(model->keys[i].key), key)) return &model->keys[i];
-    }
-    return NULL;
+    if (model->keys_count == 0) return NULL;
+    return bsearch(&key, model->keys, model->keys_count, sizeof *model->keys, compare_key);
 }
 
 /* Returns the model's record of a key, and inserts it in key order if it is new. */
@@ -138,7 +149,7 @@ static bool lease_is_usable(const struct model *model, const struct command *com
                             enum kv_status *out_status)
 {
     const struct model_lease *lease = lease_find(model, command->lease, model->steps_count);
-    if (lease == NULL) {
+    if (lease == NULL || lease->deadline_us == 0) {
         *out_status = KV_NO_LEASE;
         return false;
     }
@@ -146,40 +157,6 @@ static bool lease_is_usable(const struct model *model, const struct command *com
     if (!is_owner && !command->is_admin) *out_status = KV_NOT_OWNER;
     return is_owner || command->is_admin;
 }
-
-static struct model_record *record_find(const struct model *model, struct hash128 key)
-{
-    for (size_t i = model->records_count; i > model->records_first; i--) {
-        struct model_record *record = &model->records[i - 1];
-        if (hash_equal(record->key, key)) return record;
-    }
-    return NULL;
-}
-
-/* Parses `text` as a decimal integer. Returns false if it is malformed or out of range. */
-static bool parse_integer(struct bytes text, int64_t *out_number)
-{
-    char copy[24];
-    if (text.count == 0 || text.count >= sizeof copy) return false;
-    memcpy(copy, text.data, text.count);
-    copy[text.count] = '\0';
-    size_t digits = copy[0] == '-' ? 1 : 0;
-    if (strspn(copy + digits, "0123456789") != text.count - digits) return false;
-    if (text.count == digits) return false;
-    return sscanf(copy, "%" SCNd64, out_number) == 1;
-}
-
-/* The state of a key before and after a command. */
-struct change {
-    const struct command *command;
-    const struct model_version *old; /* the previous version; NULL if the key was absent */
-    struct kv_result result;
-    bool is_change;
-    struct buf *value; /* the new value; NULL if the key is deleted */
-    bool is_expired;
-    bool keeps_value; /* true if a put in a transaction leaves the value unchanged */
-    bool keeps_expiry;
-};
 
 static bool condition_holds(struct change *change)
 {
@@ -195,45 +172,14 @@ static bool condition_holds(struct change *change)
     return holds;
 }
 
-static void change_append(struct change *change)
-{
-    struct bytes added = change->command->value;
-    struct bytes old = change->old == NULL ? bytes_make(NULL, 0) : buf_bytes(change->old->value);
-    if (old.count + added.count > change->command->value_bytes_max) {
-        change->result.status = KV_TOO_LARGE;
-        return;
-    }
-    change->value = buf_create(old.count + added.count);
-    if (old.count > 0) memcpy(change->value->data, old.data, old.count);
-    if (added.count > 0) memcpy(change->value->data + old.count, added.data, added.count);
-    change->value->count = (uint32_t)(old.count + added.count);
-    change->result.number = (int64_t)change->value->count;
-    change->is_change = true;
-}
-
-static void change_incr(struct change *change)
-{
-    int64_t number = 0;
-    if (change->old != NULL && !parse_integer(buf_bytes(change->old->value), &number)) {
-        change->result.status = KV_NOT_INTEGER;
-        return;
-    }
-    if (__builtin_add_overflow(number, change->command->by, &number)) {
-        change->result.status = KV_OVERFLOW;
-        return;
-    }
-    char text[24];
-    int count = snprintf(text, sizeof text, "%" PRId64, number);
-    change->value = buf_copy(bytes_make(text, (size_t)count));
-    change->result.number = number;
-    change->is_change = true;
-}
-
 static void change_make(const struct model *model, struct change *change)
 {
     change->result.revision = change->old == NULL ? 0 : change->old->header.revision;
     change->result.version = change->old == NULL ? 0 : change->old->header.version;
     if (!condition_holds(change)) return;
+    change->content_type = change->command->content_type;
+    if ((change->command->type != COMMAND_PUT || change->keeps_value) && change->old != NULL)
+        change->content_type = bytes_of(change->old->content_type);
     switch (change->command->type) {
     case COMMAND_PUT:
         if ((change->keeps_value || change->keeps_expiry) && change->old == NULL) {
@@ -249,10 +195,13 @@ static void change_make(const struct model *model, struct change *change)
         change->result.status = change->old != NULL ? KV_DELETED : KV_NOT_FOUND;
         return;
     case COMMAND_APPEND:
-        change_append(change);
+        model_append(change);
+        break;
+    case COMMAND_LIST_APPEND:
+        model_list_append(change);
         break;
     case COMMAND_INCR:
-        change_incr(change);
+        model_increment(change);
         break;
     case COMMAND_TOUCH:
         change->result.status = KV_NOT_FOUND;
@@ -290,8 +239,10 @@ static void set_expiry(const struct model *model, const struct change *change,
     }
 }
 
-static void add_version(struct model_key *key, const struct model_version *version)
+void model_set_key(struct model *model, struct bytes name, const struct model_version *version)
 {
+    struct model_key *key = key_make(model, name);
+    model->rows_count = model->rows_count + version->exists - (key_now(key) != NULL);
     key->versions = model_grow(key->versions, key->versions_count, &key->versions_capacity,
                                sizeof *key->versions);
     key->versions[key->versions_count++] = *version;
@@ -327,7 +278,7 @@ static void touch_keep(struct model *model, const struct change *change, raft_in
     version.index = index;
     version.value = change->value;
     set_expiry(model, change, &version);
-    add_version(key_of(model, change->command->key), &version);
+    model_set_key(model, change->command->key, &version);
 }
 
 /* Records a change as the key's new version. */
@@ -336,11 +287,8 @@ static void change_keep(struct model *model, struct change *change, raft_index i
 {
     const struct command *command = change->command;
     model->revision = revision;
-    struct model_version version = {.index = index, .value = change->value, .content_type = ""};
-    if ((command->type != COMMAND_PUT || change->keeps_value) && change->old != NULL) {
-        version.content_type = change->old->content_type;
-    }
-    if (command->type == COMMAND_INCR && change->old == NULL) version.content_type = "text/plain";
+    struct model_version version = {.index = index, .value = change->value};
+    version.content_type = model_keep_text(model, change->content_type);
     version.exists = change->value != NULL;
     version.header = (struct row_header){
         .time_us = time_us,
@@ -353,11 +301,8 @@ static void change_keep(struct model *model, struct change *change, raft_index i
     if (version.exists) set_expiry(model, change, &version);
     change->result.revision = revision;
     change->result.version = version.exists ? version.header.version : 0;
-    if (version.exists && change->old == NULL) model->rows_count++;
-    if (!version.exists) model->rows_count--;
-    struct model_key *key = key_make(model, command->key);
-    add_event(model, key, change, &version);
-    add_version(key, &version);
+    add_event(model, key_make(model, command->key), change, &version);
+    model_set_key(model, command->key, &version);
 }
 
 static struct kv_result run_command(struct model *model, const struct command *command,
@@ -378,8 +323,11 @@ static struct kv_result run_command(struct model *model, const struct command *c
 
 /* ---- locks ---- */
 
+static enum model_lock lock_of_txn(const struct txn *txn, struct bytes key);
+
 static enum model_lock lock_of_op(const struct txn_op *op, struct bytes key)
 {
+    if (op->nested != NULL) return lock_of_txn(op->nested, key);
     bool is_used = op->type == COMMAND_DELETE_RANGE ? bytes_are_within(key, op->key, op->value)
                                                     : bytes_equal(key, op->key);
     if (!is_used) return MODEL_LOCK_NONE;
@@ -387,14 +335,14 @@ static enum model_lock lock_of_op(const struct txn_op *op, struct bytes key)
     return is_read ? MODEL_LOCK_SHARED : MODEL_LOCK_EXCLUSIVE;
 }
 
-enum model_lock model_lock_needed(const struct command *command, struct bytes key)
+static enum model_lock lock_of_txn(const struct txn *txn, struct bytes key)
 {
-    struct txn *txn = txn_of_command(command);
-    enum model_lock lock = lock_of_op(
-        &(struct txn_op){.type = command->type, .key = command->key, .value = command->value}, key);
-    if (txn == NULL) return lock;
+    enum model_lock lock = MODEL_LOCK_NONE;
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
-        if (bytes_equal(txn->conditions[i].key, key)) lock = MODEL_LOCK_SHARED;
+        const struct txn_condition *condition = &txn->conditions[i];
+        if (condition->is_range ? bytes_are_within(key, condition->key, condition->end)
+                                : bytes_equal(key, condition->key))
+            lock = MODEL_LOCK_SHARED;
     }
     for (uint32_t branch = 0; branch < TXN_BRANCHES_COUNT; branch++) {
         for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
@@ -402,7 +350,23 @@ enum model_lock model_lock_needed(const struct command *command, struct bytes ke
             if (needed > lock) lock = needed;
         }
     }
-    txn_destroy(txn);
+    return lock;
+}
+
+/* Returns the keys of a command as an operation. The caller destroys its nested transaction. */
+static struct txn_op op_of_command(const struct command *command)
+{
+    return (struct txn_op){.type = command->type,
+                           .key = command->key,
+                           .value = command->value,
+                           .nested = txn_of_command(command)};
+}
+
+enum model_lock model_lock_needed(const struct command *command, struct bytes key)
+{
+    const struct txn_op op = op_of_command(command);
+    enum model_lock lock = lock_of_op(&op, key);
+    txn_destroy(op.nested);
     return lock;
 }
 
@@ -414,28 +378,19 @@ static struct command prepare_of(const struct model_attempt *intent)
     return prepare;
 }
 
-/* Returns whether a prepared transaction holds a lock on the key that conflicts with this lock. */
-static bool is_locked(const struct model *model, struct bytes key, enum model_lock needed)
+/* Takes the locks of a PREPARE if `change` is 1, and releases them if it is -1. */
+static void change_locks(struct model *model, const struct command *prepare, int change)
 {
-    for (size_t i = 0; i < model->intents_count && needed != MODEL_LOCK_NONE; i++) {
-        const struct command prepare = prepare_of(&model->intents[i]);
-        enum model_lock held = model_lock_needed(&prepare, key);
-        if (held == MODEL_LOCK_EXCLUSIVE) return true;
-        if (held == MODEL_LOCK_SHARED && needed == MODEL_LOCK_EXCLUSIVE) return true;
-    }
-    return false;
+    struct txn *part = txn_of_command(prepare);
+    for (size_t i = 0; i < model->keys_count; i++)
+        model->keys[i].locks_count[lock_of_txn(part, buf_bytes(model->keys[i].key))] += change;
+    model->parts_bytes += (size_t)change * attempt_step_of(prepare).part.count;
+    txn_destroy(part);
 }
 
-static bool has_locked_key(const struct model *model, uint64_t lease)
+static bool is_locked(const struct model_key *key)
 {
-    for (size_t i = 0; i < model->keys_count && model->intents_count > 0; i++) {
-        const struct model_version *version = key_now(&model->keys[i]);
-        if (version != NULL && version->header.expiry.lease == lease &&
-            is_locked(model, buf_bytes(model->keys[i].key), MODEL_LOCK_EXCLUSIVE)) {
-            return true;
-        }
-    }
-    return false;
+    return key->locks_count[MODEL_LOCK_SHARED] + key->locks_count[MODEL_LOCK_EXCLUSIVE] > 0;
 }
 
 /* Returns whether a checkpoint in progress or a transaction's lock blocks the command. */
@@ -446,20 +401,29 @@ static bool is_blocked(const struct model *model, const struct command *command)
         type == COMMAND_RELEASE || type == COMMAND_MARK || type == COMMAND_RENEW) {
         return false;
     }
-    for (size_t i = 0; i < model->keys_count && model->intents_count > 0; i++) {
-        struct bytes key = buf_bytes(model->keys[i].key);
-        if (is_locked(model, key, model_lock_needed(command, key))) return true;
+    bool has_conflict = model->hold_id != 0;
+    const struct txn_op op = op_of_command(command);
+    for (size_t i = 0; i < model->keys_count && model->intents_count > 0 && !has_conflict; i++) {
+        const struct model_key *key = &model->keys[i];
+        if (!is_locked(key)) continue;
+        enum model_lock needed = lock_of_op(&op, buf_bytes(key->key));
+        has_conflict = needed == MODEL_LOCK_EXCLUSIVE ||
+                       (needed == MODEL_LOCK_SHARED && key->locks_count[MODEL_LOCK_EXCLUSIVE] > 0);
     }
-    return model->hold_id != 0;
+    txn_destroy(op.nested);
+    return has_conflict;
 }
 
 /* ---- range deletions, leases and expiry ---- */
 
-/* The keys that one log entry deletes. A run has too few keys to reach the server's limit. */
+/* The keys that one log entry deletes. */
 struct deletion {
     raft_index index;
     uint64_t revision;
     int64_t count;
+    size_t bytes;
+    bool is_trial; /* true if the keys are only counted */
+    bool has_locked_key;
 };
 
 static struct deletion deletion_begin(const struct model *model)
@@ -467,13 +431,21 @@ static struct deletion deletion_begin(const struct model *model)
     return (struct deletion){.index = model->steps_count + 1, .revision = model->revision + 1};
 }
 
-static void deletion_add(struct model *model, struct deletion *deletion,
+/* Deletes a key. Returns false instead if that would exceed a limit. */
+static bool deletion_add(struct model *model, struct deletion *deletion,
                          const struct model_key *key, bool is_expired)
 {
+    size_t bytes = deletion->bytes + key_now(key)->value->count + key_excess_bytes(key->key->count);
+    if (deletion->count == KV_DELETION_KEYS_MAX || bytes > KV_DELETION_BYTES_MAX) return false;
+    deletion->count++;
+    deletion->bytes = bytes;
+    deletion->has_locked_key |= is_locked(key);
+    if (deletion->is_trial) return true;
+
     const struct command command = {.type = COMMAND_DELETE, .key = buf_bytes(key->key)};
     struct change change = {.command = &command, .old = key_now(key), .is_expired = is_expired};
     change_keep(model, &change, deletion->index, 0, deletion->revision);
-    deletion->count++;
+    return true;
 }
 
 static struct kv_result deletion_end(const struct model *model, const struct deletion *deletion)
@@ -488,41 +460,58 @@ static bool key_exists_in(const struct model_key *key, struct bytes start, struc
            (end.count == 0 || bytes_compare(buf_bytes(key->key), end) < 0);
 }
 
-static void deletion_add_range(struct model *model, struct deletion *deletion, struct bytes start,
-                               struct bytes end)
+/* Deletes the keys of a range, and returns the first key that remains, if any. */
+static struct bytes deletion_add_range(struct model *model, struct deletion *deletion,
+                                       struct bytes start, struct bytes end)
 {
     for (size_t i = 0; i < model->keys_count; i++) {
-        if (key_exists_in(&model->keys[i], start, end))
-            deletion_add(model, deletion, &model->keys[i], false);
+        const struct model_key *key = &model->keys[i];
+        if (key_exists_in(key, start, end) && !deletion_add(model, deletion, key, false))
+            return buf_bytes(key->key);
     }
+    return bytes_make(NULL, 0);
 }
 
 static struct kv_result run_delete_range(struct model *model, const struct command *command)
 {
     struct deletion deletion = deletion_begin(model);
-    deletion_add_range(model, &deletion, command->key, command->value);
-    return deletion_end(model, &deletion);
+    struct bytes next = deletion_add_range(model, &deletion, command->key, command->value);
+    struct kv_result result = deletion_end(model, &deletion);
+    result.results = next;
+    return result;
 }
 
-static void begin_lease(struct model *model, struct model_lease lease)
+void model_set_lease(struct model *model, struct model_lease lease)
 {
     lease.index = model->steps_count + 1;
     lease.end_index = 0;
-    lease.deadline_us = deadline_after(model, lease.ttl_s);
+    struct model_lease *old = lease_find(model, lease.id, lease.index);
+    if (old != NULL) old->end_index = lease.index;
     model->leases = model_grow(model->leases, model->leases_count, &model->leases_capacity,
                                sizeof *model->leases);
     model->leases[model->leases_count++] = lease;
 }
 
-static void end_lease(struct model *model, struct deletion *deletion, struct model_lease *lease,
-                      bool is_expired)
+static void begin_lease(struct model *model, struct model_lease lease)
 {
-    lease->end_index = deletion->index;
+    lease.deadline_us = deadline_after(model, lease.ttl_s);
+    model_set_lease(model, lease);
+}
+
+/* Deletes the keys of a lease, and then the lease. Returns false if some keys remain. */
+static bool end_lease(struct model *model, struct deletion *deletion, struct model_lease lease)
+{
     for (size_t i = 0; i < model->keys_count; i++) {
         const struct model_version *version = key_now(&model->keys[i]);
-        if (version == NULL || version->header.expiry.lease != lease->id) continue;
-        deletion_add(model, deletion, &model->keys[i], is_expired);
+        if (version == NULL || version->header.expiry.lease != lease.id) continue;
+        if (deletion_add(model, deletion, &model->keys[i], !lease.is_revoked)) continue;
+        lease.deadline_us = 0;
+        if (!deletion->is_trial) model_set_lease(model, lease);
+        return false;
     }
+    if (!deletion->is_trial)
+        lease_find(model, lease.id, deletion->index)->end_index = deletion->index;
+    return true;
 }
 
 static struct kv_result run_grant(struct model *model, const struct command *command)
@@ -533,7 +522,10 @@ static struct kv_result run_grant(struct model *model, const struct command *com
         lease.id =
             (3ull << 51) + ((uint64_t)command->by << 46) + model->entry_hash.low % (1ull << 45);
     }
-    while (lease_find(model, lease.id, model->steps_count) != NULL) lease.id++;
+    if (command->lease != 0) lease.id = command->lease;
+    for (; lease_find(model, lease.id, model->steps_count) != NULL; lease.id++) {
+        if (command->lease != 0) return (struct kv_result){.status = KV_CONDITION_FAILED};
+    }
     if (command->caller.count > 0) memcpy(lease.owner, command->caller.data, command->caller.count);
     begin_lease(model, lease);
     return (struct kv_result){.status = KV_CREATED, .number = (int64_t)lease.id};
@@ -543,17 +535,32 @@ static struct kv_result run_renew_or_revoke(struct model *model, const struct co
 {
     struct kv_result result = {.status = KV_REPLACED};
     if (!lease_is_usable(model, command, &result.status)) return result;
-    struct model_lease *lease = lease_find(model, command->lease, model->steps_count);
+    struct model_lease lease = *lease_find(model, command->lease, model->steps_count);
     if (command->type == COMMAND_REVOKE) {
-        if (has_locked_key(model, lease->id)) return (struct kv_result){.status = KV_LOCKED};
-        struct deletion deletion = deletion_begin(model);
-        end_lease(model, &deletion, lease, false);
+        struct deletion deletion = deletion_begin(model), trial = {.is_trial = true};
+        lease.is_revoked = true;
+        (void)end_lease(model, &trial, lease);
+        if (trial.has_locked_key) return (struct kv_result){.status = KV_LOCKED};
+        (void)end_lease(model, &deletion, lease);
         return deletion_end(model, &deletion);
     }
-    result.number = (int64_t)lease->ttl_s;
-    lease->end_index = model->steps_count + 1;
-    begin_lease(model, *lease);
+    result.number = (int64_t)lease.ttl_s;
+    begin_lease(model, lease);
     return result;
+}
+
+static struct kv_result run_renew_list(struct model *model, const struct command *command,
+                                       struct model_step *step)
+{
+    step->results = buf_create(command->value.count);
+    for (uint32_t i = 0; i < renew_count(command); i++) {
+        struct command single = *command;
+        single.lease = renew_lease(command, i);
+        struct kv_result result = run_renew_or_revoke(model, &single);
+        write_u64(step->results,
+                  (uint64_t)(result.status == KV_NOT_OWNER ? RENEW_NOT_OWNER : result.number));
+    }
+    return (struct kv_result){.status = KV_REPLACED, .results = buf_bytes(step->results)};
 }
 
 /* A summary of the expiry times of all current keys and leases. */
@@ -572,8 +579,7 @@ static struct deadlines find_deadlines(const struct model *model, bool skips_loc
     for (size_t i = 0; i < model->keys_count; i++) {
         const struct model_version *version = key_now(&model->keys[i]);
         if (version == NULL || version->header.expiry.deadline_us == 0) continue;
-        if (skips_locked && is_locked(model, buf_bytes(model->keys[i].key), MODEL_LOCK_EXCLUSIVE))
-            continue;
+        if (skips_locked && is_locked(&model->keys[i])) continue;
         found.count++;
         if (version->header.expiry.deadline_us >= found.first_us) continue;
         found.first_us = version->header.expiry.deadline_us;
@@ -581,7 +587,8 @@ static struct deadlines find_deadlines(const struct model *model, bool skips_loc
     }
     for (size_t i = model->leases_first; i < model->leases_count; i++) {
         struct model_lease *lease = &model->leases[i];
-        if (lease->end_index != 0 || (skips_locked && has_locked_key(model, lease->id))) continue;
+        if (lease->end_index != 0 || (skips_locked && lease->skipped_index > model->steps_count))
+            continue;
         found.count++;
         found.leases_count++;
         bool has_lower_id = found.lease != NULL && lease->id < found.lease->id;
@@ -602,21 +609,36 @@ static void add_expiry(struct model *model, struct model_expiry expiry)
     model->expiries[model->expiries_count++] = expiry;
 }
 
+/* Expires a lease, unless a key is locked. Only the first lease of a tick may lose just a part of its keys. Returns whether the tick continues. */
+static bool expire_lease(struct model *model, struct deletion *deletion, struct model_lease *lease)
+{
+    struct deletion trial = *deletion;
+    trial.is_trial = true;
+    bool is_whole = end_lease(model, &trial, *lease);
+    if (trial.has_locked_key) {
+        lease->skipped_index = deletion->index;
+        return true;
+    }
+    if (!is_whole && deletion->count > 0) return false;
+    add_expiry(model, (struct model_expiry){true, lease->index, lease->ttl_s});
+    return end_lease(model, deletion, *lease);
+}
+
 static struct kv_result run_tick(struct model *model)
 {
     struct deletion deletion = deletion_begin(model);
-    for (;;) {
+    for (uint32_t i = 0; i < KV_DELETION_KEYS_MAX; i++) {
         struct deadlines due = find_deadlines(model, true);
-        if (due.first_us > model->lease_time_us) return deletion_end(model, &deletion);
+        if (due.first_us > model->lease_time_us) break;
         if (due.lease != NULL) {
-            add_expiry(model, (struct model_expiry){true, due.lease->index, due.lease->ttl_s});
-            end_lease(model, &deletion, due.lease, true);
+            if (!expire_lease(model, &deletion, due.lease)) break;
         } else {
-            const struct model_version *version = key_now(due.key);
-            add_expiry(model, (struct model_expiry){false, version->ttl_index, version->ttl_s});
-            deletion_add(model, &deletion, due.key, true);
+            const struct model_version version = *key_now(due.key);
+            if (!deletion_add(model, &deletion, due.key, true)) break;
+            add_expiry(model, (struct model_expiry){false, version.ttl_index, version.ttl_s});
         }
     }
+    return (struct kv_result){.status = KV_DELETED, .number = deletion.count};
 }
 
 static struct kv_result run_mark(struct model *model, const struct command *command)
@@ -645,9 +667,16 @@ static const struct model_version *find_before(const struct model *model, struct
     return version != NULL && version->exists ? version : NULL;
 }
 
+/* What the conditions of a transaction have examined. */
+struct compared {
+    size_t ranges_count;
+    size_t rows_count;
+    size_t bytes;
+};
+
 /* Returns whether a key satisfies the condition. `version` is NULL for an absent key. */
 static bool version_satisfies(const struct model_version *version,
-                              const struct txn_condition *condition)
+                              const struct txn_condition *condition, struct compared *compared)
 {
     const struct row_header header = version != NULL ? version->header : (struct row_header){0};
     const uint64_t numbers[] = {[TXN_IF_REVISION] = header.revision,
@@ -658,6 +687,8 @@ static bool version_satisfies(const struct model_version *version,
     int64_t left = (int64_t)numbers[condition->type], right = (int64_t)condition->number;
     if (condition->type == TXN_IF_VALUE) {
         if (version == NULL) return false;
+        if (condition->comparison != TXN_EQUAL || version->value->count == condition->value.count)
+            compared->bytes += version->value->count;
         left = bytes_compare(buf_bytes(version->value), condition->value);
     }
     const bool outcomes[] = {[TXN_EQUAL] = left == right,
@@ -667,23 +698,25 @@ static bool version_satisfies(const struct model_version *version,
     return outcomes[condition->comparison];
 }
 
-/* Returns whether a transaction's conditions hold. A run never reaches the server's limits. */
 static bool model_satisfies(const struct model *model, const struct txn_condition *condition,
-                            raft_index index)
+                            raft_index index, struct compared *compared)
 {
     if (!condition->is_range)
-        return version_satisfies(find_before(model, condition->key, index), condition);
+        return version_satisfies(find_before(model, condition->key, index), condition, compared);
     bool is_empty = true;
+    compared->ranges_count++;
     for (size_t i = 0; i < model->keys_count; i++) {
         if (!key_exists_in(&model->keys[i], condition->key, condition->end)) continue;
-        if (!version_satisfies(key_now(&model->keys[i]), condition)) return false;
+        compared->rows_count++;
+        if (!version_satisfies(key_now(&model->keys[i]), condition, compared)) return false;
         is_empty = false;
     }
-    return !is_empty || version_satisfies(NULL, condition);
+    return !is_empty || version_satisfies(NULL, condition, compared);
 }
 
 /* The operations that a transaction executes, in order, with nested transactions expanded. */
 struct path {
+    struct compared compared;
     uint32_t count;
     const struct txn_op *ops[TXN_COMPOUND_LIST_MAX];
     enum txn_branch branches[TXN_COMPOUND_LIST_MAX]; /* "then" or "else", per nested transaction */
@@ -693,8 +726,8 @@ static enum txn_branch find_path(const struct model *model, const struct txn *tx
                                  struct path *path)
 {
     enum txn_branch branch = TXN_THEN;
-    for (uint32_t i = 0; i < txn->conditions_count; i++) {
-        if (!model_satisfies(model, &txn->conditions[i], index)) branch = TXN_ELSE;
+    for (uint32_t i = 0; i < txn->conditions_count && branch == TXN_THEN; i++) {
+        if (!model_satisfies(model, &txn->conditions[i], index, &path->compared)) branch = TXN_ELSE;
     }
     for (uint32_t i = 0; i < txn->ops_count[branch]; i++) {
         uint32_t at = path->count++;
@@ -713,6 +746,8 @@ static struct change op_change(const struct model *model, const struct txn_op *o
     single->type = op->type;
     single->key = op->key;
     single->value = op->value;
+    single->content_type = op->content_type;
+    single->value_is_json = op->value_is_json;
     single->by = op->by;
     single->ttl_s = op->ttl_s;
     single->lease = op->lease;
@@ -729,7 +764,7 @@ static struct change op_change(const struct model *model, const struct txn_op *o
     return change;
 }
 
-static void encode_op_result(const struct change *change, struct buf *buf)
+static void encode_op_result(const struct change *change, struct buf **results)
 {
     struct txn_result result = {
         .status = change->result.status,
@@ -741,22 +776,53 @@ static void encode_op_result(const struct change *change, struct buf *buf)
         result.value = buf_bytes(change->old->value);
         result.content_type = bytes_of(change->old->content_type);
     }
-    txn_result_encode(&result, buf);
+    size_t bytes = (*results)->count + txn_result_bytes(&result);
+    if (bytes > (*results)->capacity) {
+        struct buf *larger = buf_create(2 * bytes);
+        write_bytes(larger, buf_bytes(*results));
+        buf_release(*results);
+        *results = larger;
+    }
+    txn_result_encode(&result, *results);
 }
 
-/* Returns the status and position of a transaction's first failing operation, or KV_TXN. */
-static struct kv_result try_path(const struct model *model, struct command single,
-                                 const struct path *path, raft_index index)
+/* Counts the keys that a range deletion of the path is the first to delete. Returns the size of their events, or more than TXN_EFFECT_BYTES_MAX if they exceed the limits of the deletion. */
+static size_t try_range(struct model *model, const struct txn_op *op, struct deletion *trial)
 {
+    size_t bytes = 0;
+    for (size_t i = 0; i < model->keys_count; i++) {
+        struct model_key *key = &model->keys[i];
+        if (key->tried_index == trial->index || !key_exists_in(key, op->key, op->value)) continue;
+        key->tried_index = trial->index;
+        if (!deletion_add(model, trial, key, false)) return TXN_EFFECT_BYTES_MAX + 1;
+        bytes += EVENT_HEAD_BYTES + key->key->count;
+    }
+    return bytes;
+}
+
+/* Returns the status and position of a transaction's first failing operation, or KV_TXN. `bytes` is what other tablets write and return. */
+static struct kv_result try_path(struct model *model, struct command single,
+                                 const struct path *path, raft_index index, size_t bytes)
+{
+    struct deletion trial = {.index = index, .is_trial = true};
     int64_t position = -1;
     for (uint32_t i = 0; i < path->count; i++) {
-        if (path->ops[i]->type == COMMAND_TXN) continue;
+        const struct txn_op *op = path->ops[i];
+        if (op->type == COMMAND_TXN) continue;
         position++;
-        if (path->ops[i]->type == COMMAND_DELETE_RANGE) continue;
-        struct change change = op_change(model, path->ops[i], &single, index);
-        buf_release(change.value);
-        if (change.result.status > KV_NOT_FOUND && change.result.status != KV_FOUND)
-            return (struct kv_result){.status = change.result.status, .number = position};
+        if (op->type == COMMAND_DELETE_RANGE) {
+            bytes += try_range(model, op, &trial);
+        } else {
+            struct change change = op_change(model, op, &single, index);
+            if (op->type != COMMAND_GET) bytes += key_excess_bytes(op->key.count);
+            if (change.result.status == KV_FOUND) bytes += change.old->value->count;
+            if (change.value != NULL) bytes += change.value->count;
+            buf_release(change.value);
+            if (change.result.status > KV_NOT_FOUND && change.result.status != KV_FOUND)
+                return (struct kv_result){.status = change.result.status, .number = position};
+        }
+        if (bytes > TXN_EFFECT_BYTES_MAX)
+            return (struct kv_result){.status = KV_TXN_TOO_LARGE, .number = position};
     }
     return (struct kv_result){.status = KV_TXN};
 }
@@ -764,7 +830,7 @@ static struct kv_result try_path(const struct model *model, struct command singl
 static void keep_path(struct model *model, struct command single, const struct path *path,
                       raft_index index, struct model_step *step)
 {
-    step->results = buf_create(MODEL_RESULTS_BYTES_MAX);
+    step->results = buf_create(0);
     uint64_t revision = model->revision + 1;
     for (uint32_t i = 0; i < path->count; i++) {
         const struct txn_op *op = path->ops[i];
@@ -777,7 +843,7 @@ static void keep_path(struct model *model, struct command single, const struct p
             change = op_change(model, op, &single, index);
             if (change.is_change) change_keep(model, &change, index, step->time_us, revision);
         }
-        encode_op_result(&change, step->results);
+        encode_op_result(&change, &step->results);
     }
 }
 
@@ -787,8 +853,15 @@ static struct kv_result run_txn(struct model *model, const struct command *comma
     static struct path path;
     struct txn *txn = txn_of_command(command);
     path.count = 0;
+    path.compared = (struct compared){0};
     enum txn_branch branch = find_path(model, txn, index, &path);
-    struct kv_result result = try_path(model, *command, &path, index);
+    struct kv_result result = try_path(model, *command, &path, index, 0);
+    if (command->is_compound && (path.compared.ranges_count > TXN_COMPARED_RANGES_MAX ||
+                                 path.compared.rows_count > TXN_COMPARED_ROWS_MAX ||
+                                 path.compared.bytes > TXN_COMPARED_BYTES_MAX)) {
+        result = (struct kv_result){.status = KV_TXN_TOO_LARGE, .number = TXN_FAILED_IN_CONDITIONS};
+        branch = TXN_THEN;
+    }
     if (result.status == KV_TXN) {
         keep_path(model, *command, &path, index, step);
         result.results = buf_bytes(step->results);
@@ -819,10 +892,13 @@ static struct path *path_of_branch(const struct txn *part, enum txn_branch branc
 }
 
 /* Applies the PREPARE of a two-phase commit. The participant's vote is not modelled, because
- * serial.c checks the outcome. A run never reaches the limits on open transactions. */
+ * serial.c checks the outcome. */
 static struct kv_result run_prepare(struct model *model, const struct command *command)
 {
     struct attempt_id id = attempt_step_of(command).id;
+    if (model->intents_count == KV_INTENTS_MAX ||
+        model->parts_bytes + attempt_step_of(command).part.count > KV_INTENTS_BYTES_MAX)
+        return (struct kv_result){.status = KV_TOO_MANY_ATTEMPTS};
     bool is_refused = find_attempt(model->intents, model->intents_count, id) != NULL;
     struct txn *part = txn_of_command(command);
     for (uint32_t i = 0; i < part->conditions_count; i++) key_make(model, part->conditions[i].key);
@@ -830,17 +906,19 @@ static struct kv_result run_prepare(struct model *model, const struct command *c
         for (uint32_t i = 0; i < part->ops_count[branch]; i++)
             key_make(model, part->ops[branch][i].key);
     }
-    txn_destroy(part);
     for (size_t i = 0; i < model->keys_count; i++) {
         const struct model_version *version = key_now(&model->keys[i]);
-        uint64_t deadline_us = version != NULL ? version->header.expiry.deadline_us : 0;
-        if (version != NULL && version->header.expiry.lease != 0)
-            deadline_us =
-                lease_find(model, version->header.expiry.lease, model->steps_count)->deadline_us;
-        is_refused |= deadline_us != 0 && deadline_us <= model->lease_time_us &&
-                      model_lock_needed(command, buf_bytes(model->keys[i].key)) != MODEL_LOCK_NONE;
+        if (version == NULL || !expiry_is_set(version->header.expiry) ||
+            lock_of_txn(part, buf_bytes(model->keys[i].key)) == MODEL_LOCK_NONE)
+            continue;
+        struct expiry expiry = version->header.expiry;
+        if (expiry.lease != 0)
+            expiry.deadline_us = lease_find(model, expiry.lease, model->steps_count)->deadline_us;
+        is_refused |= expiry.deadline_us <= model->lease_time_us;
     }
+    txn_destroy(part);
     if (is_refused) return (struct kv_result){.status = KV_LOCKED};
+    change_locks(model, command, 1);
     model->intents = model_grow(model->intents, model->intents_count, &model->intents_capacity,
                                 sizeof *model->intents);
     model->intents[model->intents_count++] =
@@ -859,10 +937,11 @@ static struct kv_result run_finish(struct model *model, const struct command *co
     if (finish.outcome != ATTEMPT_ABORTED) {
         struct txn *part = txn_of_command(&prepare);
         const struct path *path = path_of_branch(part, (enum txn_branch)finish.outcome);
-        if (try_path(model, prepare, path, index).status == KV_TXN)
+        if (try_path(model, prepare, path, index, 0).status == KV_TXN)
             keep_path(model, prepare, path, index, step);
         txn_destroy(part);
     }
+    change_locks(model, &prepare, -1);
     buf_release(intent->prepare);
     *intent = model->intents[--model->intents_count];
     return (struct kv_result){.status = KV_DELETED};
@@ -874,53 +953,65 @@ static struct kv_result run_decide(struct model *model, const struct command *co
     const struct attempt_step decide = attempt_step_of(command);
     if (decide.id.start_us < model->fence_us ||
         find_attempt(model->commits, model->commits_count, decide.id) != NULL) {
-        return (struct kv_result){.status = KV_FENCED};
+        return (struct kv_result){.status = KV_FENCED, .number = (int64_t)model->fence_us};
     }
+    if (model->commits_count == KV_COMMITS_MAX)
+        return (struct kv_result){.status = KV_TOO_MANY_ATTEMPTS};
     struct txn *part = txn_of_command(command);
     enum txn_branch branch = decide.conditions_hold ? TXN_THEN : TXN_ELSE;
     for (uint32_t i = 0; i < part->conditions_count; i++) {
-        if (!model_satisfies(model, &part->conditions[i], index)) branch = TXN_ELSE;
+        if (!model_satisfies(model, &part->conditions[i], index, &(struct compared){0}))
+            branch = TXN_ELSE;
     }
     const struct verdict *verdict = &decide.verdicts[branch];
     const struct path *path = path_of_branch(part, branch);
-    struct kv_result result = try_path(model, *command, path, index);
+    struct kv_result result = try_path(model, *command, path, index,
+                                       verdict->status == KV_TXN ? verdict->effect_bytes : 0);
     if (result.status != KV_TXN) result.number = verdict->positions.data[result.number];
     if (verdict->status != KV_TXN && (result.status == KV_TXN || verdict->position < result.number))
         result = (struct kv_result){.status = verdict->status, .number = verdict->position};
-    if (result.status == KV_TXN) keep_path(model, *command, path, index, step);
+    if (result.status == KV_TXN) {
+        keep_path(model, *command, path, index, step);
+        result.results = buf_bytes(step->results);
+    }
     txn_destroy(part);
     result.flags = branch == TXN_ELSE ? KV_RESULT_ELSE : 0;
     if (result.status != KV_TXN || verdict->writers == 0) return result;
+    result.flags |= KV_RESULT_COMMITTED;
     model->commits = model_grow(model->commits, model->commits_count, &model->commits_capacity,
                                 sizeof *model->commits);
-    model->commits[model->commits_count++] = (struct model_attempt){.id = decide.id};
+    model->commits[model->commits_count++] =
+        (struct model_attempt){.id = decide.id, .flags = result.flags};
     return result;
 }
 
 static struct kv_result run_resolve(struct model *model, const struct command *command)
 {
     struct attempt_id id = attempt_step_of(command).id;
-    if (find_attempt(model->commits, model->commits_count, id) != NULL)
-        return (struct kv_result){.status = KV_TXN};
+    const struct model_attempt *record = find_attempt(model->commits, model->commits_count, id);
+    if (record != NULL) return (struct kv_result){.status = KV_TXN, .flags = record->flags};
     model->fence_us = TL_MAX(model->fence_us, id.start_us + 1);
-    return (struct kv_result){.status = KV_FENCED};
+    return (struct kv_result){.status = KV_FENCED, .number = (int64_t)model->fence_us};
 }
 
 static struct kv_result run_forget(struct model *model, const struct command *command)
 {
+    size_t count = model->commits_count;
     for (size_t at = 0; at < command->value.count; at += ATTEMPT_ID_BYTES) {
         struct model_attempt *record = find_attempt(model->commits, model->commits_count,
                                                     attempt_id_get(command->value.data + at));
         if (record != NULL) *record = model->commits[--model->commits_count];
     }
-    return (struct kv_result){.status = KV_DELETED};
+    return (struct kv_result){.status = KV_DELETED,
+                              .number = (int64_t)(count - model->commits_count)};
 }
 
 static struct kv_result run_release(struct model *model, const struct command *command)
 {
-    if (model->hold_id != (uint64_t)command->by) return (struct kv_result){.status = KV_NOT_FOUND};
-    model->hold_id = 0;
-    return (struct kv_result){.status = KV_DELETED};
+    bool is_held = model->hold_id == (uint64_t)command->by;
+    if (is_held) model->hold_id = 0;
+    return (struct kv_result){.status = is_held ? KV_DELETED : KV_NOT_FOUND,
+                              .number = (int64_t)model->intents_count};
 }
 
 /* Returns the log index at which a transaction across tablets sees the key. */
@@ -937,12 +1028,12 @@ void model_predict(const struct model *models, raft_group home, const struct com
     for (uint32_t i = 0; i < txn->conditions_count; i++) {
         struct bytes key = txn->conditions[i].key;
         if (!model_satisfies(&models[tablet_of_key(key)], &txn->conditions[i],
-                             predicted_index(models, home, key))) {
+                             predicted_index(models, home, key), &(struct compared){0})) {
             branch = TXN_ELSE;
         }
     }
     struct kv_result result = {.status = KV_TXN, .flags = branch == TXN_ELSE ? KV_RESULT_ELSE : 0};
-    struct buf *results = buf_create(MODEL_RESULTS_BYTES_MAX);
+    struct buf *results = buf_create(0);
     struct model_write *writes = out_prediction->writes;
     uint32_t count = 0;
     for (uint32_t i = 0; i < txn->ops_count[branch] && result.status == KV_TXN; i++) {
@@ -960,20 +1051,19 @@ void model_predict(const struct model *models, raft_group home, const struct com
             while (count > 0) buf_release(writes[--count].value);
             break;
         }
-        encode_op_result(&change, results);
+        encode_op_result(&change, &results);
     }
     out_prediction->result = result;
-    out_prediction->results = buf_copy(buf_bytes(results));
+    out_prediction->results = results;
     out_prediction->may_write = txn_traits(txn).may_write;
     out_prediction->writes_count = count;
-    buf_release(results);
     txn_destroy(txn);
 }
 
 /* ---- applying a command of any type ---- */
 
-static struct kv_result run_any(struct model *model, const struct command *command,
-                                raft_index index, struct model_step *step)
+struct kv_result model_run(struct model *model, const struct command *command, raft_index index,
+                           struct model_step *step)
 {
     switch (command->type) {
     case COMMAND_TXN:
@@ -984,7 +1074,11 @@ static struct kv_result run_any(struct model *model, const struct command *comma
         return run_grant(model, command);
     case COMMAND_RENEW:
     case COMMAND_REVOKE:
-        return run_renew_or_revoke(model, command);
+        return command->lease == 0 ? run_renew_list(model, command, step)
+                                   : run_renew_or_revoke(model, command);
+    case COMMAND_LOAD:
+    case COMMAND_SEAL:
+        return model_restore(model, command, step->time_us);
     case COMMAND_TICK:
         return run_tick(model);
     case COMMAND_MARK:
@@ -1003,135 +1097,12 @@ static struct kv_result run_any(struct model *model, const struct command *comma
         return run_forget(model, command);
     case COMMAND_HOLD:
         model->hold_id = (uint64_t)command->by;
-        return (struct kv_result){.status = KV_CREATED};
+        return (struct kv_result){.status = KV_CREATED, .number = (int64_t)model->intents_count};
     case COMMAND_RELEASE:
         return run_release(model, command);
     default:
         return run_command(model, command, index, step->time_us);
     }
-}
-
-/* ---- idempotency records ---- */
-
-/* Returns the hash that identifies a retried command. A commit decision uses its transaction's. */
-static struct hash128 fingerprint_of(const struct command *command)
-{
-    return command->type == COMMAND_DECIDE ? command->fingerprint : command_fingerprint(command);
-}
-
-/* Returns the time from which the age of an idempotency record counts for eviction. */
-static uint64_t queue_time_us(const struct model_record *record)
-{
-    if (record->sequence == 0) return record->time_us;
-    return (record->time_us / RECORD_QUEUE_STEP_US + 1) * RECORD_QUEUE_STEP_US - 1;
-}
-
-/* Returns the oldest idempotency record at or after `position`. */
-static struct model_record *record_from(const struct model *model, size_t position)
-{
-    while (model->records[position].has_moved) position++;
-    return &model->records[position];
-}
-
-/* Returns how many idempotency records must be evicted before the command can add its record. */
-static uint64_t count_in_the_way(const struct model *model, const struct command *command)
-{
-    int64_t limit = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
-    int64_t count = (int64_t)(model->plain_count + model->sessions_count) + 1 - limit;
-    if (command->sequence == 0) {
-        count = TL_MAX(count, (int64_t)model->plain_count + 1 - (7 * limit + 7) / 8);
-    }
-    return (uint64_t)TL_MAX(count, 0);
-}
-
-/* Evicts expired idempotency records. If `command` is not NULL and needs space for its record, also
- * evicts records that have reached the minimum age. */
-static void evict_records(struct model *model, uint64_t time_us, const struct command *command)
-{
-    for (uint32_t i = 0; i < RECORD_EVICT_MAX && model->records_first < model->records_count; i++) {
-        const struct model_record *oldest = record_from(model, model->records_first);
-        bool is_old = time_us > queue_time_us(oldest) + RECORD_KEEP_US;
-        bool is_young = time_us <= queue_time_us(oldest) + RECORD_KEEP_MIN_US;
-        if (!is_old && (is_young || command == NULL || count_in_the_way(model, command) == 0))
-            break;
-        model->records_first = (size_t)(oldest - model->records) + 1;
-        *(oldest->sequence != 0 ? &model->sessions_count : &model->plain_count) -= 1;
-        model->evictions_count++;
-        model->session_evictions_count += oldest->sequence != 0;
-    }
-}
-
-static void write_record(struct model *model, struct model_record *old,
-                         const struct command *command, uint64_t time_us,
-                         const struct kv_result *result)
-{
-    struct model_record record = {
-        .key = command->idempotency_key,
-        .sequence = command->sequence,
-        .fingerprint = fingerprint_of(command),
-        .time_us = time_us,
-        .result = *result,
-    };
-    if (result->results.count > RECORD_RESULTS_BYTES_MAX)
-        record.result.results = bytes_make(NULL, 0);
-    if (old != NULL && queue_time_us(old) == queue_time_us(&record)) {
-        *old = record;
-        return;
-    }
-    bool is_moved = old != NULL;
-    if (is_moved) {
-        old->has_moved = true;
-    } else {
-        *(record.sequence != 0 ? &model->sessions_count : &model->plain_count) += 1;
-    }
-    model->records = model_grow(model->records, model->records_count, &model->records_capacity,
-                                sizeof *model->records);
-    model->records[model->records_count++] = record;
-    if (is_moved) evict_records(model, time_us, NULL);
-}
-
-static struct kv_result repeat(struct model *model, const struct command *command,
-                               const struct model_record *record)
-{
-    if (command->sequence < record->sequence) {
-        model->stale_sequences_count++;
-        return (struct kv_result){.status = KV_STALE_SEQUENCE};
-    }
-    if (!hash_equal(record->fingerprint, fingerprint_of(command))) {
-        return (struct kv_result){.status = KV_KEY_REUSED};
-    }
-    model->idempotent_retries_count++;
-    struct kv_result result = record->result;
-    result.flags |= KV_RESULT_REPLAYED;
-    if (command->type == COMMAND_PUT || command->type == COMMAND_DELETE) {
-        result.number = (int64_t)record->time_us;
-    }
-    return result;
-}
-
-static struct kv_result run_keyed(struct model *model, const struct command *command,
-                                  raft_index index, struct model_step *step)
-{
-    uint64_t time_us = step->time_us;
-    struct model_record *record = record_find(model, command->idempotency_key);
-    if (record != NULL && (record->sequence == 0) != (command->sequence == 0)) {
-        return (struct kv_result){.status = KV_KEY_REUSED};
-    }
-    if (record != NULL && command->sequence <= record->sequence) {
-        return repeat(model, command, record);
-    }
-    if (record == NULL) evict_records(model, time_us, command);
-    uint64_t count = record == NULL ? count_in_the_way(model, command) : 0;
-    if (count > 0) {
-        size_t oldest = (size_t)(record_from(model, model->records_first) - model->records);
-        uint64_t free_us =
-            queue_time_us(record_from(model, oldest + count - 1)) + RECORD_KEEP_MIN_US + 1;
-        uint64_t wait_us = free_us > time_us ? free_us - time_us : 0;
-        return (struct kv_result){.status = KV_TOO_MANY_RECORDS, .number = (int64_t)wait_us};
-    }
-    struct kv_result result = run_any(model, command, index, step);
-    if (result.status != KV_FENCED) write_record(model, record, command, time_us, &result);
-    return result;
 }
 
 static enum tl_err step_command(struct model *model, const struct buf *entry,
@@ -1147,8 +1118,8 @@ static enum tl_err step_command(struct model *model, const struct buf *entry,
     if (is_blocked(model, &command)) {
         step->result.status = KV_LOCKED;
     } else {
-        step->result =
-            (command.has_idempotency_key ? run_keyed : run_any)(model, &command, index, step);
+        step->result = (command.has_idempotency_key ? model_run_keyed : model_run)(model, &command,
+                                                                                   index, step);
     }
     step->result.index = index;
     step->result.time_us = step->time_us;

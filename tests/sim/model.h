@@ -19,7 +19,6 @@ struct model_version {
     bool exists;
     struct row_header header; /* the row's metadata, without checksums */
     struct buf *value;        /* the value; NULL if the key does not exist */
-    /* The value's content type, set only when an increment creates the key. */
     const char *content_type;
     raft_index ttl_index; /* the log entry that set the key's expiry time */
     uint64_t ttl_s;       /* the time to live that the key was last given */
@@ -29,11 +28,13 @@ struct model_version {
 struct model_lease {
     uint64_t id;
     uint64_t ttl_s;
-    uint64_t deadline_us;
+    uint64_t deadline_us; /* 0 if the lease has ended, but still has keys */
+    bool is_revoked;
     char owner[LEASE_OWNER_BYTES_MAX + 1];
     raft_index index;
     /* The log entry that renewed or ended the lease; 0 if there is none yet. */
     raft_index end_index;
+    raft_index skipped_index; /* the last tick that has skipped the lease because of a lock */
 };
 
 struct model_event {
@@ -53,8 +54,12 @@ struct model_expiry {
     uint64_t ttl_s;
 };
 
+enum model_lock { MODEL_LOCK_NONE, MODEL_LOCK_SHARED, MODEL_LOCK_EXCLUSIVE };
+
 struct model_key {
     struct buf *key;
+    int locks_count[MODEL_LOCK_EXCLUSIVE + 1]; /* the intents that hold each kind of lock */
+    raft_index tried_index; /* the last transaction that has had the key in a deleted range */
     struct model_version *versions;
     size_t versions_count;
     size_t versions_capacity;
@@ -87,6 +92,7 @@ struct model_step {
 struct model_attempt {
     struct attempt_id id;
     struct buf *prepare; /* a copy of the PREPARE entry; NULL in the record of a commit decision */
+    uint8_t flags;       /* the flags of the result of a commit decision */
 };
 
 struct model_record {
@@ -137,6 +143,11 @@ struct model {
     struct model_attempt *commits;
     size_t commits_count;
     size_t commits_capacity;
+    size_t parts_bytes; /* the total size of the parts of all intents */
+    char **texts;       /* content types and recorded results */
+    size_t texts_count;
+    size_t texts_capacity;
+    uint64_t restored_us; /* the log time at which a restore was sealed, or 0 */
     uint64_t fence_us;
     uint64_t hold_id;
 };
@@ -155,8 +166,6 @@ struct model_prediction {
     } writes[TXN_LIST_MAX];
 };
 
-enum model_lock { MODEL_LOCK_NONE, MODEL_LOCK_SHARED, MODEL_LOCK_EXCLUSIVE };
-
 void model_init(struct model *model);
 void model_deinit(struct model *model);
 
@@ -174,8 +183,11 @@ const struct model_lease *model_find_lease(const struct model *model, uint64_t i
 size_t model_events_after(const struct model *model, uint64_t revision);
 /* Returns whether a stored row's header matches the model's version of the key. */
 bool model_has_header(const struct model_version *version, const struct row_header *header);
-/* Returns the kind of lock that a command needs on the key. Does not support transactions with the
- * extensions for etcd's API. */
+/* Returns the stored form of a version that exists. The caller releases it. */
+struct buf *model_encode_row(struct bytes key, const struct model_version *version);
+/* Returns the digest of the current rows, as in struct group_state. */
+struct hash128 model_rows_digest(const struct model *model);
+/* Returns the kind of lock that a command needs on the key. */
 enum model_lock model_lock_needed(const struct command *command, struct bytes key);
 /* Computes the outcome of a transaction across tablets, without changing `models`, which is indexed
  * by tablet. The tablet that records the decision is read as it was before its last entry. */

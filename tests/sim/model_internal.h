@@ -1,0 +1,45 @@
+/* model_internal.h - what the files of the reference model share. */
+
+#ifndef TL_SIM_MODEL_INTERNAL_H
+#define TL_SIM_MODEL_INTERNAL_H
+
+#include "model.h"
+
+/* The state of a key before and after a command. */
+struct change {
+    const struct command *command;
+    const struct model_version *old; /* the previous version; NULL if the key was absent */
+    struct kv_result result;
+    bool is_change;
+    struct buf *value; /* the new value; NULL if the key is deleted */
+    struct bytes content_type;
+    bool is_expired;
+    bool keeps_value; /* true if a put in a transaction leaves the value unchanged */
+    bool keeps_expiry;
+};
+
+/* These functions compute the new value of a change, or set the status with which it fails. */
+void model_append(struct change *change);
+void model_list_append(struct change *change);
+void model_increment(struct change *change);
+
+/* Executes a command, regardless of its idempotency key. */
+struct kv_result model_run(struct model *model, const struct command *command, raft_index index,
+                           struct model_step *step);
+/* Executes a command with an idempotency key, or returns its recorded result. */
+struct kv_result model_run_keyed(struct model *model, const struct command *command,
+                                 raft_index index, struct model_step *step);
+/* Adds the idempotency record of a backup, unless its key has one. */
+void model_load_record(struct model *model, struct bytes env_key, struct bytes value,
+                       uint64_t time_us);
+/* Executes a COMMAND_LOAD or COMMAND_SEAL. */
+struct kv_result model_restore(struct model *model, const struct command *command,
+                               uint64_t time_us);
+
+/* These functions give a key or a lease its next state, without an event. */
+void model_set_key(struct model *model, struct bytes key, const struct model_version *version);
+void model_set_lease(struct model *model, struct model_lease lease);
+/* Returns a copy with a final NUL that lasts as long as the model. */
+const char *model_keep_text(struct model *model, struct bytes text);
+
+#endif
