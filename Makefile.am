@@ -81,6 +81,7 @@ include src/client/local.mk
 include src/trilithd/local.mk
 include src/trilith/local.mk
 include tests/sim/local.mk
+include tests/random/local.mk
 include tests/system/local.mk
 include bench/local.mk
 

@@ -1,4 +1,5 @@
-/* model.c - the sequential reference model. It has no index but the order of its keys, because it must be obviously correct. */
+/* model.c - the sequential reference model. It has no index but the order of its keys, because it
+ * must be obviously correct. */
 
 #include "model_internal.h"
 
@@ -609,7 +610,8 @@ static void add_expiry(struct model *model, struct model_expiry expiry)
     model->expiries[model->expiries_count++] = expiry;
 }
 
-/* Expires a lease, unless a key is locked. Only the first lease of a tick may lose just a part of its keys. Returns whether the tick continues. */
+/* Expires a lease, unless a key is locked. Only the first lease of a tick may lose just a part of
+ * its keys. Returns whether the tick continues. */
 static bool expire_lease(struct model *model, struct deletion *deletion, struct model_lease *lease)
 {
     struct deletion trial = *deletion;
@@ -786,7 +788,8 @@ static void encode_op_result(const struct change *change, struct buf **results)
     txn_result_encode(&result, *results);
 }
 
-/* Counts the keys that a range deletion of the path is the first to delete. Returns the size of their events, or more than TXN_EFFECT_BYTES_MAX if they exceed the limits of the deletion. */
+/* Counts the keys that a range deletion of the path is the first to delete. Returns the size of
+ * their events, or more than TXN_EFFECT_BYTES_MAX if they exceed the limits of the deletion. */
 static size_t try_range(struct model *model, const struct txn_op *op, struct deletion *trial)
 {
     size_t bytes = 0;
@@ -800,7 +803,8 @@ static size_t try_range(struct model *model, const struct txn_op *op, struct del
     return bytes;
 }
 
-/* Returns the status and position of a transaction's first failing operation, or KV_TXN. `bytes` is what other tablets write and return. */
+/* Returns the status and position of a transaction's first failing operation, or KV_TXN. `bytes` is
+ * what other tablets write and return. */
 static struct kv_result try_path(struct model *model, struct command single,
                                  const struct path *path, raft_index index, size_t bytes)
 {

@@ -36,8 +36,8 @@ const uint8_t *lmdb_tree_page(const struct lmdb_tree *tree, uint64_t number);
 /* Returns the root page of the newest commit. No commit may run during the call. */
 uint64_t lmdb_tree_newest_root(const uint8_t *map, size_t page_bytes);
 
-/* Finds the offset in a file of the first key of its unnamed database. No commit may run. Returns 0,
- * an errno, or MDB_CORRUPTED, which includes an empty database. */
+/* Finds the offset in a file of the first key of its unnamed database. No commit may run. Returns
+ * 0, an errno, or MDB_CORRUPTED, which includes an empty database. */
 int lmdb_tree_find_first_key(int fd, size_t page_bytes, size_t *out_offset);
 
 /* The pages from the root towards a leaf, and the index of a node in each of them. */

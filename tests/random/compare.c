@@ -1,0 +1,184 @@
+/* compare.c - compares a replica with the model, at the index that the replica has applied. */
+
+#include "random.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "src/store/env/lmdb_walk.h"
+#include "trilith/store/file_check.h"
+
+struct tl_fault fault;
+
+void require_ok(enum tl_err err, const char *call)
+{
+    if (err == TL_OK) return;
+    fprintf(stderr, "%s: %s: %s\n", call, tl_err_text(err), fault.reason);
+    abort();
+}
+
+static void require_equal(const struct replica *replica, uint64_t found, uint64_t expected,
+                          const char *name)
+{
+    if (found == expected) return;
+    raft_index index = replica->state.group.index;
+    fprintf(stderr,
+            "after entry %" PRIu64 " (command type %u), %s is %" PRIu64 ", expected %" PRIu64 "\n",
+            index, command_type_of(entry_payload(replica->run->log[index - 1].entry)), name, found,
+            expected);
+    abort();
+}
+#define SAME(found, expected) \
+    require_equal(replica, (uint64_t)(found), (uint64_t)(expected), #found)
+#define HOLDS(condition) SAME(condition, true)
+
+static void compare_result(const struct replica *replica, const struct kv_result *result,
+                           const struct kv_result *expected)
+{
+    SAME(result->status, expected->status);
+    HOLDS(kv_result_is_valid(result));
+    if (result->status == KV_PREPARED) return; /* the model has no votes */
+    SAME(result->flags, expected->flags);
+    SAME(result->revision, expected->revision);
+    SAME(result->version, expected->version);
+    SAME(result->number, expected->number);
+    HOLDS(bytes_equal(result->results, expected->results));
+}
+
+void compare_step(struct replica *replica, const struct kv_result *result)
+{
+    const struct group_state *state = &replica->state.group;
+    const struct model_step *step = model_step(&replica->run->model, state->index);
+    if (result != NULL) compare_result(replica, result, &step->result);
+
+    SAME(state->revision, step->revision);
+    SAME(state->rows_count, step->rows_count);
+    SAME(group_state_records_count(state), step->records_count);
+    SAME(state->formats, step->formats);
+    SAME(state->compacted_revision, step->compacted_revision);
+    SAME(state->lease_time_us, step->lease_time_us);
+    SAME(state->deadlines_count, step->deadlines_count);
+    SAME(state->leases_count, step->leases_count);
+    SAME(state->intents_count, step->intents_count);
+    SAME(state->commits_count, step->commits_count);
+    SAME(state->fence_us, step->fence_us);
+    SAME(state->hold_id, step->hold_id);
+
+    /* The digest must not depend on when a replica has flushed or restarted. */
+    struct hash128 digest = group_state_digest(state),
+                   *first = &replica->run->log[state->index - 1].digest;
+    if (hash_equal(*first, (struct hash128){0})) *first = digest;
+    HOLDS(hash_equal(digest, *first));
+}
+
+void compare_page_size(const char *dir, uint32_t old_page_bytes)
+{
+    struct lmdb_file file;
+    REQUIRE_OK(lmdb_file_open(dir, GROUP, &file, &fault));
+    TL_ASSERT(file.version.main.page_bytes == (old_page_bytes != 0 ? old_page_bytes : 4 * KIB));
+    lmdb_file_close(&file);
+}
+
+/* ---- rows ---- */
+
+/* Returns whether a row, which is empty for an absent key, is the model's version. */
+static bool is_version(struct bytes row, struct bytes key, const struct model_version *version)
+{
+    if (version == NULL || !version->exists) return row.count == 0;
+    struct buf *expected = model_encode_row(key, version);
+    bool is_equal = bytes_equal(row, buf_bytes(expected));
+    buf_release(expected);
+    return is_equal;
+}
+
+struct walk {
+    const struct replica *replica;
+    bool is_reverse;
+    struct bytes last;
+    uint64_t rows_count;
+};
+
+static bool on_item(void *context, struct bytes env_key, struct bytes row)
+{
+    struct walk *walk = context;
+    const struct replica *replica = walk->replica;
+    if (env_key.data[0] != ENV_KEY_ROW) return false;
+    int order = bytes_compare(env_key, walk->last);
+    HOLDS(walk->is_reverse ? order < 0 : order > 0);
+    walk->last = env_key;
+
+    struct bytes key = bytes_skip(env_key, 1);
+    HOLDS(is_version(row, key, model_find(&replica->run->model, key, replica->state.group.index)));
+    walk->rows_count += row.data != NULL;
+    return true;
+}
+
+static void compare_rows(const struct replica *replica)
+{
+    const struct model *model = &replica->run->model;
+    struct view_reader *reader;
+    raft_index index;
+    REQUIRE_OK(view_reader_create(replica->views, &reader));
+    REQUIRE_OK(view_begin(reader, &index, &fault));
+
+    struct walk walk = {.replica = replica, .is_reverse = one_in(2)};
+    const uint8_t start = (uint8_t)(ENV_KEY_ROW + walk.is_reverse);
+    walk.last = bytes_make(&start, 1);
+    REQUIRE_OK(view_walk(reader, walk.last, walk.is_reverse, on_item, &walk, &fault));
+    SAME(walk.rows_count, replica->state.group.rows_count);
+
+    for (size_t i = 0; i < model->keys_count; i += any_size(8)) {
+        uint8_t space[ENV_KEY_BYTES_MAX];
+        struct bytes key = buf_bytes(model->keys[i].key), row = {0};
+        enum tl_err err = view_get(reader, env_key_make(ENV_KEY_ROW, key, space), &row, &fault);
+        if (err != TL_ERR_NOT_FOUND) require_ok(err, "view_get()");
+        HOLDS(is_version(row, key, model_find(model, key, index)));
+    }
+    view_end(reader);
+    view_reader_destroy(reader);
+}
+
+/* ---- events ---- */
+
+/* Checks that a history has exactly the events of the revisions that it claims to have. */
+static void compare_history(const struct replica *replica, struct history *history, bool has_rows)
+{
+    const struct model *model = &replica->run->model;
+    uint64_t after = history_first(history) - 1;
+    struct history_cursor cursor = history_seek(history, after);
+    struct event event;
+    size_t end = model_events_after(model, replica->state.group.revision);
+    for (size_t i = model_events_after(model, after); i < end; i++) {
+        const struct model_event *expected = &model->events[i];
+        if (!has_rows && expected->row.exists) continue;
+        HOLDS(history_next(&cursor, &event));
+        SAME(event.revision, expected->revision);
+        HOLDS(bytes_equal(event.key, expected->key));
+        if (!has_rows) continue;
+
+        SAME(event.is_expired, expected->is_expired);
+        HOLDS(is_version(event.row, event.key, &expected->row));
+        HOLDS(event.is_previous_dropped ||
+              is_version(event.previous, event.key, &expected->previous));
+    }
+    HOLDS(!history_next(&cursor, &event));
+}
+
+void compare_all(struct replica *replica)
+{
+    compare_step(replica, NULL);
+    compare_rows(replica);
+    compare_history(replica, replica->state.history, true);
+    compare_history(replica, replica->state.deletions, false);
+
+    /* A scrub must not find damage, because it would find the same in every replica. */
+    struct table_reader *reader;
+    struct table_totals totals;
+    raft_index index;
+    REQUIRE_OK(table_reader_create(replica->table, &reader));
+    REQUIRE_OK(table_reader_begin(reader, &index, &fault));
+    REQUIRE_OK(table_verify(reader, NULL, NULL, &totals, &fault));
+    table_reader_destroy(reader);
+    REQUIRE_OK(file_check_offline(table_dir(replica->table), GROUP, &fault));
+}
