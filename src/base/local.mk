@@ -3,6 +3,7 @@ libbase_a_SOURCES = src/base/address.c src/base/assert.c src/base/buf.c src/base
     src/base/crash_point.c src/base/error.c src/base/fault_command.c src/base/hash.c \
     src/base/histogram.c src/base/log.c src/base/prng.c src/base/std_streams.c src/base/utf8.c \
     src/base/variables.c include/trilith/base/variables.h \
+    src/base/current_entry.c include/trilith/base/current_entry.h \
     src/base/duration.c include/trilith/base/duration.h \
     src/base/base64.c include/trilith/base/base64.h \
     include/trilith/base/address.h include/trilith/base/assert.h include/trilith/base/buf.h \

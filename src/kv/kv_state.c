@@ -17,6 +17,8 @@
 
 #include "kv_internal.h"
 
+#include "trilith/base/crash_point.h"
+
 enum tl_err kv_apply_corrupt(struct kv_apply *apply, const char *reason)
 {
     TL_ASSERT(reason != NULL);
@@ -294,6 +296,7 @@ enum tl_err kv_state_apply(struct kv_state *state, struct kv_table *table, const
     apply.group.time_us = apply.time_us;
     apply.group.chain_hash = entry_hash(entry);
     kv_apply_check(&apply);
+    CRASH_POINT("apply-begun");
     err = apply_entry(&apply, entry, out_result);
     if (err != TL_OK) {
         state->fault_reason = apply.fault_reason;

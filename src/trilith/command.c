@@ -77,6 +77,8 @@ const struct argp_option command_options[] = {
     {"dir", OPTION_DIR, "DIR", 0, "read the data directory of a stopped node", 0},
     {"salvage", OPTION_SALVAGE, NULL, 0, "with --dir, save what is intact in a damaged directory",
      0},
+    {"stop-before", OPTION_STOP_BEFORE, "GROUP:INDEX", 0,
+     "with --dir, leave out this log entry and the later ones of its group", 0},
     {"etcd", OPTION_ETCD, "URL", 0, "read the keys and leases of a running etcd", 0},
     {"allow-missing", OPTION_ALLOW_MISSING, NULL, 0,
      "continue although some groups or ranges of keys are unavailable", 0},
@@ -267,6 +269,30 @@ static const char *parse_path(const struct value *value)
         (void)command_refuse(value->command, "--%s is empty; expected a path", value->option);
     }
     return value->text;
+}
+
+/* Stores a value of --stop-before. A group has no state before its first entry. */
+static void set_stop(const struct value *value)
+{
+    struct cli *cli = value->command->cli;
+    char *end;
+    errno = 0;
+    long long group = strtoll(value->text, &end, 10);
+    long long index = end != value->text && *end == ':' ? strtoll(end + 1, &end, 10) : 0;
+
+    if (errno != 0 || *end != '\0' || group < 0 || group >= CLI_GROUPS_MAX || index < 2) {
+        (void)command_refuse(value->command,
+                             "--stop-before takes a group from 0 to %u and an index above 1, such "
+                             "as 1:5012, not \"%s\"",
+                             CLI_GROUPS_MAX - 1, value->text);
+    } else if (cli->stop_indexes[group] != 0) {
+        (void)command_refuse(value->command,
+                             "--stop-before names group %lld twice; expected only its lowest index",
+                             group);
+    } else {
+        cli->stop_indexes[group] = (uint64_t)index;
+        cli->has_stop = true;
+    }
 }
 
 static void set_flag(struct cli *cli, int key)
@@ -479,6 +505,9 @@ static void set_own_option(struct command *command, int key, const struct value 
     case OPTION_ETCD:
         cli->etcd_url = value->text;
         break;
+    case OPTION_STOP_BEFORE:
+        set_stop(value);
+        break;
     case OPTION_DIR:
         cli->dir = parse_path(value);
         break;
@@ -576,6 +605,7 @@ static const char *check_arguments(const struct verb *verb, const struct cli *cl
                                  : "an address or --zone is missing";
     }
     if (cli->zone != NULL && cli->zone[0] == '\0') return "--zone is empty";
+    if (cli->has_stop && cli->dir == NULL) return "--stop-before needs --dir";
     if (cli->is_salvaging && cli->dir == NULL) return "--salvage needs --dir";
     if (cli->allows_missing && cli->dir != NULL)
         return "--allow-missing and --dir exclude each other";

@@ -80,8 +80,8 @@ const struct verb verbs[] = {
 
     {"backup", NULL, "FILE|-", "save all keys of the cluster, a stopped node or etcd", cli_backup,
      1, 1,
-     .options =
-         BIT(OPTION_DIR) | BIT(OPTION_SALVAGE) | BIT(OPTION_ETCD) | BIT(OPTION_ALLOW_MISSING),
+     .options = BIT(OPTION_DIR) | BIT(OPTION_SALVAGE) | BIT(OPTION_STOP_BEFORE) | BIT(OPTION_ETCD) |
+                BIT(OPTION_ALLOW_MISSING),
      .timeout_ms = LONG_TIMEOUT_MS, .heading = "Backup and export"},
     {"schedule", "claim", "HOLDER",
      "take or renew the turn to make a backup, and print a name for the backup", cli_schedule, 2, 2,

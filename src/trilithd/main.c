@@ -29,6 +29,7 @@
 #include "terminal.h"
 
 #include "trilith/base/crash_point.h"
+#include "trilith/base/current_entry.h"
 #include "trilith/http/http_server.h"
 #include "trilith/net/listener.h"
 #include "trilith/base/log.h"
@@ -103,13 +104,21 @@ struct prepared_line {
 };
 static struct prepared_line sigbus_line;
 static struct prepared_line page_line;
+static char entry_line[512]; /* the text for current_entry_report() */
 static const int crash_signals[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTRAP};
 static struct sigaction usual_actions[NSIG];
+
+/* Records that this thread ends the process, after a crash or a fatal error. */
+static void record_failure(void)
+{
+    current_entry_report(entry_line);
+    backoff_count_failure();
+}
 
 static _Noreturn void exit_with(const struct prepared_line *line)
 {
     (void)!write(STDERR_FILENO, line->text, line->count);
-    backoff_count_failure();
+    record_failure();
     _exit(EXIT_STORAGE);
 }
 
@@ -122,7 +131,7 @@ static void on_crash(int number, siginfo_t *info, void *context)
     if (number == SIGBUS) exit_with(&sigbus_line);
 
     /* Any other crash may recur after each start, too. */
-    backoff_count_failure();
+    record_failure();
 
     /* An invalid access recurs when the handler returns, and then reaches the original handler. */
     (void)sigaction(number, &usual_actions[number], NULL);
@@ -151,7 +160,7 @@ static void on_lmdb_assertion(const char *dir, const char *text)
     tl_fault_set(&fault, dir, UINT32_MAX, 0, "a page is damaged: %s", text);
     log_fault("storage_failed", &fault);
     log_flush();
-    backoff_count_failure();
+    record_failure();
     _exit(EXIT_STORAGE);
 }
 
@@ -178,6 +187,17 @@ static void prepare_line(const struct options *options, const char *reason,
         text_format(out_line->text, sizeof out_line->text, format, options->address, reason);
 }
 
+static void prepare_entry_line(const struct options *options)
+{
+    const char *format =
+        options->is_log_json
+            ? "{\"level\":\"error\",\"event\":\"apply_failed\",\"node\":\"%s\",\"group\":%%G,"
+              "\"index\":%%I,\"reason\":\"%s\"}\n"
+            : "level=error event=apply_failed node=%s group=%%G index=%%I reason=\"%s\"\n";
+    (void)text_format(entry_line, sizeof entry_line, format, options->address,
+                      "the process has ended while it applied this log entry");
+}
+
 static bool is_ignored(int number)
 {
     struct sigaction present;
@@ -192,6 +212,7 @@ static void handle_signals(const struct options *options)
                  &sigbus_line);
     prepare_line(options, "a page of a table or of the log cannot be read; it is marked as damaged",
                  &page_line);
+    prepare_entry_line(options);
     store_crash_init(options->data_dir, on_lmdb_assertion);
     struct sigaction ignore = {.sa_handler = SIG_IGN};
     int rc = sigaction(SIGPIPE, &ignore, NULL); /* a write to a closed socket returns an error */
@@ -426,7 +447,7 @@ static enum tl_err open_pump(struct program *program, struct tl_fault *out_fault
     const struct options *options = &program->options;
     struct pump_options pump_options = {.peer_listen_port = options->peer_listen.port,
                                         .credentials = program->security.credentials,
-                                        .on_storage_failure = backoff_count_failure};
+                                        .on_storage_failure = record_failure};
     if (options->peer_listen.host[0] != '\0') {
         pump_options.peer_listen_host = options->peer_listen.host;
     }

@@ -455,6 +455,16 @@ static void count_point(struct sim *sim, const char *point)
     }
 }
 
+static bool draw_crash(struct sim *sim, const char *point)
+{
+    const uint32_t ppm = sim->swarm.crash_at_point_ppm;
+    /* Every entry passes this point, so the usual rate would allow no progress. */
+    if (strcmp(point, "apply-begun") == 0) return prng_chance(&sim->apply_random, ppm / 2000);
+    if (mirror_is_drain_point(point))
+        return prng_chance(&sim->drain_random, sim->swarm.crash_in_drain_ppm);
+    return prng_chance(&sim->disk_random, ppm);
+}
+
 /* May crash the process at a crash point. Later writes of the process then do not reach its disk,
  * and the node is destroyed when the current call into it returns. */
 static void on_crash_point(const char *name)
@@ -462,10 +472,7 @@ static void on_crash_point(const char *name)
     struct sim *sim = sim_of;
     struct sim_node *node = sim->at_disk;
     if (node == NULL || node->disk->is_cut_off || sim_is_quiet(sim)) return;
-    bool is_chosen = mirror_is_drain_point(name)
-                         ? prng_chance(&sim->drain_random, sim->swarm.crash_in_drain_ppm)
-                         : prng_chance(&sim->disk_random, sim->swarm.crash_at_point_ppm);
-    if (!is_chosen) return;
+    if (!draw_crash(sim, name)) return;
     node->disk->is_cut_off = true;
     node->is_crashing = true;
     count_point(sim, name);

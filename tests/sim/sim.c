@@ -189,6 +189,7 @@ static void run(struct sim *sim)
     prng_init(&sim->more_random, sim->options.seed ^ 0x6d6f7265);
     prng_init(&sim->timed_random, sim->options.seed ^ 0x74696d6564);
     prng_init(&sim->drain_random, sim->options.seed ^ 0x647261696e);
+    prng_init(&sim->apply_random, sim->options.seed ^ 0x6170706c79);
     prng_init(&sim->cross_random, sim->options.seed ^ 0x63726f7373);
     mem_disks_reset(sim->options.seed ^ 0x73746f7265);
     maybe_begin_mirrors(sim);

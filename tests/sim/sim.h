@@ -193,6 +193,7 @@
     X(tail_deletions)           \
     X(at_drain_before_commit)   \
     X(at_drain_after_commit)    \
+    X(at_apply_begun)           \
     X(at_stage_begun)           \
     X(at_stage_chunk)           \
     X(at_stage_before_sync)     \

@@ -701,6 +701,7 @@ struct sim {
     struct prng more_random;
     struct prng timed_random; /* the random stream for upgrades, watches and expiry */
     struct prng drain_random; /* the random stream for crashes inside the real LMDB logs */
+    struct prng apply_random; /* the random stream for crashes while an entry is applied */
     struct prng cross_random; /* the random stream for two-phase commits and checkpoints */
 
     struct sim_node nodes[SIM_NODES_MAX];

@@ -91,6 +91,7 @@ takes()
     shift
     [[ $option == --consistency= ]] && option+='local'
     [[ $option == --mode= ]] && option+='get'
+    [[ $option == --stop-before= ]] && option+='1:2'
     [[ $option == --idempotency= ]] && option+='key'
     [[ $option == *= ]] && option+='1'
     # The invalid TMPDIR keeps `trilith demo` from really starting a cluster.
@@ -98,7 +99,7 @@ takes()
 }
 own_options=$("$build_dir/trilith" --usage | grep -o -e '--[a-z0-9-]*=\?' | sort |
     grep -vxE -e '--(timeout|config|token-file|ca|secret-file|client-cert|client-key|endpoints|output)=|--(usage|help|version)')
-[[ $(wc -w <<<"$own_options") == 55 ]] || { echo "options: $own_options"; failures=1; }
+[[ $(wc -w <<<"$own_options") == 56 ]] || { echo "options: $own_options"; failures=1; }
 for words in 'get k' 'put k v' 'append k v' 'incr k' 'delete k' 'del k' 'scan p' 'ls p' help version 'txn {}' status shards 'reshard 2' 'export f' 'history k' 'import f' \
     'log show' 'log verify' 'backup /nowhere/f' 'verify /nowhere' 'restore /nowhere' \
     'inspect /nowhere' shell demo bench 'members list' 'members add a' 'members remove a' \

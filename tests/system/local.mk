@@ -29,6 +29,16 @@ tests_system_client_service_SOURCES = tests/system/client_service.c
 tests_system_client_service_CPPFLAGS = $(AM_CPPFLAGS) $(JANSSON_CFLAGS)
 tests_system_client_service_LDADD = $(tests_system_client_load_LDADD)
 
+# The objects of the server and of the command line, with a hook that makes certain entries fatal.
+poisoned_programs = tests/system/poisoned/trilithd tests/system/poisoned/trilith
+noinst_PROGRAMS += $(poisoned_programs)
+tests_system_poisoned_trilithd_SOURCES = tests/system/poison.c
+tests_system_poisoned_trilithd_LDADD = $(trilithd_OBJECTS) $(trilithd_LDADD)
+tests_system_poisoned_trilithd_DEPENDENCIES = trilithd$(EXEEXT)
+tests_system_poisoned_trilith_SOURCES = tests/system/poison.c
+tests_system_poisoned_trilith_LDADD = $(trilith_OBJECTS) $(trilith_LDADD)
+tests_system_poisoned_trilith_DEPENDENCIES = trilith$(EXEEXT)
+
 # This program needs the headers of Valgrind, so only check-cost builds it.
 EXTRA_PROGRAMS = tests/system/lockstep
 CLEANFILES += tests/system/lockstep
@@ -39,6 +49,7 @@ tests_system_lockstep_LDADD = $(trilithd_LDADD)
 
 system_test_needs = trilithd trilith trilith-bench tests/system/client_load tests/system/clock_shim.so \
     tests/system/sync_shim.so
+system_test_needs += $(poisoned_programs)
 system-test-needs: $(system_test_needs)
 .PHONY: system-test-needs
 

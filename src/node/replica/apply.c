@@ -14,6 +14,7 @@
 #include "replica.h"
 
 #include "trilith/base/crash_point.h"
+#include "trilith/base/current_entry.h"
 #include "trilith/kv/kv_prefetch.h"
 
 #define NODE_REPLAY_READ_BYTES (4u * 1024u * 1024u)
@@ -127,7 +128,9 @@ static void describe_entries(struct node_prefetch *request, struct prefetch *pre
     raft_index index = prefetched_index(group);
     const struct buf *entry = entry_to_prefetch(group, index);
     while (entry != NULL) {
+        current_entry_begin(group->id, index + 1, entry);
         kv_prefetch_add(&group->state, entry, &group->apply.prefetched_position, prefetch);
+        current_entry_end();
         entry = entry_to_prefetch(group, ++index);
         if (entry == NULL || prefetch_count(prefetch) >= keys_max ||
             !kv_prefetch_is_possible(&group->state, entry) ||
@@ -209,15 +212,13 @@ void node_refuse_requests(struct node *node)
     }
 }
 
-/* Applies the next entry. Returns false if the entry or its items are still being read, or if
- * applying it has failed, in which case the node may have failed too. */
-static bool apply_next(struct node_group *group)
+/* Applies the next entry. Returns false if that has failed, in which case the node may have failed
+ * too. */
+static bool apply_entry(struct node_group *group, const struct buf *entry)
 {
     struct node *node = group->node;
     raft_index index = group->state.group.index + 1;
     uint64_t hold_id = group->state.group.hold_id;
-    const struct buf *entry = find_entry(group, index);
-    if (entry == NULL || awaits_prefetch(group, entry)) return false;
     TL_ASSERT(entry_index(entry) == index);
     struct kv_result result;
     bool is_awaited = node_group_awaits(group, index);
@@ -248,6 +249,20 @@ static bool apply_next(struct node_group *group)
         if (node->digests.is_diverged) node_refuse_requests(node);
     }
     return true;
+}
+
+/* Applies the next entry. Returns false if the entry or its items are still being read, or if
+ * applying it has failed. */
+static bool apply_next(struct node_group *group)
+{
+    raft_index index = group->state.group.index + 1;
+    const struct buf *entry = find_entry(group, index);
+    if (entry == NULL) return false;
+
+    current_entry_begin(group->id, index, entry);
+    bool is_applied = !awaits_prefetch(group, entry) && apply_entry(group, entry);
+    current_entry_end();
+    return is_applied;
 }
 
 /* Applies entries that are committed and locally durable; the caller has called kv_table_begin().

@@ -4,6 +4,10 @@
  * the first byte is written. Each group has a child process, so that damage which crashes LMDB
  * costs only that group. This process opens only the tables that the children have built. A salvage
  * needs no children, because it reads the damaged files without LMDB.
+ *
+ * --stop-before ends a group's replay before an entry that no node has survived. The result is
+ * consistent with the whole logs of the other groups: a step of a transaction affects other tablets
+ * only after it has been applied, so none of them depends on the entries that are left out.
  */
 
 #include <errno.h>
@@ -19,10 +23,17 @@
 
 #include "backup.h"
 #include "replay.h"
+#include "trilith/base/current_entry.h"
 
 #define EXIT_NOT_OURS 3      /* The same code is used by inspect and trilithd. */
 #define TEMPORARY_BYTES 200u /* short enough for the field `file` of struct tl_fault */
 #define COPY_DIR_BYTES (TEMPORARY_BYTES + 16u)
+/* The message about an entry that cannot be applied, with the given placeholders. */
+#define ENTRY_MESSAGE(group, index)                                                              \
+    "trilith: backup: the log entry " group ":" index " cannot be applied; --stop-before " group \
+    ":" index " saves the state before it\n"
+
+_Static_assert(CLI_GROUPS_MAX == BACKUP_GROUPS_MAX, "each group can have a stop index");
 
 /* The result of a child process, in memory that the child shares with its parent. */
 struct report {
@@ -37,7 +48,9 @@ struct rescue {
     struct report *report;
     struct backup_head head;
     struct backup_losses losses;
-    raft_group group; /* the group that is being replayed */
+    raft_group group;               /* the group that is being replayed */
+    const raft_index *stop_indexes; /* the first entry to leave out of each group, or 0 */
+    bool has_stopped;               /* true if such entries were left out */
     bool is_salvaging;
     bool has_damage;
     bool has_genesis;
@@ -123,11 +136,26 @@ static void run_replay(void *context)
     raft_group group = rescue->group;
     char copy_dir[COPY_DIR_BYTES];
     copy_dir_of(rescue, group, copy_dir);
+    raft_index stop_index = rescue->stop_indexes[group];
     report->err = rescue->is_salvaging
-                      ? replay_salvage(rescue->dir, group, copy_dir, &report->result,
+                      ? replay_salvage(rescue->dir, group, stop_index, copy_dir, &report->result,
                                        &rescue->losses.skipped[group])
-                      : replay_group(rescue->dir, group, copy_dir, &report->result);
+                      : replay_group(rescue->dir, group, stop_index, copy_dir, &report->result);
     report->is_finished = true;
+}
+
+static void on_crash(int number)
+{
+    current_entry_report(ENTRY_MESSAGE("%G", "%I"));
+    (void)raise(number);
+}
+
+/* Makes a salvage name the entry that crashes it, because it has no parent process to do so. */
+static void catch_crashes(void)
+{
+    static const int signals[] = {SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, SIGTRAP};
+    const struct sigaction action = {.sa_handler = on_crash, .sa_flags = (int)SA_RESETHAND};
+    for (size_t i = 0; i < TL_COUNT_OF(signals); i++) (void)sigaction(signals[i], &action, NULL);
 }
 
 /* Reports that a group could not be replayed. Returns false if the whole backup must fail, and true
@@ -142,7 +170,9 @@ static bool take_failure(struct rescue *rescue, raft_group group, int status)
                      WIFSIGNALED(status) ? strsignal(WTERMSIG(status)) : "exit");
     }
     bool is_copy = strncmp(fault.file, rescue->temporary, strlen(rescue->temporary)) == 0;
-    rescue->has_damage |= !is_copy;
+    raft_index index = report->result.applying_index;
+    if (report->result.is_past_stop) return fail_fault(&fault);
+    rescue->has_damage |= !is_copy && index == 0;
     if (!report->result.is_log_open) return fail_fault(&fault);
     if (is_copy) {
         (void)fprintf(stderr,
@@ -152,9 +182,31 @@ static bool take_failure(struct rescue *rescue, raft_group group, int status)
     }
     (void)fprintf(stderr, "trilith: backup: group %" PRIu32 " is left out: %s: %s\n", group,
                   fault.file, fault.reason);
+    if (index > 1)
+        (void)fprintf(stderr, ENTRY_MESSAGE("%" PRIu32, "%" PRIu64), group, index, group, index);
     rescue->is_partial = true;
     remove_copy(rescue, group);
     return true;
+}
+
+/* Says what --stop-before has left out of a group. */
+static void report_stop(struct rescue *rescue, raft_group group)
+{
+    const struct replay_result *result = &rescue->report->result;
+    raft_index first = rescue->stop_indexes[group];
+    if (first == 0) return;
+
+    (void)fprintf(stderr, "trilith: backup: group %" PRIu32 ": ", group);
+    if (!result->has_replica) {
+        (void)fprintf(stderr, "--stop-before has no effect, because the node has no replica\n");
+    } else if (result->last_index < first) {
+        (void)fprintf(stderr, "--stop-before has no effect, because the log ends at %" PRIu64 "\n",
+                      result->last_index);
+    } else {
+        (void)fprintf(stderr, "the log entries %" PRIu64 " to %" PRIu64 " are left out\n", first,
+                      result->last_index);
+        rescue->has_stopped = true;
+    }
 }
 
 static void report_gaps(struct rescue *rescue, raft_group group)
@@ -205,6 +257,7 @@ static bool replay_one(struct rescue *rescue, raft_group group)
     if (result->has_replica && group > 1) rescue->head.data_groups_count = TABLETS_COUNT;
     if (!report->is_finished || report->err != TL_OK) return take_failure(rescue, group, status);
     if (result->has_replica) rescue->head.groups |= 1u << group;
+    report_stop(rescue, group);
     report_gaps(rescue, group);
     return true;
 }
@@ -267,7 +320,8 @@ static bool write_group(const struct rescue *rescue, raft_group group, struct ba
 
 static bool write_all(struct rescue *rescue, struct backup_output *output)
 {
-    if (rescue->is_partial && !backup_output_check_new(output)) return false;
+    if ((rescue->is_partial || rescue->has_stopped) && !backup_output_check_new(output))
+        return false;
     backup_output_begin(output, rescue->head);
     if (rescue->head.is_partial) backup_writer_set_losses(output->writer, &rescue->losses);
     for (raft_group group = 0; group < BACKUP_GROUPS_MAX; group++) {
@@ -286,7 +340,9 @@ static void suggest_salvage(const struct rescue *rescue)
 
 int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *out_is_partial)
 {
-    struct rescue rescue = {.head.data_groups_count = 1, .is_salvaging = cli->is_salvaging};
+    struct rescue rescue = {.head.data_groups_count = 1,
+                            .stop_indexes = cli->stop_indexes,
+                            .is_salvaging = cli->is_salvaging};
     struct tl_fault fault, identity = {.group = UINT32_MAX};
     enum tl_err err =
         data_dir_open_to_read(cli->dir, cli->is_salvaging ? &identity : NULL, &rescue.dir, &fault);
@@ -303,6 +359,7 @@ int backup_from_dir(const struct cli *cli, struct backup_output *output, bool *o
         return is_foreign ? EXIT_NOT_OURS : TRILITH_ERROR;
     }
     if (data_dir_has_tablets(cli->dir)) rescue.head.data_groups_count = TABLETS_COUNT;
+    if (rescue.is_salvaging) catch_crashes();
     bool is_ok = make_temporary(&rescue);
     if (is_ok) {
         is_ok = replay_all(&rescue) && write_all(&rescue, output);

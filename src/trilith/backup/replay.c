@@ -15,6 +15,7 @@
 
 #include "../common/progress.h"
 #include "replay_taint.h"
+#include "trilith/base/current_entry.h"
 #include "trilith/store/log_store.h"
 #include "trilith/wire/placement.h"
 #include "trilith/wire/restore.h"
@@ -31,7 +32,8 @@
 
 struct replay {
     raft_group group;
-    struct replay_result *result;
+    raft_index index_max;         /* the last entry that may be applied from the log */
+    struct replay_result *result; /* NULL if the entries come from another source */
     struct tl_fault *fault;
     char log_dir[PATH_MAX];
     char table_dir[PATH_MAX]; /* the directory of the original table */
@@ -254,13 +256,27 @@ static enum tl_err flush(struct replay *replay)
     return TL_OK;
 }
 
+/* Runs the state machine, and records the entry in case the process does not survive it. */
+static enum tl_err execute(struct replay *replay, const struct buf *entry)
+{
+    struct replay_result *result = replay->result;
+    if (result != NULL) result->applying_index = entry_index(entry);
+    current_entry_begin(replay->group, entry_index(entry), entry);
+
+    enum tl_err err = replay->taint.table != NULL
+                          ? taint_apply(&replay->taint, entry)
+                          : kv_state_apply(&replay->state, replay->rows, entry, NULL);
+
+    current_entry_end();
+    if (result != NULL && err == TL_OK) result->applying_index = 0;
+    return err;
+}
+
 enum tl_err replay_apply(struct replay *replay, const struct buf *entry)
 {
     enum tl_err err = kv_table_begin(replay->rows);
     if (err == TL_OK) {
-        err = replay->taint.table != NULL
-                  ? taint_apply(&replay->taint, entry)
-                  : kv_state_apply(&replay->state, replay->rows, entry, NULL);
+        err = execute(replay, entry);
         kv_table_end(replay->rows);
     }
     if (err != TL_OK && replay->state.fault_reason != NULL) {
@@ -276,14 +292,14 @@ enum tl_err replay_apply(struct replay *replay, const struct buf *entry)
     return is_full ? flush(replay) : TL_OK;
 }
 
-static enum tl_err apply_batch(struct replay *replay)
+static enum tl_err apply_batch(struct replay *replay, raft_index last)
 {
     struct buf *entries[READ_ENTRIES_MAX];
     uint32_t count = 0;
     const struct group_state *state = &replay->state.group;
     enum tl_err err =
-        log_reader_read(replay->reader, replay->group, state->index + 1, replay->info.last_index,
-                        replay->batch_max, READ_BYTES_MAX, entries, &count, replay->fault);
+        log_reader_read(replay->reader, replay->group, state->index + 1, last, replay->batch_max,
+                        READ_BYTES_MAX, entries, &count, replay->fault);
     if (err == TL_ERR_CORRUPT && replay->batch_max > 1) {
         replay->batch_max = 1; /* A failed read returns none of the entries before the damage. */
         return TL_OK;
@@ -306,7 +322,7 @@ static enum tl_err apply_batch(struct replay *replay)
     return err;
 }
 
-/* Applies the whole log to the copy, even beyond the stored commit index, which lags behind the
+/* Applies the log to the copy, even beyond the stored commit index, which lags behind the
  * acknowledged writes. */
 static enum tl_err apply_log(struct replay *replay)
 {
@@ -317,12 +333,14 @@ static enum tl_err apply_log(struct replay *replay)
                         ? "the table is missing or ends before the log begins"
                         : "the table is ahead of the log");
     }
+
+    replay->result->last_index = replay->info.last_index;
+    raft_index last = TL_MIN(replay->info.last_index, replay->index_max);
     struct progress progress = progress_begin(state->index, "log %" PRIu32, replay->group);
     enum tl_err err = TL_OK;
-    while (err == TL_OK && state->index < replay->info.last_index &&
-           replay->result->cut_index == 0) {
-        err = apply_batch(replay);
-        (void)progress_draw(&progress, state->index, replay->info.last_index);
+    while (err == TL_OK && state->index < last && replay->result->cut_index == 0) {
+        err = apply_batch(replay, last);
+        (void)progress_draw(&progress, state->index, last);
     }
     progress_clear(&progress);
     return err == TL_OK ? flush(replay) : err;
@@ -346,6 +364,15 @@ static enum tl_err update_copy(struct replay *replay, const char *copy_dir,
 {
     enum tl_err err = open_copy(replay, copy_dir, MEMTABLE_BYTES_MAX);
     if (err != TL_OK) return err;
+    replay->result->is_past_stop = replay->state.group.index > replay->index_max;
+    if (replay->result->is_past_stop) {
+        tl_fault_set(replay->fault, replay->table_dir, replay->group, 0,
+                     "the table already has the entries up to %" PRIu64
+                     "; --stop-before needs a higher index",
+                     replay->state.group.index);
+        return TL_ERR_INVALID;
+    }
+
     err = apply(replay);
     if (replay->group == 0) read_group_0(replay);
     return err;
@@ -400,11 +427,14 @@ static void replay_deinit(struct replay *replay)
     table_salvage_clear(&replay->salvage);
 }
 
-enum tl_err replay_group(const struct data_dir *dir, raft_group group, const char *copy_dir,
-                         struct replay_result *result)
+enum tl_err replay_group(const struct data_dir *dir, raft_group group, raft_index stop_index,
+                         const char *copy_dir, struct replay_result *result)
 {
-    struct replay replay = {
-        .group = group, .result = result, .fault = &result->fault, .batch_max = READ_ENTRIES_MAX};
+    struct replay replay = {.group = group,
+                            .index_max = stop_index > 0 ? stop_index - 1 : UINT64_MAX,
+                            .result = result,
+                            .fault = &result->fault,
+                            .batch_max = READ_ENTRIES_MAX};
     enum tl_err err = replay_steps(&replay, dir, copy_dir);
     replay_deinit(&replay);
     return err;
@@ -468,6 +498,9 @@ enum tl_err replay_find_table(const struct data_dir *dir, raft_group group, char
 static bool apply_salvaged_entry(void *context, struct bytes source)
 {
     struct replay *replay = context;
+    /* The rest of the log is still read, to find its end. */
+    if (replay->state.group.index == replay->index_max) return true;
+
     struct buf *entry = buf_copy(source);
     struct genesis genesis;
     if (entry_index(entry) == 1 && genesis_decode(entry_payload(entry), &genesis) == TL_OK) {
@@ -497,6 +530,8 @@ static enum tl_err apply_salvaged_log(struct replay *replay)
         log_salvage(replay->log_dir, &log);
     }
     if (replay->err != TL_OK) return replay->err;
+    replay->result->last_index = TL_MAX(log.known_index, state->index);
+    if (state->index == replay->index_max) log.defect = NULL; /* no wanted entry is lost */
     if (state->index == 0 && log.defect != NULL)
         return fail(replay, replay->log_dir, 0, log.defect);
     replay->result->has_replica = state->index > 0;
@@ -541,10 +576,14 @@ static enum tl_err salvage_steps(struct replay *replay, const struct data_dir *d
     return err == TL_OK ? update_copy(replay, copy_dir, apply_salvaged_log) : err;
 }
 
-enum tl_err replay_salvage(const struct data_dir *dir, raft_group group, const char *copy_dir,
-                           struct replay_result *result, struct key_ranges *out_lost)
+enum tl_err replay_salvage(const struct data_dir *dir, raft_group group, raft_index stop_index,
+                           const char *copy_dir, struct replay_result *result,
+                           struct key_ranges *out_lost)
 {
-    struct replay replay = {.group = group, .result = result, .fault = &result->fault};
+    struct replay replay = {.group = group,
+                            .index_max = stop_index > 0 ? stop_index - 1 : UINT64_MAX,
+                            .result = result,
+                            .fault = &result->fault};
     enum tl_err err = salvage_steps(&replay, dir, copy_dir);
     if (err == TL_OK) key_ranges_add_all(out_lost, &replay.salvage.lost);
     replay_deinit(&replay);

@@ -24,21 +24,28 @@ struct replay_result {
     bool has_genesis; /* true if cluster_id and is_sharded are valid */
     struct store_id cluster_id;
     bool is_sharded;
-    bool is_restoring;    /* true if group 0 records an incomplete restore */
-    raft_index cut_index; /* the last entry before damage in the log (see `fault`), or 0 */
+    bool is_restoring;     /* true if group 0 records an incomplete restore */
+    raft_index cut_index;  /* the last entry before damage in the log (see `fault`), or 0 */
+    raft_index last_index; /* the last entry that the log is known to have */
+    /* the entry that is being applied, or that the state machine has refused; or 0 */
+    raft_index applying_index;
+    bool
+        is_past_stop; /* true if the replay has failed because the table has the entry stop_index */
     struct tl_fault fault;
 };
 
 /* Builds the table in `copy_dir`, which exists and is empty. The data directory is locked. It
- * returns TL_OK also if there is no replica. After an error, the result has the fault. */
+ * returns TL_OK also if there is no replica. After an error, the result has the fault. Unless
+ * stop_index is 0, that entry and the later ones are not applied. */
 TL_MUST_CHECK enum tl_err replay_group(const struct data_dir *dir, raft_group group,
-                                       const char *copy_dir, struct replay_result *result);
+                                       raft_index stop_index, const char *copy_dir,
+                                       struct replay_result *result);
 
 /* Builds the table like replay_group(), but from the intact parts of the table and the log, and
  * adds the unknown items to *out_lost. LMDB reads only the copy. */
 TL_MUST_CHECK enum tl_err replay_salvage(const struct data_dir *dir, raft_group group,
-                                         const char *copy_dir, struct replay_result *result,
-                                         struct key_ranges *out_lost);
+                                         raft_index stop_index, const char *copy_dir,
+                                         struct replay_result *result, struct key_ranges *out_lost);
 
 /* Opens a table with the limits that this module uses. */
 TL_MUST_CHECK enum tl_err replay_open_table(const char *path, raft_group group, bool is_read_only,

@@ -12,8 +12,9 @@
  * CLI_FORMAT_TABLE. The last format is used by the shell, and only for scan. */
 enum cli_format { CLI_FORMAT_TABLE, CLI_FORMAT_JSON, CLI_FORMAT_RAW, CLI_FORMAT_LITERAL };
 
-#define CLI_ARGS_MAX 32u  /* A restore takes one file from each surviving node. */
-#define CLI_NODES_MAX 15u /* the most nodes of a demo */
+#define CLI_ARGS_MAX 32u   /* A restore takes one file from each surviving node. */
+#define CLI_NODES_MAX 15u  /* the most nodes of a demo */
+#define CLI_GROUPS_MAX 25u /* group 0 and the tablets */
 
 #define CLI_ENDPOINT_BYTES 280u
 #define CLI_ID_BYTES 40u
@@ -83,7 +84,9 @@ struct cli {
     const char *etcd_url; /* --etcd; NULL if not given */
     bool allows_missing;
     bool is_salvaging;
-    bool has_backup;  /* true if --backup was given */
+    bool has_stop;                         /* true if --stop-before was given */
+    uint64_t stop_indexes[CLI_GROUPS_MAX]; /* its index for each group, or 0 */
+    bool has_backup;                       /* true if --backup was given */
     bool is_unrouted; /* true if keys go to the endpoints, not to their tablets' leaders */
     bool shows_tablets;
     const char *zone; /* --zone; NULL if not given */
