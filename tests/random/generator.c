@@ -90,8 +90,21 @@ static struct bytes range_end(struct generator *gen)
     return hold(gen, family_key(gen->burst.family, gen->burst.number));
 }
 
+static struct model_version current(const struct generator *gen, struct bytes key)
+{
+    const struct model_version *version = model_find(gen->model, key, gen->model->steps_count);
+    return version != NULL && version->exists ? *version : (struct model_version){0};
+}
+
 static uint64_t any_lease(const struct generator *gen)
 {
+    /* Prefer the lease of a key, so that some leases have many keys, or locked ones. */
+    if (gen->model->keys_count > 0 && one_in(2)) {
+        const struct model_key *key = &gen->model->keys[below(gen->model->keys_count)];
+        uint64_t lease = current(gen, buf_bytes(key->key)).header.expiry.lease;
+        if (lease != 0) return lease;
+    }
+
     size_t count = gen->model->leases_count;
     if (count == 0 || one_in(16)) return any_number(1, UINT64_MAX);
     return gen->model->leases[count - any_size((uint32_t)count)].id;
@@ -106,12 +119,6 @@ static struct bytes any_caller(struct generator *gen)
 {
     return hold(gen,
                 value_create(FORM_BYTES, deviates(gen) ? ONE_OF(1, LEASE_OWNER_BYTES_MAX) : 0));
-}
-
-static struct model_version current(const struct generator *gen, struct bytes key)
-{
-    const struct model_version *version = model_find(gen->model, key, gen->model->steps_count);
-    return version != NULL && version->exists ? *version : (struct model_version){0};
 }
 
 static void choose_value(struct generator *gen, struct txn_op *op)
@@ -662,6 +669,10 @@ void generate_mixture(struct run *run)
     for (uint32_t i = COMMAND_PUT; i < TL_COUNT_OF(gen.weights); i++)
         gen.weights[i] = one_in(2) ? 0 : any_size(8);
     gen.weights[COMMAND_PUT] = 4 * any_size(16);
+    if (one_in(4)) { /* leases, expiry and locks affect each other */
+        gen.weights[COMMAND_GRANT] = gen.weights[COMMAND_REVOKE] = 8;
+        gen.weights[COMMAND_TICK] = gen.weights[COMMAND_PREPARE] = 8;
+    }
     gen.records_max = one_in(2) ? 0 : any_size(1000);
 
     if (one_in(4)) {

@@ -8,8 +8,9 @@ trilith_random_CPPFLAGS = $(AM_CPPFLAGS) -I$(top_srcdir) $(LMDB_CFLAGS)
 trilith_random_LDADD = libkv.a $(STORE_LIBS)
 trilith_random_LDFLAGS = -Wl,--wrap=lmdb_env_create_file
 
+# The sample includes a seed in which LMDB fails to split a page of 4 KiB.
 check-random-sample: trilith-random
-	./trilith-random --seed 1016 --seeds 12
+	./trilith-random --seed 1001 --seeds 12
 # Each run begins at another seed.
 RANDOM_SECONDS = 3600
 check-random-long: trilith-random

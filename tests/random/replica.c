@@ -237,7 +237,6 @@ static void apply_batch(struct replica *replica)
     REQUIRE_OK(log_reader_read(reader, GROUP, replica->state.group.index + 1, replica->last_index,
                                BATCH_ENTRIES_MAX, 4 * MIB, entries, &count, &fault));
     log_reader_destroy(reader);
-    prefetch_entry(replica, entries[0]);
 
     /* Like a follower, the second replica asks for no results. */
     struct kv_result space, *result = replica == replica->run->replicas ? &space : NULL;
@@ -245,6 +244,7 @@ static void apply_batch(struct replica *replica)
     REQUIRE_OK(kv_table_create(replica->views, &rows));
     REQUIRE_OK(kv_table_begin(rows));
     for (uint32_t i = 0; i < count; i++) {
+        if (i == 0 || kv_prefetch_is_required(entries[i])) prefetch_entry(replica, entries[i]);
         enum tl_err err = kv_state_apply(&replica->state, rows, entries[i], result);
         if (err != TL_OK) fault = *kv_table_fault(rows);
         require_ok(err, replica->state.fault_reason != NULL ? replica->state.fault_reason
