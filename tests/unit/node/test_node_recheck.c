@@ -213,7 +213,8 @@ Test(node_recheck, a_failed_checksum_turns_a_suspicion_into_evidence)
 Test(node_recheck, an_intact_table_of_another_log_does_not_return)
 {
     /* The table's last entry is beyond the log, in the core's memory, or only on the disk. */
-    for (uint32_t puts_count = 0; puts_count < 5; puts_count++) {
+    static const uint32_t puts_counts[] = {0, 1, 5};
+    for (size_t n = 0; n < TL_COUNT_OF(puts_counts); n++) {
         struct cluster *other = cluster_create(1);
         struct site *source = fill(other, "another value");
         site_kill(source);
@@ -222,7 +223,14 @@ Test(node_recheck, an_intact_table_of_another_log_does_not_return)
 
         struct cluster *cluster = cluster_create(1);
         struct site *site = &cluster->sites[cluster_form(cluster)];
-        for (uint32_t i = 0; i < puts_count; i++) put(site, "k", "v");
+        for (uint32_t i = 0; i < puts_counts[n]; i++) put(site, "k", "v");
+        if (puts_counts[n] > 1) {
+            /* A new term stores the commit index, and a start loads no entry before that index. */
+            cluster_pass(cluster, FLUSH_NS);
+            site_kill(site);
+            site_start(site);
+            (void)cluster_await_leader(cluster);
+        }
         site_kill(site);
         run_in_table(site, command);
         mark(site, 1, TABLE_MARKER_ERROR);
