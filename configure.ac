@@ -13,6 +13,15 @@ AC_PROG_MKDIR_P
 
 PKG_PROG_PKG_CONFIG
 PKG_CHECK_MODULES([LMDB], [lmdb >= 0.9.24])
+# The header decides, because LMDB_CFLAGS bypasses pkg-config. Previews of 1.0 have the number 0.9.90.
+saved_CPPFLAGS=$CPPFLAGS
+CPPFLAGS="$LMDB_CFLAGS $CPPFLAGS"
+AC_PREPROC_IFELSE([AC_LANG_SOURCE([[#include <lmdb.h>
+#if MDB_VERSION_FULL >= MDB_VERINT(0, 9, 90)
+#error
+#endif]])], [], [AC_MSG_ERROR([lmdb.h is missing or belongs to LMDB 1.0 or later, which has another file format.
+Install LMDB 0.9 (0.9.24 or later), or name it in LMDB_CFLAGS and LMDB_LIBS.])])
+CPPFLAGS=$saved_CPPFLAGS
 PKG_CHECK_MODULES([UV], [libuv >= 1.44])
 PKG_CHECK_MODULES([JANSSON], [jansson >= 2.13])
 PKG_CHECK_MODULES([XXHASH], [libxxhash >= 0.8])

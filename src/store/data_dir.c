@@ -28,6 +28,7 @@
 
 #include "data_dir_aside.h"
 #include "env/lmdb_env.h"
+#include "env/lmdb_library.h"
 #include "trilith/base/hash.h"
 #include "trilith/store/table.h"
 #include "trilith/wire/formats.h"
@@ -479,17 +480,18 @@ static enum tl_err identity_load(struct data_dir *dir, const char *path, struct 
     return err;
 }
 
-/* Refuses a directory whose format is too old, before taking the lock changes the lock file.
- * Returns TL_ERR_OLDER_FORMAT, TL_ERR_IO or TL_OK; other problems of the identity are reported when
- * the identity is loaded under the lock. */
-static enum tl_err check_not_too_old(const char *dir_path, struct tl_fault *fault)
+/* Refuses a directory whose format is too old, or that has files of LMDB 1.0, before taking the
+ * lock changes the lock file. Returns TL_ERR_OLDER_FORMAT, TL_ERR_NEWER_FORMAT, TL_ERR_IO or TL_OK;
+ * other problems of the identity are reported when the identity is loaded under the lock. */
+static enum tl_err check_formats(const char *dir_path, struct tl_fault *fault)
 {
     char path[PATH_MAX];
     struct data_dir unlocked = {.lock_fd = -1};
     struct tl_fault found;
     enum tl_err err = join(dir_path, NAME_IDENTITY, path, sizeof path, &found);
     if (err == TL_OK) err = identity_load(&unlocked, path, &found);
-    if (err != TL_ERR_OLDER_FORMAT && err != TL_ERR_IO) return TL_OK;
+    if (err != TL_ERR_OLDER_FORMAT && err != TL_ERR_IO)
+        return lmdb_library_check_files(dir_path, fault);
     if (fault != NULL) *fault = found;
     return err;
 }
@@ -666,7 +668,7 @@ static enum tl_err open_locked(struct data_dir *dir, const char *address, bool a
     if (err == TL_OK) err = make_path(dir->path, !is_made, fault);
     if (err == TL_OK && !allow_any_fs) err = check_fs(dir->path, &dir->unknown_fs, fault);
     if (err == TL_OK) err = check_ours(dir->path, fault);
-    if (err == TL_OK && is_made) err = check_not_too_old(dir->path, fault);
+    if (err == TL_OK && is_made) err = check_formats(dir->path, fault);
     if (err == TL_OK) err = lock(dir, fault);
     if (err == TL_OK) err = data_dir_finish_move(dir, fault);
     if (err == TL_OK) err = identity_open(dir, address, fault);
@@ -741,7 +743,7 @@ static enum tl_err inspect_locked(struct data_dir *dir, bool is_read_only,
         tl_fault_set(fault, dir->path, UINT32_MAX, 0, "not a data directory of trilithd");
         return TL_ERR_FOREIGN;
     }
-    err = check_not_too_old(dir->path, fault);
+    err = check_formats(dir->path, fault);
     if (err == TL_ERR_IO && !needs_identity) err = TL_OK;
     if (err == TL_OK) err = is_read_only ? lock_to_read(dir, fault) : lock(dir, fault);
     if (err == TL_OK) err = join(dir->path, NAME_IDENTITY, path, sizeof path, fault);

@@ -12,6 +12,8 @@ libstore_a_SOURCES = include/trilith/store/data_dir.h include/trilith/store/memt
 libstore_a_SOURCES += src/store/env/lmdb_env.c src/store/env/lmdb_env.h src/store/env/lmdb_tree.c \
     src/store/env/lmdb_tree.h src/store/env/lmdb_page.h src/store/env/lmdb_walk.c \
     src/store/env/lmdb_walk.h src/store/env/key_segments.c src/store/env/key_segments.h
+libstore_a_SOURCES += include/trilith/store/library.h src/store/env/lmdb_library.c \
+    src/store/env/lmdb_library.h
 libstore_a_SOURCES += include/trilith/store/crash.h src/store/env/lmdb_crash.c \
     src/store/env/lmdb_crash.h src/store/env/file_check.c include/trilith/store/file_check.h
 libstore_a_SOURCES += src/store/log/log_store.c src/store/log/log_store_commit.c \

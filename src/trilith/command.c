@@ -11,6 +11,7 @@
 
 #include "trilith/base/assert.h"
 #include "trilith/base/duration.h"
+#include "trilith/store/library.h"
 #include "trilith/wire/lease.h"
 #include "trilith/wire/schedule.h"
 
@@ -634,6 +635,23 @@ bool command_check(struct command *command)
 bool command_has_arguments(const struct command *command)
 {
     return command->verb != NULL && command->cli->args_count > (command->verb->action != NULL);
+}
+
+static bool command_uses_lmdb(const struct command *command)
+{
+    const struct verb *verb = command->verb;
+    return command->cli->dir != NULL || verb->run == cli_inspect ||
+           verb == verb_find("archive", "replay");
+}
+
+int command_run(const struct command *command)
+{
+    struct tl_fault fault;
+    if (command_uses_lmdb(command) && store_check_library(&fault) != TL_OK) {
+        (void)fprintf(stderr, "trilith: %s: %s\n", command->verb->name, fault.reason);
+        return TRILITH_USAGE;
+    }
+    return command->verb->run(command->cli);
 }
 
 bool command_is_offline(const struct command *command)

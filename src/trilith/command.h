@@ -142,6 +142,9 @@ bool command_check(struct command *command);
 /* Returns whether the verb has arguments other than its action. */
 bool command_has_arguments(const struct command *command);
 bool command_is_offline(const struct command *command);
+/* Runs the verb, and returns its exit code. Refuses a verb that uses LMDB if the loaded library has
+ * another file format. */
+int command_run(const struct command *command);
 
 /* ---- help.c ---- */
 

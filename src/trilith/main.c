@@ -155,7 +155,7 @@ static int run_verb(struct command *command)
     struct node_config config = {.path = ""};
     bool is_ready = command_is_offline(command) || connect_endpoints(command, &config, &endpoints);
     node_config_clear(&config);
-    int code = is_ready ? verb->run(cli) : TRILITH_USAGE;
+    int code = is_ready ? command_run(command) : TRILITH_USAGE;
     trilith_client_destroy(cli->client);
     trilith_credentials_destroy(cli->credentials);
     text_clear(&endpoints);

@@ -39,6 +39,7 @@
 #include "trilith/base/std_streams.h"
 #include "trilith/base/variables.h"
 #include "trilith/store/crash.h"
+#include "trilith/store/library.h"
 #include "version.h"
 
 #define PROGRAM_MAGIC 0x474f5250u
@@ -800,6 +801,11 @@ int main(int argc, char **argv)
         return EXIT_USAGE;
     }
     log_configure(options->is_log_json, options->log_level, options->address);
+    struct tl_fault fault;
+    if (store_check_library(&fault) != TL_OK) {
+        log_start_failed(TL_ERR_INVALID, &fault);
+        return EXIT_USAGE;
+    }
     raise_files_limit();
     warn_of_unknown_variables();
     security_forbid_core_dumps(options);

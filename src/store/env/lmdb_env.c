@@ -12,7 +12,6 @@
 
 #include "lmdb_page.h"
 
-#define META_MAGIC 0xbeefc0deu
 #define META_VERSION 1u
 #define MAP_UNIT_BYTES 65536u /* a multiple of the page size of any machine */
 

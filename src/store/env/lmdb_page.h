@@ -47,6 +47,7 @@
 #define TREE_ROOT_NONE UINT64_MAX
 #define TREE_FLAGS_MASK 0x7fu /* flags for key order and duplicates; higher bits are env flags */
 
+#define META_MAGIC 0xbeefc0deu
 #define META_PAGES_COUNT 2u
 #define META_FREE_AT (PAGE_HEADER_BYTES + 24u)
 #define META_MAIN_AT (META_FREE_AT + TREE_BYTES)

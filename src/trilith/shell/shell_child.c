@@ -36,7 +36,7 @@ _Noreturn static void run_child(const struct shell *shell, struct command *comma
     cli->client = shell_connect(shell, cli->timeout_ms);
     if (cli->client == NULL) _exit(TRILITH_ERROR);
     trilith_client_set_routing(cli->client, !cli->is_unrouted);
-    _exit(cli_flush(command->verb->run(cli)));
+    _exit(cli_flush(command_run(command)));
 }
 
 static int wait_for_child(pid_t child)

@@ -1,0 +1,59 @@
+/* lmdb_library.c - refuses LMDB 1.0 and its files. */
+
+#include "lmdb_library.h"
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "lmdb_page.h"
+
+#define NEWER_VERSION MDB_VERINT(0, 9, 90) /* the number of the previews of LMDB 1.0 */
+#define NEWER_HEADER_EXTRA_BYTES 8u /* the transaction id that LMDB 1.0 adds to a page's header */
+
+enum tl_err store_check_library(struct tl_fault *out_fault)
+{
+    int major, minor, patch;
+    (void)mdb_version(&major, &minor, &patch);
+    if (MDB_VERINT(major, minor, patch) < NEWER_VERSION) return TL_OK;
+    tl_fault_set(out_fault, "", UINT32_MAX, 0,
+                 "the loaded library is LMDB %d.%d.%d, which has another file format; install a "
+                 "release of LMDB 0.9 (0.9.24 or later)",
+                 major, minor, patch);
+    return TL_ERR_INVALID;
+}
+
+/* Returns whether the file begins with a meta page of LMDB 1.0. LMDB 0.9 has zeros in the place of
+ * that page's magic number, so damage does not make a file look newer. */
+static bool is_newer_file(const char *path)
+{
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) return false;
+    uint8_t page[PAGE_HEADER_BYTES + sizeof(uint32_t)];
+    bool is_read = pread(fd, page, sizeof page, NEWER_HEADER_EXTRA_BYTES) == (ssize_t)sizeof page;
+    (void)close(fd); /* opened for reading: no write can be lost */
+    return is_read && (native_u16(page + PAGE_FLAGS_AT) & PAGE_META) != 0 &&
+           native_u32(page + PAGE_HEADER_BYTES) == META_MAGIC;
+}
+
+enum tl_err lmdb_library_check_files(const char *data_dir, struct tl_fault *out_fault)
+{
+    DIR *stream = opendir(data_dir);
+    if (stream == NULL) return TL_OK;
+    char path[PATH_MAX];
+    bool is_newer = false;
+    for (const struct dirent *entry; !is_newer && (entry = readdir(stream)) != NULL;) {
+        if (entry->d_name[0] == '.') continue;
+        int length = snprintf(path, sizeof path, "%s/%s/data.mdb", data_dir, entry->d_name);
+        is_newer = length > 0 && (size_t)length < sizeof path && is_newer_file(path);
+    }
+    (void)closedir(stream);
+
+    if (!is_newer) return TL_OK;
+    tl_fault_set(out_fault, path, UINT32_MAX, 0,
+                 "the file was written by LMDB 1.0 or later; only the format of LMDB 0.9 is "
+                 "supported");
+    return TL_ERR_NEWER_FORMAT;
+}
