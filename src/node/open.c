@@ -27,8 +27,7 @@ void node_options_init(struct node_options *options)
         .replace_after_ns = NODE_REPLACE_AFTER_NS,
         .bootstrap_formats = FORMATS_NEWEST,
         /* The free disk space to keep in reserve, because running out of space in a disk write
-         * stops the node. The default is enough to flush what is still in memory: three memtables
-         * of 32 MiB, plus the pages that LMDB copies on write during one flush. */
+         * stops the node. See peers/space.c. */
         .free_bytes_min = 128ull * 1024 * 1024,
     };
 }

@@ -187,7 +187,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     }
     struct node_space space;
     node_space_check(node, &space);
-    out_status->free_bytes = space.free_bytes;
+    out_status->free_bytes = node_free_bytes(node);
     out_status->space_lack = node_space_verdict(node, &space);
     if (node->commits.oldest != NULL) {
         uint64_t age_ns = node_monotonic_ns(node) - node->commits.oldest->log.issued_ns;
@@ -268,7 +268,7 @@ void node_get_group_status(const struct node *node, raft_group group,
         .is_log_full = found->repair.is_log_full,
         .repair_missing_bytes = found->repair.missing_bytes,
         .frozen_count = views_frozen_count(found->storage.views),
-        .space_lack = node_group_refusal(found, true),
+        .space_lack = node_group_refusal(found, SPACE_NEED_LARGE),
     };
     const struct memtable *active = views_active(found->storage.views);
     out_status->memtable_bytes = memtable_bytes(active);

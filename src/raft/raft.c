@@ -699,6 +699,12 @@ raft_id raft_peer_at(const struct raft *raft, uint32_t index)
     return index < raft->peers_count ? raft->peers[index].id : RAFT_ID_NONE;
 }
 
+raft_index raft_peer_match(struct raft *raft, raft_id peer_id)
+{
+    const struct raft_peer *peer = raft_peer_find(raft, peer_id);
+    return peer != NULL && raft->role == RAFT_LEADER ? peer->match : 0;
+}
+
 raft_id raft_transfer_target(const struct raft *raft)
 {
     return raft->transfer.target;

@@ -129,7 +129,8 @@ static uint64_t kept_bytes(const struct mem_log *log, const struct log_op *op,
                            uint64_t retain_bytes)
 {
     bool is_needed = op->keep_from > 0 && log->base.index + 1 >= op->keep_from;
-    return is_needed ? LOG_RETAIN_TRANSFER_FACTOR * retain_bytes : retain_bytes;
+    if (is_needed) retain_bytes *= LOG_RETAIN_TRANSFER_FACTOR;
+    return op->retain_bytes_max > 0 ? TL_MIN(retain_bytes, op->retain_bytes_max) : retain_bytes;
 }
 
 static void log_retain(struct mem_disk *disk, struct mem_log *log, struct log_op *op,

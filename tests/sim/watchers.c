@@ -233,10 +233,14 @@ static bool is_kept_by_one(const struct watcher *watcher, uint32_t place)
  * is not allowed while any replica has the events. */
 static bool may_be_compacted(const struct watcher *watcher)
 {
-    if (watcher->sim->result->counters.items_damaged > 0) return true;
+    const struct sim_counters *counters = &watcher->sim->result->counters;
+    if (counters->items_damaged > 0) return true;
+    /* A node with a full disk need not store its histories. */
+    bool is_stored =
+        counters->disks_near_full + counters->disks_full + counters->leaders_filled == 0;
     for (uint32_t place = 0; place < watcher->watch.groups_count; place++) {
-        if (is_kept_by_all(watcher, place)) continue;
-        if (watcher->is_opened_at_rest && is_provable_by_all(watcher, place)) continue;
+        if (is_stored && is_kept_by_all(watcher, place)) continue;
+        if (is_stored && watcher->is_opened_at_rest && is_provable_by_all(watcher, place)) continue;
         if (!watcher->is_opened_at_rest || !is_kept_by_one(watcher, place)) return true;
     }
     return false;

@@ -15,7 +15,6 @@ options  values that cannot work are refused with exit code 2
 """
 
 import argparse
-import contextlib
 import os
 import random
 import re
@@ -26,7 +25,7 @@ import time
 from lib import disk
 from lib.cluster import Cluster, program, run_trilith, wait_for
 from lib.damage import await_equal, data_groups, flip, scrub_node
-from lib.disk import MIB, Image
+from lib.disk import MIB, cluster_on_images
 from lib.limits import at_most
 from lib.needs import has
 
@@ -191,26 +190,6 @@ def really_full(cluster, images):
     cluster.wait_ready([follower])
     cluster.wait_equal()
     print(f"space: a follower without a free block ends after {number} values, says so, and comes back")
-
-
-@contextlib.contextmanager
-def cluster_on_images(size, *options):
-    """Yields three running nodes, and the file system of each."""
-    with Cluster(3, options, start=False) as cluster:
-        images = []
-        try:
-            for number, node in enumerate(cluster.nodes):
-                images.append(Image(cluster.dir, number, size))
-                node.dir = os.path.join(images[-1].dir, "data")
-            for node in cluster.nodes:
-                node.start()
-            cluster.wait_ready()
-            yield cluster, images
-        finally:
-            for node in cluster.nodes:
-                node.kill()
-            for image in images:
-                image.close()
 
 
 def disks():

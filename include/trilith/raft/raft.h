@@ -293,6 +293,9 @@ void raft_set_peer_unfit(struct raft *raft, raft_id peer, bool is_unfit);
 /* Returns the id of the peer with this index, or RAFT_ID_NONE if the core has fewer peers. */
 raft_id raft_peer_at(const struct raft *raft, uint32_t index);
 
+/* Returns the last index that the peer has acknowledged to this leader, or 0 if that is unknown. */
+raft_index raft_peer_match(struct raft *raft, raft_id peer);
+
 #define RAFT_SLOW_HEARTBEAT_NS 1000000000ull
 
 /* Sets whether a member, which may be this node, is a slow learner. While the group is idle, such a

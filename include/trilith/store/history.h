@@ -73,6 +73,9 @@ struct history_delta {
 struct history_delta *history_delta_create(struct history *history, uint64_t after, uint64_t last,
                                            size_t bytes_max);
 void history_delta_destroy(struct history_delta *delta); /* accepts NULL */
+size_t history_delta_bytes(const struct history_delta *delta);
+/* Leaves out all revisions, so that the flush empties the table's history. */
+void history_delta_clear(struct history_delta *delta);
 
 /* Replaces the history by the items of this kind in a table that no thread is flushing. Returns
  * false if the events could not be read. The history is then empty; a scrub finds the damage. */

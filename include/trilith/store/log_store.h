@@ -91,6 +91,7 @@ struct log_op {
      * deletable, until the log reaches LOG_RETAIN_TRANSFER_FACTOR times the retention. Then the
      * transfer fails, which is better than a full disk. */
     raft_index keep_from;
+    uint64_t retain_bytes_max; /* an upper limit of the retention, also with keep_from; or 0 */
     /* A damaged entry at or below `deletable`, or 0. The op then only deletes entries up to that
      * one, regardless of the retention and keep_from. A commit deletes about LOG_DELETE_MAX at
      * most, so the caller repeats the op until the base has reached this index. */

@@ -34,6 +34,9 @@ void views_destroy(struct views *views);
 struct memtable *views_active(struct views *views);
 uint32_t views_frozen_count(const struct views *views);
 
+/* Estimates the size of the pages that the flushes of all memtables will write. */
+uint64_t views_unflushed_bytes(const struct views *views);
+
 /* Returns the oldest frozen memtable, which is the next to flush, or NULL if there is none. */
 const struct memtable *views_oldest_frozen(const struct views *views);
 

@@ -44,6 +44,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
     } else {
         batch->log.ops[i].deletable = group->log.is_held ? 0 : group->flush.durable_index;
         batch->log.ops[i].keep_from = group->log.keep_from;
+        batch->log.ops[i].retain_bytes_max = node_log_retain_bytes_max(group->node);
     }
     /* Only requests/log_damage.c deletes entries near a damaged page. */
     if (group->log.damaged_index != 0) batch->log.ops[i].deletable = 0;
@@ -51,6 +52,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
         node_prefetch_cancel(group->node, &group->apply.prefetch);
         group->apply.prefetched_index =
             TL_MIN(group->apply.prefetched_index, op->truncate_from - 1);
+        node_group_reduce_backlog(group, UINT64_MAX);
     }
     batch->sequences[i] = op->sequence;
     batch->entries_count += op->entries_count;
@@ -58,6 +60,7 @@ static void add_op(struct node_group *group, struct node_batch *batch)
     metrics->entries_appended_count += op->entries_count;
     for (uint32_t k = 0; k < op->entries_count; k++) {
         metrics->bytes_appended_count += op->entries[k]->count;
+        node_group_count_entry(group, op->entries[k]);
         /* Before the entry is stored, raise the format version recorded in the data directory to
          * the version that the entry needs. If that fails, the node stops and the batch is never
          * written. */
@@ -334,6 +337,7 @@ void node_execute(struct node *node)
     for (uint32_t i = 0; i < node->groups_count && !node->is_failed; i++) {
         take_output(node->groups[i], &batch);
     }
+    node->store.proposed_bytes = 0;
     if (batch != NULL && !node->is_failed) {
         if (batch->log.ops_count >= BUSY_GROUPS_COUNT)
             node->commits.busy_until_ns = node->now_ns + BUSY_NS;

@@ -5,8 +5,7 @@
 
 #include <stdlib.h>
 
-/* How long a measurement of the free disk space is reused. A stale value is harmless, because the
- * node writes far less in this time than the space that it must keep free. */
+/* How long a measurement of the free disk space is reused, unless the node writes much. */
 #define NODE_SPACE_AGE_NS 1000000000ull
 /* The pauses of a table that becomes suspect repeatedly, and the time that ends such a series. */
 #define SUSPICION_PAUSE_NS 4000000000ull
@@ -207,6 +206,7 @@ void node_group_mark(struct node_group *group, enum table_marker cause, const ch
     group->log.is_held = true;
     group->apply.replay_target = 0;
     group->apply.is_stalled = false;
+    node_group_reduce_backlog(group, UINT64_MAX);
     group->transfer.retry_ns = 0;
     node->reports.sent_ns = 0;
     node->requests.has_new = true;
@@ -517,12 +517,16 @@ void node_free_job(struct node *node, struct node_job *job)
 
 /* memtables are kept small while free space is below this multiple of the configured minimum */
 #define LOW_FACTOR 2u
-/* even deletions are refused if free space is below the configured minimum divided by this */
+/* the last reserve is the configured minimum divided by this */
 #define LAST_RESERVE_SHARE 4u
 /* the log's file may exceed its retention limit by that limit divided by this */
 #define LOG_SLACK_SHARE 8u
 /* The part of a disk that automatic moves of replicas leave free. */
 #define MOVES_RESERVE_PERCENT 15u
+/* An entry is stored in the log, and in pages of the table that may be half empty. */
+#define ENTRY_SPACE_FACTOR 3u
+/* the free space is measured again when new entries may need that space divided by this */
+#define UNMEASURED_SHARE 64u
 
 static uint64_t left_of(uint64_t limit_bytes, uint64_t used_bytes)
 {
@@ -558,21 +562,76 @@ static uint64_t log_growth_bytes(const struct node *node)
                    log_store_file_bytes(node->store.log));
 }
 
-/* Returns the bit set of the groups that can accept new data although free disk space is below the
- * configured minimum. A group qualifies if the free pages inside its LMDB file, which LMDB reuses,
- * make up the shortfall. The Raft log cannot use those pages, so no group qualifies unless the file
- * system itself still has space for the log to grow. */
+uint64_t node_log_retain_bytes_max(struct node *node)
+{
+    /* On a full disk, even deletions would use up the reserve if a long log kept growing. */
+    if (node_space_now(node)->free_bytes >= node->options.free_bytes_min) return 0;
+    uint64_t file_bytes = log_store_file_bytes(node->store.log);
+    return TL_MAX(file_bytes - file_bytes / LOG_SLACK_SHARE, node->options.free_bytes_min);
+}
+
+uint64_t node_space_for_entries(uint64_t entries_bytes)
+{
+    return ENTRY_SPACE_FACTOR * entries_bytes;
+}
+
+void node_expect_growth(struct node *node, uint64_t bytes)
+{
+    struct node_store *store = &node->store;
+    store->unmeasured_bytes += bytes;
+    if (store->unmeasured_bytes > store->space.free_bytes / UNMEASURED_SHARE)
+        store->space_read_ns = 0;
+}
+
+void node_group_count_entry(struct node_group *group, const struct buf *entry)
+{
+    struct node_store *store = &group->node->store;
+    group->log.entry_bytes_max = TL_MAX(group->log.entry_bytes_max, entry->count);
+    if (!group->repair.is_damaged) { /* otherwise snapshot/repair.c keeps the space */
+        group->apply.backlog_bytes += entry->count;
+        store->backlog_bytes += entry->count;
+    }
+    /* Even the smallest write makes a flush copy a page. */
+    node_expect_growth(group->node, node_space_for_entries(entry->count) + MEMTABLE_PAGE_BYTES);
+}
+
+void node_group_reduce_backlog(struct node_group *group, uint64_t bytes)
+{
+    bytes = TL_MIN(bytes, group->apply.backlog_bytes);
+    group->apply.backlog_bytes -= bytes;
+    group->node->store.backlog_bytes -= bytes;
+}
+
+/* Returns by how much the files grow until all accepted writes are flushed, if these can reuse no
+ * free page. A large value needs adjacent pages, and a reader may pin any page. */
+static uint64_t unflushed_bytes(const struct node *node)
+{
+    uint64_t bytes = node_space_for_entries(node->store.backlog_bytes);
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        const struct node_group *group = node->groups[i];
+        if (!group->repair.is_damaged) bytes += views_unflushed_bytes(group->storage.views);
+    }
+    return bytes;
+}
+
+/* Returns the set of the groups whose free pages make up for the missing free space. Below the last
+ * reserve only deletions are in question, for which each table has to provide its share. */
 static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
 {
-    const struct node_options *options = &node->options;
-    if (free_bytes >= options->free_bytes_min) return 0;
-    if (free_bytes < node_last_reserve_bytes(node) + log_growth_bytes(node)) return 0;
+    if (free_bytes >= node->options.free_bytes_min) return 0;
+    uint64_t missing_bytes = node->options.free_bytes_min - free_bytes;
+    uint64_t reserve_bytes = node_last_reserve_bytes(node);
+    if (free_bytes < reserve_bytes) {
+        missing_bytes = (reserve_bytes - free_bytes) / TL_MAX(node->groups_count - 1, 1u);
+    } else if (node_is_replaying(node)) {
+        return 0; /* the size of the remaining entries is unknown */
+    }
+
     uint64_t groups = 0;
     for (uint32_t i = 0; i < node->groups_count; i++) {
         const struct table *table = node->groups[i]->storage.table;
-        uint64_t free_pages_bytes = left_of(table_file_bytes(table), table_data_bytes(table));
-        if (free_bytes + free_pages_bytes < options->free_bytes_min) continue;
-        groups |= UINT64_C(1) << node->groups[i]->id;
+        if (left_of(table_file_bytes(table), table_data_bytes(table)) > missing_bytes)
+            groups |= UINT64_C(1) << node->groups[i]->id;
     }
     return groups;
 }
@@ -580,7 +639,7 @@ static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
 void node_space_check(const struct node *node, struct node_space *out_space)
 {
     const struct node_options *options = &node->options;
-    out_space->free_bytes = node_free_bytes(node);
+    out_space->free_bytes = left_of(node_free_bytes(node), unflushed_bytes(node));
     uint64_t left = left_of(options->log_map_bytes, log_store_used_bytes(node->store.log));
     for (uint32_t i = 0; i < node->groups_count; i++) {
         TL_ASSERT(node->groups[i]->storage.table != NULL);
@@ -599,6 +658,7 @@ const struct node_space *node_space_now(struct node *node)
     if (node->store.space_read_ns == 0 ||
         node->now_ns - node->store.space_read_ns >= NODE_SPACE_AGE_NS) {
         node_space_check(node, &node->store.space);
+        node->store.unmeasured_bytes = 0;
         node->store.space_read_ns = TL_MAX(node->now_ns, 1u);
     }
     return &node->store.space;

@@ -133,8 +133,18 @@ void node_member_wake_in(struct node *node, uint64_t delay_ns);
 void node_changes_wake(struct node *node);
 /* Returns the free space of the data directory's file system. */
 uint64_t node_free_bytes(const struct node *node);
-/* Returns the amount of free space below which even deletions are refused. */
+/* Returns the amount of free space that new data never uses. */
 uint64_t node_last_reserve_bytes(const struct node *node);
+/* Returns the space that entries of this size may take in the log and the tables together. */
+uint64_t node_space_for_entries(uint64_t entries_bytes);
+/* Notes that the files may grow by `bytes`. Renews the measurement when that has added up. */
+void node_expect_growth(struct node *node, uint64_t bytes);
+/* Counts an entry that is appended to the group's log against the free space. */
+void node_group_count_entry(struct node_group *group, const struct buf *entry);
+/* Stops counting up to `bytes` of these entries, because they were applied or discarded. */
+void node_group_reduce_backlog(struct node_group *group, uint64_t bytes);
+/* Returns the value for log_op.retain_bytes_max. */
+uint64_t node_log_retain_bytes_max(struct node *node);
 void node_space_check(const struct node *node, struct node_space *out_space);
 /* Returns a recent measurement of this node's free space; the result is borrowed. */
 const struct node_space *node_space_now(struct node *node);

@@ -230,10 +230,12 @@ struct node_promises {
 
 /* The free space of a node. A byte count is UINT64_MAX if unknown. */
 struct node_space {
-    uint64_t free_bytes;     /* free space of the data directory's file system */
+    /* the free space of the data directory's file system, less the space that the accepted writes
+     * may need until they are flushed */
+    uint64_t free_bytes;
     uint64_t map_free_bytes; /* space left until a table or the log reaches its size limit */
-    /* The set of groups that can still accept data on a nearly full disk, by reusing free pages of
-     * their tables. */
+    /* The set of groups whose tables have enough free pages for new data on a nearly full disk, or
+     * for deletions if free_bytes is below the last reserve. */
     uint64_t reusing;
     uint64_t reserve_bytes; /* the free space that automatic moves must leave; 0 for a peer */
 };
@@ -613,6 +615,9 @@ struct group_apply {
     /* true if committed entries remain, but the limit for one turn of the event loop is reached */
     bool has_more;
     bool is_stalled; /* true if applying entries waits because too many memtables await a flush */
+    /* the size of the entries that were appended since the log or the table was last opened,
+     * replaced or truncated, and are not applied yet */
+    uint64_t backlog_bytes;
     raft_index replay_target;      /* the commit index known at startup */
     struct node_job *replay;       /* the log read whose entries are being applied */
     struct node_job *replay_ahead; /* the next log read, in progress or completed */
@@ -712,6 +717,7 @@ struct group_transfer {
 /* The replica's log (host/core.c). */
 struct group_log {
     raft_index base_index;
+    uint64_t entry_bytes_max; /* the size of the largest entry that this process has appended */
     /* the first log entry that must be kept for a peer that is sent a snapshot, or 0 */
     raft_index keep_from;
     /* true if the log must not be compacted, because the group's LMDB table will be replaced (for
@@ -949,8 +955,11 @@ struct node_store {
     struct log_store *log;
     /* the last measurement of free space; renewed after NODE_SPACE_AGE_NS */
     struct node_space space;
-    uint64_t space_read_ns; /* when free space was last measured; 0 to force a new measurement */
-    bool is_disk_full;      /* true while node_set_disk_full() simulates a full disk */
+    uint64_t space_read_ns;    /* when free space was last measured; 0 to force a new measurement */
+    uint64_t unmeasured_bytes; /* the growth of the files that was announced since then */
+    uint64_t backlog_bytes;    /* the sum of apply.backlog_bytes over all groups */
+    uint64_t proposed_bytes;   /* the size of the writes that are proposed, but not appended yet */
+    bool is_disk_full;         /* true while node_set_disk_full() simulates a full disk */
 };
 
 /* The state of the placement (the cluster's members and the location of replicas), which is stored
@@ -1006,6 +1015,7 @@ struct node_space_log {
     /* the error for writes that may add data, in groups that this node leads */
     enum tl_err new_data;
     enum tl_err deletions; /* the error for writes that add no data, such as deletions */
+    uint64_t next_ns;      /* the earliest time to log another change */
 };
 
 /* The pool of jobs that read the log (host/host.c). */

@@ -98,6 +98,9 @@ static bool is_better(const struct node_group *group, const struct raft_peer_sta
     if (is_healthy != has_healthy_disk(node, best_store)) return is_healthy;
     bool has_space = node_space_lack(node, store) == TL_OK;
     if (has_space != (node_space_lack(node, best_store) == TL_OK)) return has_space;
+    bool can_delete = node_group_space_lack(group, store, SPACE_NEED_NONE) == TL_OK;
+    if (can_delete != (node_group_space_lack(group, best_store, SPACE_NEED_NONE) == TL_OK))
+        return can_delete;
     return peer->match > best->match;
 }
 
@@ -278,22 +281,25 @@ void node_group_yield(struct node_group *group)
     TL_ASSERT(!node->is_failed);
     if (raft_role_of(group->raft) != RAFT_LEADER || node->now_ns < group->transfer.space_retry_ns)
         return;
-    if (node_group_space_lack(group, node->self) == TL_OK) return;
-    /* Stay leader unless a quorum has free space, because another leader would refuse new data
-     * too. */
-    if (node_group_quorum_space(group, true) != TL_OK) return;
+    if (node_group_space_lack(group, node->self, SPACE_NEED_LARGE) == TL_OK) return;
+    /* Stay leader unless a quorum has free space, because another leader would refuse the same
+     * writes. */
+    bool can_delete = node_group_space_lack(group, node->self, SPACE_NEED_NONE) == TL_OK;
+    if (node_group_quorum_space(group, can_delete ? SPACE_NEED_LARGE : SPACE_NEED_NONE) != TL_OK)
+        return;
     struct raft_status status;
     raft_get_status(group->raft, &status);
     if (status.transfer_target != RAFT_ID_NONE) return;
     raft_id successor = node_group_successor(group, &status);
-    if (successor == RAFT_ID_NONE || !has_ample_space(node, node_store_of(node, successor))) {
-        return;
-    }
+    if (successor == RAFT_ID_NONE) return;
+    raft_id store = node_store_of(node, successor);
+    if (can_delete && !has_ample_space(node, store)) return;
+    if (node_group_space_lack(group, store, SPACE_NEED_NONE) != TL_OK) return;
     TL_ASSERT(successor != group->replica.id);
     group->transfer.space_retry_ns = node->now_ns + NO_SPACE_PAUSE_NS;
     enum tl_err err = raft_transfer(group->raft, successor);
     TL_ASSERT(err == TL_OK); /* this node leads, and the successor remains a voter */
-    const struct member *member = node_member(node, node_store_of(node, successor));
+    const struct member *member = node_member(node, store);
     node_log(
         node, LOG_LEVEL_WARN, "leadership_handover",
         "group=%u to=%s reason=\"no free space for new data\" free_bytes=%llu map_free_bytes=%llu",

@@ -173,28 +173,35 @@ uint32_t node_peer_formats(const struct node *node, const struct node_peer *peer
 void node_group_copy_mark(struct node_group *group);
 
 /* ---- space.c ---- */
+/* The data that a write may add. */
+enum space_need {
+    SPACE_NEED_NONE,  /* no data, as in a deletion */
+    SPACE_NEED_SMALL, /* data that fits into any free page */
+    SPACE_NEED_LARGE,
+};
 /* Returns TL_OK if `space` is enough to accept new data, and otherwise TL_ERR_NO_SPACE or
  * TL_ERR_MAP_FULL. */
 enum tl_err node_space_verdict(const struct node *node, const struct node_space *space);
 /* Returns TL_OK if the member has space for new data or its space is unknown, and otherwise
  * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
 enum tl_err node_space_lack(struct node *node, raft_id id);
-/* Checks like node_space_lack() whether a member has space for new data, but also counts the
+/* Checks like node_space_lack() whether a member has space for a write, but also counts the
  * reusable pages in the member's LMDB table for this group. */
-enum tl_err node_group_space_lack(const struct node_group *group, raft_id id);
+enum tl_err node_group_space_lack(const struct node_group *group, raft_id id, enum space_need need);
 /* Returns TL_OK if the group's leader and a quorum have enough space for a write, and otherwise
- * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. may_grow is true if the write may add data. */
-enum tl_err node_group_space(const struct node_group *group, bool may_grow);
+ * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
+enum tl_err node_group_space(const struct node_group *group, enum space_need need);
 bool node_command_is_placement(raft_group group, const struct command *command);
-bool node_command_may_grow(raft_group group, const struct command *command);
+enum space_need node_command_need(raft_group group, const struct command *command,
+                                  size_t entry_bytes);
 /* Returns a member's last known free space. The caller must not free the result. */
 const struct node_space *node_space_of(struct node *node, raft_id id);
 /* Returns TL_OK if a quorum of the group has enough space for a write, and otherwise
  * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
-enum tl_err node_group_quorum_space(const struct node_group *group, bool may_grow);
+enum tl_err node_group_quorum_space(const struct node_group *group, enum space_need need);
 /* Returns the error with which this replica refuses writes for lack of space, or TL_OK. Only the
  * leader of a data group refuses writes. */
-enum tl_err node_group_refusal(const struct node_group *group, bool may_grow);
+enum tl_err node_group_refusal(const struct node_group *group, enum space_need need);
 /* Logs when free space runs low or recovers, and when refusals of writes start or stop. */
 void node_space_step(struct node *node);
 

@@ -2,11 +2,22 @@
  *
  * Every replica has to write the entries of the log, and a write that fails for lack of space stops
  * its node. So the leader refuses commands before they are in the log, while every node can still
- * start and serve reads:
- *   - commands that may add data are refused if less than options.free_bytes_min is free, or if a
- *     group's LMDB table or the log has reached its size limit;
- *   - other commands, such as deletions, are the way to free space, so they are refused only below
- *     a smaller threshold, node_last_reserve_bytes().
+ * start and serve reads.
+ *
+ * All limits apply to the space that remains if every accepted write makes the files grow. Each
+ * node subtracts its unflushed writes from the free space that it reports (host/host.c), and the
+ * leader subtracts the writes that a report may not include yet. The free pages of a table never
+ * add to that space, because a write may be unable to use them. They only select a lower limit:
+ *
+ *                  limit                     if the table's free pages make up the difference
+ *   large writes   options.free_bytes_min    twice the last reserve
+ *   small writes   options.free_bytes_min    the last reserve
+ *   deletions      the last reserve          a small part of the last reserve
+ *
+ * So new data leaves the last reserve, and deletions do not use it up: the pages that they copy
+ * become free pages, and the log and the history stop growing (host/host.c, replica/flush.c).
+ * New data is also refused if a table or the log has reached its size limit.
+ *
  * These limits must be met by the leader and by a quorum, because too few voters would otherwise be
  * left when the full ones fail. An unresponsive voter does not count toward that quorum.
  *
@@ -14,23 +25,28 @@
  * a node with more space. Disk blocks for such changes are preallocated in the LMDB file of the
  * metadata group (store/table/table.c).
  *
- * host/host.c measures this node's space, and decides when reusable pages inside a group's LMDB
- * file count as free space for that group. A leader without free space transfers leadership to a
- * voter that has some (leadership/leader.c).
+ * A leader without free space transfers leadership to a voter that has some (leadership/leader.c).
  */
 
 #include "peers.h"
 
 #include "trilith/wire/txn.h"
 
+/* the size of an entry whose row fits into one page, with the row's header */
+#define SMALL_ENTRY_BYTES_MAX (MEMTABLE_PAGE_BYTES - 128u)
+/* deletions that have free pages are accepted down to the last reserve divided by this */
+#define DELETIONS_RESERVE_SHARE 16u
+/* Near a limit, the decision may change with every flush. */
+#define LOG_INTERVAL_NS 1000000000ull
+
 /* ---- decisions ---- */
 
-static enum tl_err lack_of(const struct node *node, const struct node_space *space, bool may_grow)
+static uint64_t limit_bytes(const struct node *node, enum space_need need, bool is_reusing)
 {
-    uint64_t free_bytes_min = node->options.free_bytes_min;
-    if (!may_grow) free_bytes_min = node_last_reserve_bytes(node);
-    if (space->free_bytes < free_bytes_min) return TL_ERR_NO_SPACE;
-    return may_grow && space->map_free_bytes == 0 ? TL_ERR_MAP_FULL : TL_OK;
+    if (need != SPACE_NEED_NONE && !is_reusing) return node->options.free_bytes_min;
+    uint64_t reserve_bytes = node_last_reserve_bytes(node);
+    if (need == SPACE_NEED_NONE && is_reusing) return reserve_bytes / DELETIONS_RESERVE_SHARE;
+    return need == SPACE_NEED_LARGE ? 2 * reserve_bytes : reserve_bytes;
 }
 
 const struct node_space *node_space_of(struct node *node, raft_id id)
@@ -44,28 +60,51 @@ const struct node_space *node_space_of(struct node *node, raft_id id)
 
 enum tl_err node_space_verdict(const struct node *node, const struct node_space *space)
 {
-    return lack_of(node, space, true);
+    if (space->free_bytes < node->options.free_bytes_min) return TL_ERR_NO_SPACE;
+    return space->map_free_bytes == 0 ? TL_ERR_MAP_FULL : TL_OK;
 }
 
 enum tl_err node_space_lack(struct node *node, raft_id id)
 {
-    return lack_of(node, node_space_of(node, id), true);
+    return node_space_verdict(node, node_space_of(node, id));
 }
 
-static enum tl_err lack_in_group(const struct node_group *group, raft_id id, bool may_grow)
+/* Returns the size of the accepted entries that the member's free space may not include. A peer
+ * reports its space with each acknowledgement, but may lag while full voters commit entries. */
+static uint64_t unreported_bytes(const struct node *node, raft_id id)
+{
+    if (id == node->self) return node->store.proposed_bytes;
+    uint64_t lag_bytes = 0;
+    for (uint32_t i = 1; i < node->groups_count; i++) {
+        const struct node_group *other = node->groups[i];
+        raft_index match = raft_peer_match(other->raft, node_group_replica(other, id));
+        raft_index applied = other->state.group.index;
+        if (match > 0 && match < applied)
+            lag_bytes += (applied - match) * other->log.entry_bytes_max;
+    }
+    return node->store.proposed_bytes + node->store.backlog_bytes + lag_bytes;
+}
+
+/* Returns whether the entries that the member may not have reported fit into spare_bytes. */
+static bool fits_unreported(const struct node *node, raft_id id, uint64_t spare_bytes)
+{
+    /* No member lacks more than the whole log, so ample space needs no closer check. */
+    const struct node_store *store = &node->store;
+    uint64_t bytes_max =
+        store->proposed_bytes + store->backlog_bytes + log_store_used_bytes(store->log);
+    return node_space_for_entries(bytes_max) <= spare_bytes ||
+           node_space_for_entries(unreported_bytes(node, id)) <= spare_bytes;
+}
+
+enum tl_err node_group_space_lack(const struct node_group *group, raft_id id, enum space_need need)
 {
     struct node *node = group->node;
-    struct node_space space = *node_space_of(node, id);
-    if ((space.reusing >> group->id & 1) != 0 &&
-        space.free_bytes >= node_last_reserve_bytes(node)) {
-        space.free_bytes = TL_MAX(space.free_bytes, node->options.free_bytes_min);
-    }
-    return lack_of(node, &space, may_grow);
-}
-
-enum tl_err node_group_space_lack(const struct node_group *group, raft_id id)
-{
-    return lack_in_group(group, id, true);
+    const struct node_space *space = node_space_of(node, id);
+    uint64_t limit = limit_bytes(node, need, (space->reusing >> group->id & 1) != 0);
+    if (space->free_bytes < limit) return TL_ERR_NO_SPACE;
+    if (need == SPACE_NEED_NONE) return TL_OK;
+    if (!fits_unreported(node, id, space->free_bytes - limit)) return TL_ERR_NO_SPACE;
+    return space->map_free_bytes == 0 ? TL_ERR_MAP_FULL : TL_OK;
 }
 
 /* Returns true if the member has sent nothing for two election timeouts. Only the time under the
@@ -80,7 +119,7 @@ static bool is_silent(const struct node_group *group, raft_id id)
 }
 
 static enum tl_err lack_of_voters(const struct node_group *group, const raft_id *voters,
-                                  uint32_t voters_count, bool may_grow)
+                                  uint32_t voters_count, enum space_need need)
 {
     TL_ASSERT(voters_count > 0);
     struct node *node = group->node;
@@ -88,7 +127,7 @@ static enum tl_err lack_of_voters(const struct node_group *group, const raft_id 
     uint32_t able_count = 0;
     for (uint32_t i = 0; i < voters_count; i++) {
         raft_id store = node_store_of(node, voters[i]);
-        enum tl_err err = lack_in_group(group, store, may_grow);
+        enum tl_err err = node_group_space_lack(group, store, need);
         if (err != TL_OK) {
             lack = err;
         } else if (!is_silent(group, store)) {
@@ -98,21 +137,21 @@ static enum tl_err lack_of_voters(const struct node_group *group, const raft_id 
     return able_count < voters_count / 2 + 1 ? lack : TL_OK;
 }
 
-enum tl_err node_group_quorum_space(const struct node_group *group, bool may_grow)
+enum tl_err node_group_quorum_space(const struct node_group *group, enum space_need need)
 {
     TL_ASSERT(group->raft != NULL);
     const struct raft_conf *conf = raft_newest_conf(group->raft);
-    enum tl_err err = lack_of_voters(group, conf->voters, conf->voters_count, may_grow);
+    enum tl_err err = lack_of_voters(group, conf->voters, conf->voters_count, need);
     if (err != TL_OK || conf->outgoing_count == 0) return err;
-    return lack_of_voters(group, conf->outgoing, conf->outgoing_count, may_grow);
+    return lack_of_voters(group, conf->outgoing, conf->outgoing_count, need);
 }
 
-enum tl_err node_group_space(const struct node_group *group, bool may_grow)
+enum tl_err node_group_space(const struct node_group *group, enum space_need need)
 {
     bool is_leader = raft_role_of(group->raft) == RAFT_LEADER;
     enum tl_err err =
-        lack_in_group(group, is_leader ? group->node->self : group->leader.id, may_grow);
-    return err != TL_OK ? err : node_group_quorum_space(group, may_grow);
+        node_group_space_lack(group, is_leader ? group->node->self : group->leader.id, need);
+    return err != TL_OK ? err : node_group_quorum_space(group, need);
 }
 
 bool node_command_is_placement(raft_group group, const struct command *command)
@@ -122,7 +161,7 @@ bool node_command_is_placement(raft_group group, const struct command *command)
 
 /* Returns whether the command may need more disk space. Commands of group 0 (the metadata group)
  * never count, because it has only a few small rows. */
-bool node_command_may_grow(raft_group group, const struct command *command)
+static bool command_may_grow(raft_group group, const struct command *command)
 {
     if (group == 0) return false;
     switch (command->type) {
@@ -153,6 +192,15 @@ bool node_command_may_grow(raft_group group, const struct command *command)
     return may_grow;
 }
 
+enum space_need node_command_need(raft_group group, const struct command *command,
+                                  size_t entry_bytes)
+{
+    if (!command_may_grow(group, command)) return SPACE_NEED_NONE;
+    /* An append writes the whole value again. */
+    bool is_small = entry_bytes <= SMALL_ENTRY_BYTES_MAX && command->type != COMMAND_APPEND;
+    return is_small ? SPACE_NEED_SMALL : SPACE_NEED_LARGE;
+}
+
 /* ---- logging ---- */
 
 static const char *code_of(enum tl_err lack)
@@ -166,6 +214,7 @@ static void log_own_space(struct node *node)
     enum tl_err lack = node_space_verdict(node, space);
     if (lack == node->space_log.own) return;
     node->space_log.own = lack;
+    node->space_log.next_ns = node->now_ns + LOG_INTERVAL_NS;
     unsigned long long free_bytes = space->free_bytes;
     if (lack == TL_OK) {
         node_log(node, LOG_LEVEL_INFO, "space_recovered", "free_bytes=%llu", free_bytes);
@@ -175,12 +224,12 @@ static void log_own_space(struct node *node)
     }
 }
 
-enum tl_err node_group_refusal(const struct node_group *group, bool may_grow)
+enum tl_err node_group_refusal(const struct node_group *group, enum space_need need)
 {
     /* During a transfer of leadership, writes wait for the next leader. */
     bool decides = group->id > 0 && raft_role_of(group->raft) == RAFT_LEADER &&
                    raft_transfer_target(group->raft) == RAFT_ID_NONE;
-    return decides ? node_group_space(group, may_grow) : TL_OK;
+    return decides ? node_group_space(group, need) : TL_OK;
 }
 
 /* Writes the addresses of the members that lack free space to out_text. Returns true if there are
@@ -204,19 +253,21 @@ static bool list_full_members(struct node *node, char *out_text, size_t text_byt
  * covers all groups, because they share the disks. */
 void node_space_step(struct node *node)
 {
+    if (node->now_ns < node->space_log.next_ns) return;
     log_own_space(node);
     char full[NODE_TEXT_BYTES];
     bool is_any_full = list_full_members(node, full, sizeof full);
     enum tl_err new_data = TL_OK;
     enum tl_err deletions = TL_OK;
     for (uint32_t i = 0; is_any_full && i < node->groups_count; i++) {
-        if (new_data == TL_OK) new_data = node_group_refusal(node->groups[i], true);
-        if (deletions == TL_OK) deletions = node_group_refusal(node->groups[i], false);
+        if (new_data == TL_OK) new_data = node_group_refusal(node->groups[i], SPACE_NEED_LARGE);
+        if (deletions == TL_OK) deletions = node_group_refusal(node->groups[i], SPACE_NEED_NONE);
     }
     struct node_space_log *logged = &node->space_log;
     if (new_data == logged->new_data && deletions == logged->deletions) return;
     logged->new_data = new_data;
     logged->deletions = deletions;
+    logged->next_ns = node->now_ns + LOG_INTERVAL_NS;
     if (new_data == TL_OK) {
         node_log(node, LOG_LEVEL_INFO, "stopped_refusing_writes", NULL);
     } else {

@@ -231,6 +231,7 @@ static bool apply_entry(struct node_group *group, const struct buf *entry)
     TL_ASSERT(group->state.group.index == index);
     if (group->flush.memtable_began_ns == 0)
         group->flush.memtable_began_ns = TL_MAX(node->now_ns, 1u);
+    node_group_reduce_backlog(group, entry->count);
     node->metrics.entries_applied_count++;
     node->metrics.keys_expired_count += group->state.expired_count;
     if (hold_id != 0 && group->state.group.hold_id == 0) node_group_released(group, hold_id);
@@ -367,6 +368,7 @@ void node_group_update_caught_up(struct node_group *group)
 void node_group_drop_replay(struct node_group *group)
 {
     struct node *node = group->node;
+    node_group_reduce_backlog(group, UINT64_MAX);
     if (group->apply.replay != NULL) node_free_job(node, TL_TAKE(&group->apply.replay));
     struct node_job *ahead = TL_TAKE(&group->apply.replay_ahead);
     if (ahead == NULL) return;

@@ -43,6 +43,8 @@
 /* A full memtable indicates heavy load, so its flush saves only 1/4 of the usual number of bytes of
  * past watch events to disk. */
 #define BUSY_HISTORY_SHARE 4u
+/* On a full disk, each kind of history may take 1/64 of the free space, in all tables together. */
+#define FULL_HISTORY_SHARE 64u
 
 static bool has_memtable(const struct node_group *group)
 {
@@ -126,8 +128,9 @@ void node_share_memtables(struct node *node)
 static uint64_t flush_pages_max(const struct node_group *group)
 {
     struct node *node = group->node;
+    uint64_t free_bytes = node_space_now(node)->free_bytes;
     uint64_t space_bytes =
-        TL_MAX(node_space_now(node)->free_bytes / FLUSH_SPACE_SHARE, FLUSH_SPACE_MIN);
+        TL_MAX(free_bytes / FLUSH_SPACE_SHARE, TL_MIN(free_bytes, FLUSH_SPACE_MIN));
     uint64_t bytes =
         TL_MIN(node->options.flush_bytes, space_bytes) / TL_MAX(node->groups_count - 1, 1u);
     if (node_is_low_on_space(node)) bytes /= LOW_SPACE_MEMTABLE_SHARE;
@@ -203,11 +206,22 @@ static bool freeze_is_due(const struct node_group *group)
 static void attach_history(struct node_group *group, struct history *history,
                            enum env_key_kind kind, size_t bytes_max, size_t kept_bytes_max)
 {
-    struct history_delta *delta = history_delta_create(history, group->flush.memtable_revision,
-                                                       group->state.group.revision, bytes_max);
+    /* The event of a deletion contains the old value, so deletions could fill the disk further. */
+    struct node *node = group->node;
+    uint64_t free_bytes = node_space_now(node)->free_bytes;
+    size_t limit_bytes = SIZE_MAX;
+    if (free_bytes < node->options.free_bytes_min)
+        limit_bytes =
+            (size_t)(free_bytes / FULL_HISTORY_SHARE / TL_MAX(node->groups_count - 1, 1u));
+
+    uint64_t after = group->flush.memtable_revision;
+    uint64_t last = group->state.group.revision;
+    struct history_delta *delta = history_delta_create(history, after, last, bytes_max);
+    if (history_delta_bytes(delta) > limit_bytes) history_delta_clear(delta);
     delta->kind = kind;
-    delta->kept_bytes_max = kept_bytes_max;
+    delta->kept_bytes_max = TL_MIN(kept_bytes_max, limit_bytes);
     memtable_add_history(views_active(group->storage.views), delta);
+    node_expect_growth(node, history_delta_bytes(delta));
 }
 
 static void attach_histories(struct node_group *group)

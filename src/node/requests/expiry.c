@@ -36,7 +36,7 @@ static bool refuses_renewals(const struct node_group *group)
         return true;
     }
     return raft_newest_conf(group->raft)->voters_count > 0 &&
-           node_group_space(group, false) != TL_OK;
+           node_group_space(group, SPACE_NEED_NONE) != TL_OK;
 }
 
 /* Returns true if the clock that expires keys and leases should advance. The clock stops whenever

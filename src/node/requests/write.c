@@ -546,9 +546,7 @@ static bool is_waiting_for_time(const struct node_group *group, const struct nod
 /* The inputs to propose_one() that are the same for all writes in one pass over the queue. */
 struct proposing {
     uint64_t time_us;
-    /* TL_OK, or the out-of-space error with which to refuse a write: [0] for commands that cannot
-     * grow the data, [1] for the others. */
-    enum tl_err space[2];
+    bool lacks_space; /* true if at least the large writes are refused */
 };
 
 /* Returns whether the command ends locks, a commit record or a hold. If it were refused during a
@@ -588,8 +586,8 @@ static void propose_one(struct node_group *group, struct node_write *write,
         group->writes.awaits_entry = true;
         return;
     }
-    if (proposing->space[1] != TL_OK && !node_command_is_placement(group->id, command)) {
-        err = proposing->space[node_command_may_grow(group->id, command) ? 1 : 0];
+    if (proposing->lacks_space && !node_command_is_placement(group->id, command)) {
+        err = node_group_space(group, node_command_need(group->id, command, write->entry_bytes));
     }
     if (err != TL_OK) {
         node->metrics.writes_without_space_count++;
@@ -611,6 +609,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     }
     write->entry = NULL; /* the Raft core owns the entry now */
     group->writes.turn_bytes += write->entry_bytes;
+    node->store.proposed_bytes += write->entry_bytes;
     const struct node_write *previous = group->writes.proposed.last;
     TL_ASSERT(index > group->core.commit);
     /* (4) Proposed writes are listed in log order. */
@@ -787,8 +786,7 @@ void node_group_push_writes(struct node_group *group)
     struct proposing proposing = {.time_us = 0};
     if (is_leader) {
         proposing.time_us = node_clock_us(node);
-        proposing.space[0] = node_group_space(group, false);
-        proposing.space[1] = node_group_space(group, true);
+        proposing.lacks_space = node_group_space(group, SPACE_NEED_LARGE) != TL_OK;
         propose_unlocked(group, &proposing);
     }
     if (!is_leader) node_pace_need(node, group->leader.id);

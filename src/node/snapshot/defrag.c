@@ -36,6 +36,13 @@ static void announce(struct node *node, raft_group id)
 
 /* ---- one rewrite ---- */
 
+/* Returns the free space that a copy must leave. A rewrite may use a part of the last reserve,
+ * because nothing else returns space to the file system. */
+static uint64_t kept_bytes(const struct node *node)
+{
+    return TL_MIN(node_last_reserve_bytes(node), node_free_bytes(node) / 2);
+}
+
 static enum tl_err begin(struct node *node, raft_group id)
 {
     enum tl_err err = node_admit_request(node);
@@ -46,7 +53,7 @@ static enum tl_err begin(struct node *node, raft_group id)
     if (group->state.group.index == 0) return TL_ERR_STARTING;
     struct node_defrag_status *status = &node->snapshots.defrag;
     if (status->is_running || node_receive_find(node, id) != NULL) return TL_ERR_BUSY;
-    uint64_t needed = table_data_bytes(group->storage.table) + node_last_reserve_bytes(node);
+    uint64_t needed = table_data_bytes(group->storage.table) + kept_bytes(node);
     if (node_free_bytes(node) < needed) return TL_ERR_NO_SPACE;
     struct node_receiving *receiving = node_receive_take(group, node->self);
     if (receiving == NULL) return TL_ERR_BUSY;
@@ -79,7 +86,7 @@ static void begin_copy(struct node_group *group, struct node_receiving *receivin
         return;
     }
     node_snapshot_prepare_table(group, job);
-    job->free_bytes_min = node_last_reserve_bytes(node);
+    job->free_bytes_min = kept_bytes(node);
     job->is_spooled = false;
     job->info = &receiving->copied;
     node_snapshot_give(node, job, SNAPSHOT_JOB_COPY);

@@ -405,7 +405,7 @@ static uint64_t retain_bytes_for(const struct log_store *store, const struct log
     bool fits = store->retain_bytes <= UINT64_MAX / 2 / factor;
     uint64_t retain_bytes = fits ? store->retain_bytes * factor : UINT64_MAX / 2;
     TL_ASSERT(retain_bytes >= TL_MIN(store->retain_bytes, UINT64_MAX / 2));
-    return retain_bytes;
+    return op->retain_bytes_max > 0 ? TL_MIN(retain_bytes, op->retain_bytes_max) : retain_bytes;
 }
 
 static bool exceeds_retention(const struct log_store *store, uint64_t retain_bytes,

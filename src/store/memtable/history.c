@@ -242,10 +242,24 @@ struct history_delta *history_delta_create(struct history *history, uint64_t aft
     return delta;
 }
 
+size_t history_delta_bytes(const struct history_delta *delta)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < delta->slices_count; i++) bytes += delta->slices[i].events.count;
+    return bytes;
+}
+
+void history_delta_clear(struct history_delta *delta)
+{
+    for (uint32_t i = 0; i < delta->slices_count; i++) buf_release(delta->slices[i].block);
+    delta->slices_count = 0;
+    delta->first = delta->last + 1;
+}
+
 void history_delta_destroy(struct history_delta *delta)
 {
     if (delta == NULL) return;
-    for (uint32_t i = 0; i < delta->slices_count; i++) buf_release(delta->slices[i].block);
+    history_delta_clear(delta);
     free(delta);
 }
 

@@ -93,8 +93,7 @@ bool history_delta_write(const struct history_trim *trim, history_on_item on_ite
 
 struct history_trim history_trim_begin(const struct history_delta *delta)
 {
-    size_t bytes = 0;
-    for (uint32_t i = 0; i < delta->slices_count; i++) bytes += delta->slices[i].events.count;
+    size_t bytes = history_delta_bytes(delta);
     bool has_gap = delta->first > delta->after + 1;
     return (struct history_trim){
         .delta = delta,

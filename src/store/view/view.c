@@ -234,6 +234,18 @@ uint32_t views_frozen_count(const struct views *views)
     return views_current(views)->memtables_count - 1;
 }
 
+uint64_t views_unflushed_bytes(const struct views *views)
+{
+    const struct view *view = views_current(views);
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < view->memtables_count; i++) {
+        bytes += memtable_pages(view->memtables[i]) * MEMTABLE_PAGE_BYTES;
+        const struct history_delta *delta = memtable_history(view->memtables[i]);
+        for (; delta != NULL; delta = delta->next) bytes += history_delta_bytes(delta);
+    }
+    return bytes;
+}
+
 const struct memtable *views_oldest_frozen(const struct views *views)
 {
     const struct view *view = views_current(views);

@@ -8,6 +8,7 @@ An unmounted file system stays active while another mount namespace has it, so e
 namespace. When the last process in it ends, the kernel releases the mounts and the loop devices.
 """
 
+import contextlib
 import ctypes
 import fcntl
 import mmap
@@ -17,6 +18,7 @@ import struct
 import subprocess
 import time
 
+from lib.cluster import Cluster
 
 SHUTDOWN = 0x8004587D                     # the number of the ioctl EXT4_IOC_SHUTDOWN
 NO_LOG_FLUSH = 2
@@ -152,3 +154,23 @@ class Image:
                 return
             time.sleep(0.1)
         raise AssertionError(f"{self.dir} is busy")
+
+
+@contextlib.contextmanager
+def cluster_on_images(size, *options):
+    """Yields three running nodes, and the file system of each."""
+    with Cluster(3, options, start=False) as cluster:
+        images = []
+        try:
+            for number, node in enumerate(cluster.nodes):
+                images.append(Image(cluster.dir, number, size))
+                node.dir = os.path.join(images[-1].dir, "data")
+            for node in cluster.nodes:
+                node.start()
+            cluster.wait_ready()
+            yield cluster, images
+        finally:
+            for node in cluster.nodes:
+                node.kill()
+            for image in images:
+                image.close()

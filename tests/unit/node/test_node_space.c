@@ -81,7 +81,7 @@ Test(node_space, a_leader_without_space_hands_over_and_no_write_is_refused)
     node_get_status(cluster->sites[cluster_leader(cluster)].node, &status);
     uint32_t lacks_count = 0;
     for (uint32_t i = 0; i < status.members_count; i++) {
-        bool is_full = status.member_free_bytes[i] == LITTLE;
+        bool is_full = status.member_free_bytes[i] <= LITTLE;
         cr_assert_eq(status.member_space_lack[i], is_full ? TL_ERR_NO_SPACE : TL_OK);
         lacks_count += is_full ? 1 : 0;
     }
@@ -370,5 +370,155 @@ Test(node_space, the_members_can_be_changed_without_free_space)
     cr_assert(cluster_run(cluster, 10 * CLUSTER_S, request_is_over, &request));
     cr_assert_eq(request.err, TL_OK, "%s", tl_err_text(request.err));
     cr_assert(request.change.report.is_changed);
+    cluster_destroy(cluster);
+}
+
+/* ---- unflushed writes and free pages ---- */
+
+#define KIB 1024ull
+#define SMALL_MIN (4 * MIB) /* the free_bytes_min of these tests; the last reserve is 1 MiB */
+
+static struct site *form_small(void)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) {
+        cluster->sites[i].free_bytes = AMPLE;
+        cluster->sites[i].options.free_bytes_min = SMALL_MIN;
+        cluster->sites[i].options.log_retain_bytes = AMPLE;
+        cluster->sites[i].options.memtable_age_ns = 100 * CLUSTER_MS;
+    }
+    return &cluster->sites[cluster_form(cluster)];
+}
+
+static void leave_free(struct cluster *cluster, uint64_t free_bytes)
+{
+    pass(cluster);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = free_bytes;
+    pass(cluster);
+}
+
+/* Puts up to count_max values of 64 KiB, and returns how many were accepted. */
+static uint32_t put_until_full(struct site *site, uint32_t count_max)
+{
+    for (uint32_t i = 0; i < count_max; i++) {
+        enum tl_err err;
+        put_large(site, i, &err);
+        if (err == TL_ERR_NO_SPACE) return i;
+        cr_assert_eq(err, TL_OK, "%s", tl_err_text(err));
+    }
+    return count_max;
+}
+
+static void delete_large(struct site *site, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++) {
+        char key[16];
+        snprintf(key, sizeof key, "k%u", i);
+        cr_assert_eq(delete (site, key), TL_OK);
+    }
+}
+
+Test(node_space, the_unflushed_writes_of_followers_count_as_used_space)
+{
+    struct site *site = form_small();
+    struct cluster *cluster = site->cluster;
+    leave_free(cluster, SMALL_MIN + 6 * MIB);
+    site->free_bytes = AMPLE;
+    pass(cluster);
+    for (uint32_t i = 1; i < CLUSTER_NODES; i++)
+        next_of(cluster, site->place, i)->holds_flush = true;
+    uint32_t count = put_until_full(site, 200);
+    cr_assert(count >= 16 && count <= 96, "%u", count);
+    cr_assert_eq(delete (site, "k0"), TL_OK);
+
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].holds_flush = false;
+    pass(cluster);
+    cr_assert_eq(put_until_full(site, 16), 16, "flushed writes are still counted");
+    cluster_destroy(cluster);
+}
+
+Test(node_space, a_leader_counts_the_writes_that_its_followers_have_not_reported)
+{
+    struct site *site = form_small();
+    struct cluster *cluster = site->cluster;
+    leave_free(cluster, SMALL_MIN + MIB);
+    site->free_bytes = AMPLE;
+    pass(cluster);
+    for (uint32_t i = 1; i < CLUSTER_NODES; i++) next_of(cluster, site->place, i)->is_mute = true;
+    static char value[64 * KIB];
+    memset(value, 'v', sizeof value - 1);
+    static struct effort efforts[40];
+    for (uint32_t i = 0; i < TL_COUNT_OF(efforts); i++) {
+        struct buf *entry = effort_entry("a", value, false, 0, 0);
+        cr_assert_eq(effort_start(&efforts[i], site, entry, 5 * CLUSTER_S), TL_OK);
+    }
+    cluster_pass(cluster, 10 * CLUSTER_MS);
+    cr_assert_eq(efforts[0].calls_count, 0);
+    cr_assert_eq(efforts[16].err, TL_ERR_NO_SPACE);
+    cluster_destroy(cluster);
+}
+
+Test(node_space, the_old_report_of_a_lagging_follower_does_not_stand_in_for_a_full_one)
+{
+    struct site *site = form_small();
+    struct cluster *cluster = site->cluster;
+    struct site *lagging = next_of(cluster, site->place, 1);
+    lagging->free_bytes = SMALL_MIN + MIB;
+    next_of(cluster, site->place, 2)->free_bytes = SMALL_MIN / 2;
+    pass(cluster);
+    lagging->is_mute = true;
+    uint32_t count = put_until_full(site, 40);
+    cr_assert(count > 0 && count <= 16, "%u", count);
+    cluster_destroy(cluster);
+}
+
+Test(node_space, free_pages_lower_the_limit_of_each_kind_of_write)
+{
+    struct site *site = form_small();
+    struct cluster *cluster = site->cluster;
+    cr_assert_eq(put_until_full(site, 100), 100);
+    leave_free(cluster, 3 * MIB);
+    delete_large(site, 100);
+    pass(cluster);
+    cr_assert_eq(put_until_full(site, 1), 1);
+
+    leave_free(cluster, 1536 * KIB);
+    cr_assert_eq(put_until_full(site, 1), 0);
+    cr_assert_eq(site_put(site, "a", "1", NULL), TL_OK);
+    cr_assert_eq(end_of(site, effort_entry("k0", "1", true, 0, 0)), TL_ERR_NO_SPACE);
+
+    /* The copy fits only because the events of the deletions were not stored. */
+    leave_free(cluster, 512 * KIB);
+    cr_assert_eq(site_put(site, "a", "2", NULL), TL_ERR_NO_SPACE);
+    cr_assert_eq(delete (site, "a"), TL_OK);
+    cr_assert_eq(node_defrag(site->node, NODE_DATA_GROUP), TL_OK);
+    pass(cluster);
+    struct node_status status;
+    node_get_status(site->node, &status);
+    cr_assert(!status.defrag.is_running && status.defrag.bytes_after < 256 * KIB);
+
+    leave_free(cluster, 32 * KIB);
+    cr_assert_eq(delete (site, "k0"), TL_ERR_NO_SPACE);
+    cluster_destroy(cluster);
+}
+
+Test(node_space, a_long_log_stops_growing_on_a_full_disk)
+{
+    struct site *site = form_small();
+    cr_assert_eq(put_until_full(site, 100), 100);
+    leave_free(site->cluster, 3 * MIB);
+    uint64_t before = log_store_used_bytes(node_log_store(site->node));
+    delete_large(site, 100);
+    cr_assert_lt(log_store_used_bytes(node_log_store(site->node)), before);
+    cluster_destroy(site->cluster);
+}
+
+Test(node_space, a_leader_that_refuses_deletions_hands_over_to_a_full_node_that_accepts_them)
+{
+    uint32_t leader;
+    struct cluster *cluster = form_with(LITTLE, &leader);
+    cluster->sites[leader].free_bytes = RESERVE;
+    pass(cluster);
+    cr_assert_eq(delete (&cluster->sites[leader], "a"), TL_OK);
     cluster_destroy(cluster);
 }
