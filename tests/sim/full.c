@@ -37,6 +37,10 @@ static void fill_map(struct sim *sim, struct sim_node *node)
 {
     bool is_log = prng_chance(&sim->more_random, 300000) && has_headroom(node->disk);
     *(is_log ? &node->disk->log_map_bytes : &node->disk->table_map_bytes) = SIM_MAP_BYTES;
+    for (uint32_t i = 0; i < node->disk->tables_count; i++) {
+        uint64_t bytes = mem_table_bytes(&node->disk->tables[i]);
+        sim->full.table_bytes = TL_MAX(sim->full.table_bytes, bytes);
+    }
     sim_trace(sim, "the map of n%u's %s is full", node->number, is_log ? "log" : "tables");
 }
 
@@ -138,6 +142,8 @@ enum tl_err full_stops_log(struct sim *sim, struct sim_node *node,
 enum tl_err full_stops_flush(struct sim *sim, struct sim_node *node)
 {
     uint64_t map_bytes = table_data_bytes(node->flush->table);
+    /* The rows from before the fault are within the limit, and so take none of the headroom. */
+    map_bytes -= TL_MIN(map_bytes, sim->full.table_bytes);
     return stop(sim, node, check_space(node, map_bytes, memtable_bytes(node->flush->memtable)));
 }
 

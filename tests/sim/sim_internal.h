@@ -465,6 +465,7 @@ struct sim_rollback {
 
 /* The state of the fault that fills file systems or LMDB maps. */
 struct sim_full {
+    uint64_t table_bytes; /* the size of the largest table when its map was filled */
     bool is_active;
     bool is_near;      /* true if the disks are only nearly full */
     bool is_of_maps;   /* true if LMDB maps are full, instead of file systems */
