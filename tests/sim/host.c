@@ -413,6 +413,11 @@ bool host_has_cluster(const struct sim_node *node)
     return host_has(node, 0);
 }
 
+bool host_has_log_damage(const struct sim_node *node)
+{
+    return node->node != NULL && node->node->log_queries.damage_ns != 0;
+}
+
 bool host_leads(const struct sim *sim, const struct sim_node *node, raft_group group)
 {
     struct node_group_status status;

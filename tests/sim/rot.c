@@ -34,7 +34,8 @@ bool rot_explains(const struct sim_node *node)
 static struct sim_node *find_rotten(struct sim *sim)
 {
     for (uint32_t i = 0; i < sim->swarm.nodes_count; i++) {
-        if (mem_disk_has_damage(sim->nodes[i].disk)) return &sim->nodes[i];
+        struct sim_node *node = &sim->nodes[i];
+        if (mem_disk_has_damage(node->disk) || host_has_log_damage(node)) return node;
     }
     return NULL;
 }

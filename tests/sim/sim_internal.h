@@ -803,6 +803,8 @@ uint64_t host_node_time(const struct sim_node *node, uint64_t world_ns);
 /* Returns the time on the node's wall clock. */
 uint64_t host_clock_us(const struct sim_node *node);
 bool host_has_cluster(const struct sim_node *node);
+/* Returns whether the node will exit for damage in its log, even if the record is deleted first. */
+bool host_has_log_damage(const struct sim_node *node);
 /* Returns whether the node runs and has a replica of the group. */
 bool host_has(const struct sim_node *node, raft_group group);
 /* Returns whether the replica must be checked again, because it leads, has changed, or has not been
