@@ -151,7 +151,7 @@ void node_store_fail(struct node *node, enum tl_err err, const struct tl_fault *
     node_fail(node, fault);
 }
 
-static void mark_table(const struct node_group *group, enum table_marker mark)
+void node_group_write_marker(const struct node_group *group, enum table_marker mark)
 {
     struct tl_fault fault;
     if (table_mark_damaged(group->storage.table_dir, mark, &fault) == TL_OK) return;
@@ -191,7 +191,7 @@ void node_group_mark(struct node_group *group, enum table_marker cause, const ch
     struct node *node = group->node;
     if (group->id == 0) {
         /* This marker keeps the next start from repairing only the log. */
-        if (!node->is_failed) mark_table(group, cause);
+        if (!node->is_failed) node_group_write_marker(group, cause);
         return;
     }
 
@@ -211,7 +211,7 @@ void node_group_mark(struct node_group *group, enum table_marker cause, const ch
     node->reports.sent_ns = 0;
     node->requests.has_new = true;
 
-    mark_table(group, mark);
+    node_group_write_marker(group, mark);
     node_log(node, LOG_LEVEL_ERROR, "table_damaged", "group=%u dir=\"%s\" reason=\"%s\" cause=%s",
              group->id, group->storage.table_dir, reason, names[mark]);
 }
@@ -636,10 +636,30 @@ static uint64_t find_reusing(const struct node *node, uint64_t free_bytes)
     return groups;
 }
 
+/* Returns the set of the groups whose flushes wait for space for a new table. */
+static uint64_t find_waiting(const struct node *node)
+{
+    uint64_t groups = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        const struct node_group *group = node->groups[i];
+        if (group->rebuild.missing_bytes > 0 && !group->repair.is_damaged)
+            groups |= UINT64_C(1) << group->id;
+    }
+    return groups;
+}
+
 void node_space_check(const struct node *node, struct node_space *out_space)
 {
     const struct node_options *options = &node->options;
     out_space->free_bytes = left_of(node_free_bytes(node), unflushed_bytes(node));
+
+    /* A flush that waits for space makes the node full. So the node gives up its leadership,
+     * operators are alerted, and the group takes no new data that it could not flush. */
+    uint64_t waiting = find_waiting(node);
+    if (waiting != 0)
+        out_space->free_bytes = TL_MIN(out_space->free_bytes, left_of(options->free_bytes_min, 1));
+    out_space->reusing = find_reusing(node, out_space->free_bytes) & ~waiting;
+
     uint64_t left = left_of(options->log_map_bytes, log_store_used_bytes(node->store.log));
     for (uint32_t i = 0; i < node->groups_count; i++) {
         TL_ASSERT(node->groups[i]->storage.table != NULL);
@@ -650,7 +670,6 @@ void node_space_check(const struct node *node, struct node_space *out_space)
     out_space->reserve_bytes =
         data_dir_total_bytes(node->store.data_dir) / 100 * MOVES_RESERVE_PERCENT +
         log_growth_bytes(node);
-    out_space->reusing = find_reusing(node, out_space->free_bytes);
 }
 
 const struct node_space *node_space_now(struct node *node)

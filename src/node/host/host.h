@@ -56,6 +56,8 @@ enum table_marker node_marker_of(enum tl_err err, const struct tl_fault *fault);
 /* Adds a cause to the marker of the group's table. A data group's replica then stops serving; for
  * group 0 the caller has to stop the node. */
 void node_group_mark(struct node_group *group, enum table_marker cause, const char *reason);
+/* Adds a cause only to the marker file in the directory of the group's table. */
+void node_group_write_marker(const struct node_group *group, enum table_marker mark);
 /* Counts a failure of a suspect table, and begins a pause that doubles with each such failure. */
 void node_group_count_suspicion(struct node_group *group);
 /* Returns the lowest index that a replacement of the group's table may have. The log cannot supply

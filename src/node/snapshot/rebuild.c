@@ -140,6 +140,8 @@ void node_rebuild_switched(struct node *node)
     storage->table_number = job->table_name.number;
     memcpy(storage->table_dir, job->dir, sizeof storage->table_dir);
     group->rebuild = (struct group_rebuild){.is_needed = false};
+    /* Damage that was found during the switch may have been copied. */
+    if (group->repair.is_damaged) node_group_write_marker(group, group->repair.mark);
 
     /* Applying entries needs a reader of the new table. */
     kv_table_destroy(TL_TAKE(&storage->kv));

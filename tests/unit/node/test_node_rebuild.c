@@ -85,6 +85,34 @@ Test(node_rebuild, without_space_the_flush_waits_and_nothing_is_marked)
     cr_assert(is_flushed(leader));
 }
 
+Test(node_rebuild, a_node_whose_flush_waits_for_space_is_full)
+{
+    static char large[900000];
+    memset(large, 'x', sizeof large - 1);
+    for (char key[] = "a"; key[0] < 'i'; key[0]++)
+        cr_assert_eq(site_put(leader, key, large, NULL), TL_OK);
+    cluster_pass(cluster, FLUSH_NS);
+
+    /* This is enough space for writes, but not for a copy of the table. */
+    for (struct site *site = cluster->sites; site < cluster->sites + CLUSTER_NODES; site++) {
+        site_kill(site);
+        site->options.free_bytes_min = 1u << 20;
+    }
+    leader = &cluster->sites[cluster_form(cluster)];
+    leader->free_bytes = 4u << 20;
+    put_and_age("v");
+    cr_assert_neq(cluster_await_leader(cluster), leader->place);
+
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = 4u << 20;
+    put_and_age("w");
+    cr_assert_eq(site_put(leader, "k", "x", NULL), TL_ERR_NO_SPACE);
+
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++) cluster->sites[i].free_bytes = 0;
+    cluster_pass(cluster, FLUSH_NS);
+    put_and_age("y");
+    cr_assert(is_flushed(leader));
+}
+
 Test(node_rebuild, a_shortage_is_retried_and_an_error_of_the_disk_ends_the_node)
 {
     static const enum tl_err shortages[] = {TL_ERR_NO_SPACE, TL_ERR_FULL, TL_ERR_NO_MEMORY};
