@@ -3,6 +3,7 @@
 #include "lmdb_library.h"
 
 #include <dirent.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
@@ -27,12 +28,13 @@ enum tl_err store_check_library(struct tl_fault *out_fault)
 
 /* Returns whether the file begins with a meta page of LMDB 1.0. LMDB 0.9 has zeros in the place of
  * that page's magic number, so damage does not make a file look newer. */
-static bool is_newer_file(const char *path)
+static bool is_newer_file(int dir_fd, const char *path)
 {
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    int fd = openat(dir_fd, path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0) return false;
-    uint8_t page[PAGE_HEADER_BYTES + sizeof(uint32_t)];
-    bool is_read = pread(fd, page, sizeof page, NEWER_HEADER_EXTRA_BYTES) == (ssize_t)sizeof page;
+    uint8_t head[NEWER_HEADER_EXTRA_BYTES + PAGE_HEADER_BYTES + sizeof(uint32_t)];
+    const uint8_t *page = head + NEWER_HEADER_EXTRA_BYTES;
+    bool is_read = read(fd, head, sizeof head) == (ssize_t)sizeof head;
     (void)close(fd); /* opened for reading: no write can be lost */
     return is_read && (native_u16(page + PAGE_FLAGS_AT) & PAGE_META) != 0 &&
            native_u32(page + PAGE_HEADER_BYTES) == META_MAGIC;
@@ -41,19 +43,21 @@ static bool is_newer_file(const char *path)
 enum tl_err lmdb_library_check_files(const char *data_dir, struct tl_fault *out_fault)
 {
     DIR *stream = opendir(data_dir);
-    if (stream == NULL) return TL_OK;
+    if (stream == NULL) return lmdb_env_fail(errno, "opendir", data_dir, UINT32_MAX, out_fault);
+
     char path[PATH_MAX];
     bool is_newer = false;
     for (const struct dirent *entry; !is_newer && (entry = readdir(stream)) != NULL;) {
         if (entry->d_name[0] == '.') continue;
-        int length = snprintf(path, sizeof path, "%s/%s/data.mdb", data_dir, entry->d_name);
-        is_newer = length > 0 && (size_t)length < sizeof path && is_newer_file(path);
+        int length = snprintf(path, sizeof path, "%s/data.mdb", entry->d_name);
+        is_newer = length > 0 && (size_t)length < sizeof path && is_newer_file(dirfd(stream), path);
     }
     (void)closedir(stream);
 
     if (!is_newer) return TL_OK;
-    tl_fault_set(out_fault, path, UINT32_MAX, 0,
-                 "the file was written by LMDB 1.0 or later; only the format of LMDB 0.9 is "
-                 "supported");
+    tl_fault_set(out_fault, data_dir, UINT32_MAX, 0,
+                 "%s was written by LMDB 1.0 or later; only the format of LMDB 0.9 is "
+                 "supported",
+                 path);
     return TL_ERR_NEWER_FORMAT;
 }
