@@ -121,7 +121,7 @@ def check_options(node, index):
     def back_up(code, text, *stops, path="-"):
         expect(code, text, [], "backup", "--dir", node.dir, *(f"--stop-before={stop}" for stop in stops), path)
 
-    back_up(1, "needs a higher index", "1:2")
+    back_up(1, "omit --stop-before", "1:2")
     back_up(1, "does not replace a file", f"1:{index}", path=f"{node.cluster.dir}/db1.backup")
     back_up(0, "because the log ends at", f"1:{index + 100}")
     back_up(0, "because the node has no replica", f"1:{index}", "2:5")

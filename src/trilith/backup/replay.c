@@ -368,7 +368,7 @@ static enum tl_err update_copy(struct replay *replay, const char *copy_dir,
     if (replay->result->is_past_stop) {
         tl_fault_set(replay->fault, replay->table_dir, replay->group, 0,
                      "the table already has the entries up to %" PRIu64
-                     "; --stop-before needs a higher index",
+                     ", so this node has survived that entry; omit --stop-before",
                      replay->state.group.index);
         return TL_ERR_INVALID;
     }
