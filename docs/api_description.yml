@@ -1368,6 +1368,7 @@ paths:
                       log_limit_bytes: {type: integer, format: int64}
                       map_limit_bytes: {type: integer, format: int64}
                       free_bytes: {type: integer, format: int64}
+                      rebuild_missing_bytes: {type: integer, format: int64, description: The additional free space for which a flush waits}
                       space: {$ref: '#/components/schemas/Space'}
                   scrub:
                     type: object

@@ -188,6 +188,7 @@ void node_get_status(const struct node *node, struct node_status *out_status)
     struct node_space space;
     node_space_check(node, &space);
     out_status->free_bytes = node_free_bytes(node);
+    out_status->rebuild_missing_bytes = node_rebuild_missing_bytes(node);
     out_status->space_lack = node_space_verdict(node, &space);
     if (node->commits.oldest != NULL) {
         uint64_t age_ns = node_monotonic_ns(node) - node->commits.oldest->log.issued_ns;

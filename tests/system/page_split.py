@@ -14,7 +14,7 @@ import string
 import xxhash
 
 from lib.backups import back_up_directory, expect, flush, kill_all, rows_of_file, rows_of_node
-from lib.cluster import Cluster, wait_for
+from lib.cluster import Cluster, run_trilith, wait_for
 from lib.load import Load
 from lib.shards import TABLETS
 from lib.shim import Shim, failing_splits
@@ -128,6 +128,25 @@ def every_flush(options):
         load.check()
 
 
+def without_space(options):
+    """One node has no space for its new table. The status says so, and a backup uses the other replicas."""
+    with Cluster(3, [*options, "--enable-fault-injection"], env=failing_splits()) as cluster:
+        full, path = cluster.nodes[-1], os.path.join(cluster.dir, "backup")
+        expect(0, "", [full], "fault", "fullDisk", "on")
+        rows = Rows(cluster, options == SHARDED)
+        rows.put_tiny(5)
+
+        # The snapshot is refused at once if the flush waits already.
+        response = full.request_once("POST", "/v1/snapshots", json.dumps({"group": rows.group}),
+                                     {"Content-Type": "application/json"}, 30)
+        assert response.status == 503 or full.request("GET", f"/v1/snapshots/{response.json()['id']}/0").status == 507
+        wait_for(lambda: b"more free space to rebuild a table" in run_trilith(cluster.nodes, "-o", "table", "status").stdout,
+                 30, "the note in the status")
+        expect(0, "Saved", [full], "backup", path)
+        rows.check(rows_of_file(path))
+        rows.check_nodes()
+
+
 def log(options):
     """A split fails in the logs of all nodes, which is possible with large pages. A restart replaces the files."""
     with Cluster(3, options, start=False) as cluster:
@@ -150,7 +169,7 @@ def log(options):
 
 
 def main():
-    parts = {part.__name__: part for part in (forty_puts, long_keys, every_flush, log)}
+    parts = {part.__name__: part for part in (forty_puts, long_keys, every_flush, without_space, log)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", choices=parts)
     args = parser.parse_args()

@@ -154,7 +154,8 @@ struct node_status {
     uint64_t request_bytes_waiting;
     uint64_t log_used_bytes;
     uint64_t free_bytes;
-    uint64_t map_limit_bytes; /* limit of each table: --map-size */
+    uint64_t rebuild_missing_bytes; /* the additional free space for which a flush waits, or 0 */
+    uint64_t map_limit_bytes;       /* limit of each table: --map-size */
     uint64_t log_limit_bytes;
     /* the error with which this node, as a leader, refuses new data, or TL_OK */
     enum tl_err space_lack;

@@ -50,6 +50,7 @@ static void put_disk(json_t *root, const struct http_server *server, const struc
     json_put_u64(disk, "log_limit_bytes", node->log_limit_bytes);
     json_put_u64(disk, "map_limit_bytes", node->map_limit_bytes);
     json_put_u64(disk, "free_bytes", node->free_bytes);
+    json_put_u64(disk, "rebuild_missing_bytes", node->rebuild_missing_bytes);
     json_put_string(disk, "space", describe_space(node->space_lack));
 }
 

@@ -196,6 +196,7 @@ static enum tl_err admit(struct node *node, raft_group id, uint64_t checkpoint,
     const struct node_group *group = node_find_group(node, id);
     if (group != NULL && group->repair.is_damaged) return TL_ERR_DAMAGED;
     if (group == NULL || !node_group_serves(group)) return TL_ERR_NOT_FOUND;
+    if (group->rebuild.missing_bytes > 0) return TL_ERR_STALLED;
     struct node_snapshots *snapshots = &node->snapshots;
     uint32_t at = 0;
     while (at < TL_COUNT_OF(snapshots->backups) && !is_free(&snapshots->backups[at])) at++;
@@ -405,6 +406,8 @@ static void step(struct node *node, struct node_backup *backup)
     } else if (backup->state == BACKUP_FLUSHING &&
                group->flush.durable_index >= wanted_index(backup)) {
         pin(group, backup);
+    } else if (backup->state < BACKUP_PINNED && group->rebuild.missing_bytes > 0) {
+        end(node, backup, TL_ERR_NO_SPACE, "the table's flush waits for free space");
     }
 }
 

@@ -72,6 +72,16 @@ static bool check_space(struct node_group *group)
     return rebuild->missing_bytes == 0;
 }
 
+uint64_t node_rebuild_missing_bytes(const struct node *node)
+{
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; i < node->groups_count; i++) {
+        if (is_wanted(node->groups[i]))
+            bytes = TL_MAX(bytes, node->groups[i]->rebuild.missing_bytes);
+    }
+    return bytes;
+}
+
 static void maybe_begin(struct node_group *group)
 {
     struct node *node = group->node;

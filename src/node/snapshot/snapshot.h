@@ -119,6 +119,8 @@ void node_delegation_confirm(struct node_group *group, raft_id source,
 /* Begins or cancels the rebuild of a table whose flush has failed with TL_ERR_PAGE_FULL. */
 void node_rebuild_step(struct node *node);
 uint64_t node_rebuild_deadline(const struct node *node);
+/* Returns the largest amount of additional free space for which a rebuild waits, or 0. */
+uint64_t node_rebuild_missing_bytes(const struct node *node);
 void node_rebuild_job_done(struct node *node, enum tl_err err, const struct tl_fault *fault);
 /* Makes the group use its rebuilt table, after the log has durably recorded the switch. */
 void node_rebuild_switched(struct node *node);

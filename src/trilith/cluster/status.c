@@ -105,7 +105,12 @@ static void note_space(struct notes *notes, const char *address, const json_t *r
     const json_t *disk = json_object_get(root, "disk");
     const char *space = json_string_value(json_object_get(disk, "space"));
     if (space == NULL || strcmp(space, "ok") == 0) return;
-    if (strcmp(space, "map_full") == 0) {
+    unsigned long long missing_bytes = cli_json_number(disk, "rebuild_missing_bytes");
+    if (missing_bytes > 0) {
+        note(notes,
+             "%s needs %llu MiB more free space to rebuild a table; deleting keys does not help.\n",
+             address, missing_bytes / (1024 * 1024) + 1);
+    } else if (strcmp(space, "map_full") == 0) {
         note(notes, "%s has no free space for new data: its --map-size of %llu bytes is reached.\n",
              address, cli_json_number(disk, "map_limit_bytes"));
     } else {
