@@ -40,6 +40,12 @@ static inline uint64_t records_plain_max(uint64_t records_max)
     return records_max - records_max / 8;
 }
 
+/* Returns a limit for which records_plain_max() is plain_count. */
+static inline uint64_t records_max_for_plain(uint64_t plain_count)
+{
+    return plain_count + plain_count / 7;
+}
+
 /* What the leader that has proposed a COMMAND_PREPARE knows about its request. */
 struct intent_source {
     raft_term term; /* the term of the proposal; 0 on other replicas, and after a restart */

@@ -632,7 +632,8 @@ struct group_flush {
     /* a random scale factor, in thousandths, for the size and age at which the active memtable is
      * frozen for flushing; it keeps replicas from all flushing at the same time */
     uint32_t memtable_permille;
-    uint64_t memtable_revision; /* the group's revision when the active memtable was begun */
+    uint64_t memtable_entries_bytes; /* the size of the log entries of the active memtable */
+    uint64_t memtable_revision;      /* the group's revision when the active memtable was begun */
     uint64_t memtable_began_ns; /* when the active memtable got its first entry; 0 if it is empty */
     /* The node-wide sequence numbers of the frozen memtables, oldest first. The memtable with the
      * node's lowest number is flushed next. */

@@ -177,8 +177,10 @@ bool node_disk_state_admits(const struct node *node, const struct node_peer *pee
 /* Writes into the log entry how many idempotency records (stored results of writes, for detecting
  * retries) the group may keep; every replica evicts records by the limit in the entry. The largest
  * limit of all members is used. Otherwise a node configured with a low limit would refuse writes
- * that others accept, and would make the others evict records too early. */
-void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command)
+ * that others accept, and would make the others evict records too early. Only a full disk lowers
+ * the limit, to allowed_count. */
+void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command,
+                        uint32_t allowed_count)
 {
     if (!command->has_idempotency_key || node->options.idempotency_records == 0) return;
     uint32_t said = command->records_max == 0 ? RECORDS_MAX_DEFAULT : command->records_max;
@@ -186,6 +188,7 @@ void node_stamp_records(const struct node *node, struct buf *entry, const struct
     for (uint32_t i = 0; i < node->peers_count; i++) {
         records_max = TL_MAX(records_max, node->peers[i].records_max);
     }
+    records_max = TL_MIN(records_max, allowed_count);
     if (records_max != said) command_set_records_max(entry, records_max);
 }
 

@@ -65,7 +65,8 @@ void node_disk_state_record(struct node_peer *peer, uint64_t incarnation,
                             const struct raft_message *message);
 /* Writes the largest --idempotency-records of all members into a command with an idempotency
  * key. */
-void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command);
+void node_stamp_records(const struct node *node, struct buf *entry, const struct command *command,
+                        uint32_t allowed_count);
 /* Handles a peer's message with the terms and last log indexes that were on its disk at startup.
  * The peer is refused if it has acknowledged more before, because its disk has then lost data. If
  * the message is such a refusal of this node, sets *out_is_refused, and the caller stops the node.
@@ -175,8 +176,9 @@ void node_group_copy_mark(struct node_group *group);
 /* ---- space.c ---- */
 /* The data that a write may add. */
 enum space_need {
-    SPACE_NEED_NONE,  /* no data, as in a deletion */
-    SPACE_NEED_SMALL, /* data that fits into any free page */
+    SPACE_NEED_NONE,       /* no data, as in a deletion */
+    SPACE_NEED_INCIDENTAL, /* no value, but a deadline, an idempotency record or a long entry */
+    SPACE_NEED_SMALL,      /* data that fits into any free page */
     SPACE_NEED_LARGE,
 };
 /* Returns TL_OK if `space` is enough to accept new data, and otherwise TL_ERR_NO_SPACE or
@@ -192,8 +194,10 @@ enum tl_err node_group_space_lack(const struct node_group *group, raft_id id, en
  * TL_ERR_NO_SPACE or TL_ERR_MAP_FULL. */
 enum tl_err node_group_space(const struct node_group *group, enum space_need need);
 bool node_command_is_placement(raft_group group, const struct command *command);
-enum space_need node_command_need(raft_group group, const struct command *command,
+enum space_need node_command_need(const struct node_group *group, const struct command *command,
                                   size_t entry_bytes);
+/* Returns the highest limit of idempotency records that the free space allows for the command. */
+uint32_t node_group_records_allowed(const struct node_group *group, const struct command *command);
 /* Returns a member's last known free space. The caller must not free the result. */
 const struct node_space *node_space_of(struct node *node, raft_id id);
 /* Returns TL_OK if a quorum of the group has enough space for a write, and otherwise

@@ -12,7 +12,11 @@
  *                  limit                     if the table's free pages make up the difference
  *   large writes   options.free_bytes_min    twice the last reserve
  *   small writes   options.free_bytes_min    the last reserve
+ *   incidental     1.5 last reserves         the last reserve
  *   deletions      the last reserve          a small part of the last reserve
+ *
+ * An incidental write stores no value, but could still fill the disk if it were repeated. Below
+ * that limit the idempotency records stop growing too, because a deletion may add a record.
  *
  * So new data leaves the last reserve, and deletions do not use it up: the pages that they copy
  * become free pages, and the log and the history stop growing (host/host.c, replica/flush.c).
@@ -34,6 +38,10 @@
 
 /* the size of an entry whose row fits into one page, with the row's header */
 #define SMALL_ENTRY_BYTES_MAX (MEMTABLE_PAGE_BYTES - 128u)
+/* the size above which an entry is too long for a deletion, as with a condition on a large value */
+#define DELETION_ENTRY_BYTES_MAX (64u * 1024u)
+/* the number of idempotency records that the groups of a node may have even on a full disk */
+#define FULL_RECORDS_COUNT 4096u
 /* deletions that have free pages are accepted down to the last reserve divided by this */
 #define DELETIONS_RESERVE_SHARE 16u
 /* Near a limit, the decision may change with every flush. */
@@ -43,10 +51,11 @@
 
 static uint64_t limit_bytes(const struct node *node, enum space_need need, bool is_reusing)
 {
-    if (need != SPACE_NEED_NONE && !is_reusing) return node->options.free_bytes_min;
     uint64_t reserve_bytes = node_last_reserve_bytes(node);
-    if (need == SPACE_NEED_NONE && is_reusing) return reserve_bytes / DELETIONS_RESERVE_SHARE;
-    return need == SPACE_NEED_LARGE ? 2 * reserve_bytes : reserve_bytes;
+    if (need == SPACE_NEED_NONE)
+        return is_reusing ? reserve_bytes / DELETIONS_RESERVE_SHARE : reserve_bytes;
+    if (is_reusing) return need == SPACE_NEED_LARGE ? 2 * reserve_bytes : reserve_bytes;
+    return need == SPACE_NEED_INCIDENTAL ? reserve_bytes * 3 / 2 : node->options.free_bytes_min;
 }
 
 const struct node_space *node_space_of(struct node *node, raft_id id)
@@ -104,6 +113,7 @@ enum tl_err node_group_space_lack(const struct node_group *group, raft_id id, en
     if (space->free_bytes < limit) return TL_ERR_NO_SPACE;
     if (need == SPACE_NEED_NONE) return TL_OK;
     if (!fits_unreported(node, id, space->free_bytes - limit)) return TL_ERR_NO_SPACE;
+    if (need == SPACE_NEED_INCIDENTAL) return TL_OK;
     return space->map_free_bytes == 0 ? TL_ERR_MAP_FULL : TL_OK;
 }
 
@@ -192,10 +202,66 @@ static bool command_may_grow(raft_group group, const struct command *command)
     return may_grow;
 }
 
-enum space_need node_command_need(raft_group group, const struct command *command,
+/* Returns whether the key exists, and has neither a deadline nor a lease. An error of the table is
+ * left to be reported when the command is applied. */
+static bool is_permanent(const struct node_group *group, struct bytes key)
+{
+    struct kv_table *table = group->storage.kv;
+    if (kv_table_begin(table) != TL_OK) return false;
+
+    uint8_t buffer[ENV_KEY_BYTES_MAX];
+    struct bytes row;
+    struct row_header header;
+    bool exists = kv_table_get(table, env_key_make(ENV_KEY_ROW, key, buffer), &row) == TL_OK &&
+                  row_decode(row, true, &header) == TL_OK;
+    kv_table_end(table);
+    return exists && header.expiry.deadline_us == 0 && header.expiry.lease == 0;
+}
+
+static uint32_t full_records_count(const struct node *node)
+{
+    return FULL_RECORDS_COUNT / TL_MAX(node->groups_count - 1, 1u);
+}
+
+/* Returns whether a command that stores no value may take space all the same. */
+static bool is_incidental(const struct node_group *group, const struct command *command,
+                          size_t entry_bytes)
+{
+    /* A key's first expiry adds an index item. Renewals must continue as long as keys expire. */
+    if (command->type == COMMAND_TOUCH) return is_permanent(group, command->key);
+    if (command->type != COMMAND_TXN && command->type != COMMAND_PREPARE &&
+        command->type != COMMAND_DECIDE)
+        return false;
+
+    /* A transaction's record has its results, and so may be larger than the record it replaces. */
+    uint64_t records_count = group_state_records_count(&group->state.group);
+    return entry_bytes > DELETION_ENTRY_BYTES_MAX ||
+           (command->has_idempotency_key && records_count > full_records_count(group->node));
+}
+
+uint32_t node_group_records_allowed(const struct node_group *group, const struct command *command)
+{
+    if (!command->has_idempotency_key || node_group_space(group, SPACE_NEED_INCIDENTAL) == TL_OK)
+        return UINT32_MAX;
+
+    /* At this limit a new record has to evict an old record. Plain keys get only a part of it. */
+    const struct group_state *state = &group->state.group;
+    uint64_t count = group_state_records_count(state);
+    if (command->sequence == 0)
+        count = TL_MAX(count, records_max_for_plain(count - state->sessions_count));
+    return (uint32_t)TL_MAX(count, full_records_count(group->node));
+}
+
+enum space_need node_command_need(const struct node_group *group, const struct command *command,
                                   size_t entry_bytes)
 {
-    if (!command_may_grow(group, command)) return SPACE_NEED_NONE;
+    if (!command_may_grow(group->id, command)) {
+        if (!is_incidental(group, command, entry_bytes)) return SPACE_NEED_NONE;
+        /* The headroom of a full map is enough for records, but not for every key's index item. */
+        bool is_map_full = node_space_now(group->node)->map_free_bytes == 0;
+        if (!is_map_full || command->type != COMMAND_TOUCH) return SPACE_NEED_INCIDENTAL;
+    }
+
     /* An append writes the whole value again. */
     bool is_small = entry_bytes <= SMALL_ENTRY_BYTES_MAX && command->type != COMMAND_APPEND;
     return is_small ? SPACE_NEED_SMALL : SPACE_NEED_LARGE;

@@ -22,6 +22,7 @@
 #define FLUSH_SPACE_SHARE 4u
 #define FLUSH_SPACE_MIN (64u * 1024u * 1024u)
 #define LOW_SPACE_MEMTABLE_SHARE 8u
+#define LOW_SPACE_LOG_BYTES (16u * 1024u * 1024u) /* the entries of all active memtables then */
 #define IDLE_MEMTABLE_SHARE 64u /* a memtable below 1/64 of the maximum size counts as idle */
 /* The factor by which a memtable's maximum age is multiplied while its replica is being removed
  * from this node. The LMDB table will be deleted, so flushing to it would only take disk bandwidth
@@ -146,7 +147,12 @@ bool node_group_is_memtable_full(const struct node_group *group)
     bool is_flushed = !group->repair.is_damaged;
     uint32_t permille = (is_flushed ? group->flush.memtable_permille : 1000) /
                         TL_MAX(group->node->flush.busy_groups_count, 1u);
-    if (is_flushed && node_is_low_on_space(group->node)) permille /= LOW_SPACE_MEMTABLE_SHARE;
+    if (is_flushed && node_is_low_on_space(group->node)) {
+        permille /= LOW_SPACE_MEMTABLE_SHARE;
+        /* The log cannot delete entries before their flush, even if they have changed nothing. */
+        uint64_t log_bytes = group->flush.memtable_entries_bytes * (group->node->groups_count - 1);
+        if (log_bytes > LOW_SPACE_LOG_BYTES) return true;
+    }
     if (memtable_is_full(active, permille)) return true;
     if (is_flushed && memtable_pages(active) > flush_pages_max(group)) return true;
     uint64_t bytes_max = node_limit(group->node, MEMTABLE_BYTES_MAX);

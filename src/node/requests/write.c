@@ -586,8 +586,10 @@ static void propose_one(struct node_group *group, struct node_write *write,
         group->writes.awaits_entry = true;
         return;
     }
+    uint32_t records_allowed = UINT32_MAX;
     if (proposing->lacks_space && !node_command_is_placement(group->id, command)) {
-        err = node_group_space(group, node_command_need(group->id, command, write->entry_bytes));
+        err = node_group_space(group, node_command_need(group, command, write->entry_bytes));
+        records_allowed = node_group_records_allowed(group, command);
     }
     if (err != TL_OK) {
         node->metrics.writes_without_space_count++;
@@ -596,7 +598,7 @@ static void propose_one(struct node_group *group, struct node_write *write,
     }
     uint64_t time_us = proposing->time_us;
     if (!take_time(group, write, command->causal_token_us, &time_us)) return;
-    node_stamp_records(node, write->entry, command);
+    node_stamp_records(node, write->entry, command, records_allowed);
     if (command->is_timed) node_group_stamp(group, write->entry);
     raft_index index = 0;
     raft_term term = 0;

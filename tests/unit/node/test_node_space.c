@@ -522,3 +522,95 @@ Test(node_space, a_leader_that_refuses_deletions_hands_over_to_a_full_node_that_
     cr_assert_eq(delete (&cluster->sites[leader], "a"), TL_OK);
     cluster_destroy(cluster);
 }
+
+/* ---- writes that take space without storing a value ---- */
+
+#define NEAR_RESERVE (40 * MIB) /* enough free space only for deletions and renewals */
+
+static enum tl_err touch(struct site *site, const char *key)
+{
+    const struct command command = {.type = COMMAND_TOUCH,
+                                    .value_bytes_max = VALUE_BYTES_MAX,
+                                    .key = bytes_of(key),
+                                    .is_timed = true,
+                                    .ttl_s = 1000};
+    return end_of(site, command_encode(&command));
+}
+
+Test(node_space, near_the_reserve_a_touch_renews_an_expiry_but_adds_none)
+{
+    uint32_t leader;
+    struct cluster *cluster = form_with(AMPLE, &leader);
+    struct site *site = &cluster->sites[leader];
+    cr_assert(site_put(site, "a", "1", NULL) == TL_OK && site_put(site, "b", "1", NULL) == TL_OK);
+    leave_free(cluster, LITTLE);
+    cr_assert_eq(touch(site, "a"), TL_OK);
+
+    leave_free(cluster, NEAR_RESERVE);
+    cr_assert_eq(touch(site, "a"), TL_OK);
+    cr_assert_eq(touch(site, "b"), TL_ERR_NO_SPACE);
+    cluster_destroy(cluster);
+}
+
+/* Deletes an absent key with `count` new idempotency keys. Returns how many were executed. */
+static uint32_t delete_with_new_keys(struct site *site, uint32_t count)
+{
+    static struct effort efforts[1000];
+    static struct command command = {
+        .type = COMMAND_DELETE, .value_bytes_max = VALUE_BYTES_MAX, .has_idempotency_key = true};
+    command.key = bytes_of("a");
+    for (uint32_t i = 0; i < count; i++) {
+        command.idempotency_key.low++;
+        cr_assert_eq(effort_start(&efforts[i], site, command_encode(&command), 5 * CLUSTER_S),
+                     TL_OK);
+    }
+    pass(site->cluster);
+
+    uint32_t executed_count = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        cr_assert(efforts[i].calls_count == 1 && efforts[i].err == TL_OK);
+        executed_count += efforts[i].result.status == KV_NOT_FOUND;
+    }
+    return executed_count;
+}
+
+Test(node_space, near_the_reserve_a_new_record_replaces_an_old_record)
+{
+    struct cluster *cluster = cluster_create(CLUSTER_NODES);
+    for (uint32_t i = 0; i < CLUSTER_NODES; i++)
+        cluster->sites[i].options.idempotency_records = 100000;
+    struct site *site = &cluster->sites[cluster_form(cluster)];
+    leave_free(cluster, LITTLE);
+    for (uint32_t i = 0; i < 5; i++) cr_assert_eq(delete_with_new_keys(site, 1000), 1000);
+
+    leave_free(cluster, NEAR_RESERVE);
+    cr_assert_eq(delete_with_new_keys(site, 100), 0);
+    cr_assert_eq(delete (site, "a"), TL_OK);
+    cluster_pass(cluster, 61 * CLUSTER_S);
+    cr_assert_eq(delete_with_new_keys(site, 100), 100);
+
+    struct node_group_status status;
+    site_status(site, &status);
+    cr_assert_eq(group_state_records_count(&status.state), 5000);
+    cluster_destroy(cluster);
+}
+
+Test(node_space, entries_that_change_nothing_are_flushed_early_on_a_nearly_full_disk)
+{
+    uint32_t leader;
+    struct cluster *cluster = form_with(200 * MIB, &leader);
+    struct site *site = &cluster->sites[leader];
+    static uint8_t value[MIB];
+    const struct command unmet = {.type = COMMAND_PUT,
+                                  .condition = CONDITION_REVISION,
+                                  .condition_revision = 99,
+                                  .value_bytes_max = VALUE_BYTES_MAX,
+                                  .key = bytes_of("a"),
+                                  .value = bytes_make(value, sizeof value)};
+    for (uint32_t i = 0; i < 20; i++) cr_assert_eq(end_of(site, command_encode(&unmet)), TL_OK);
+
+    struct node_group_status status;
+    site_status(site, &status);
+    cr_assert_lt(status.state.index - status.flushed, 16);
+    cluster_destroy(cluster);
+}
