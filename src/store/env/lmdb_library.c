@@ -30,6 +30,7 @@ enum tl_err store_check_library(struct tl_fault *out_fault)
  * that page's magic number, so damage does not make a file look newer. */
 static bool is_newer_file(int dir_fd, const char *path)
 {
+    TL_ASSERT(dir_fd >= 0); /* dirfd() does not fail for an open stream */
     int fd = openat(dir_fd, path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0) return false;
     uint8_t head[NEWER_HEADER_EXTRA_BYTES + PAGE_HEADER_BYTES + sizeof(uint32_t)];
