@@ -1,6 +1,6 @@
 /* page_shim.c - imitates a kernel whose memory pages have PAGE_SHIM_BYTES, through LD_PRELOAD.
  *
- * The process is told that page size, gets maps at multiples of it, and gets EINVAL for other
+ * The process sees that page size, gets maps at multiples of it, and gets EINVAL for other
  * addresses and offsets. The page cache and page faults keep their real size.
  */
 
