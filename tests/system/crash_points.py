@@ -265,6 +265,15 @@ def rebuild(run, points):
     run.settle()
 
 
+def die_applying(run):
+    """Kills a follower while it applies the clients' writes."""
+    node = run.cluster.followers()[0]
+    node.kill(signal.SIGTERM)
+    run.arm(node, "follower", "apply-begun:20")
+    wait_for(run.revive, 60, "a death at apply-begun")
+    run.settle()
+
+
 def make_leader(run, node):
     """Makes the node the leader of the metadata and data Raft groups, so that it executes every step of a membership
     change."""
@@ -428,6 +437,7 @@ def main():
                 install(run, point, is_new=True)
             for point in AT_START:
                 install(run, "stage-chunk", is_new=False, at_start=point)
+            die_applying(run)
             for points in AT_REBUILDS:
                 rebuild(run, points)
             joiner = None
