@@ -113,8 +113,10 @@ errors=$(
         /[^a-z_](strcpy|strcat|sprintf|gets|atoi|alloca|strtok|rand)\(/ { report("banned function") }
         /^ *(\/\/|\/\*) *(cr_(assert|expect)|TL_ASSERT)/ { report("commented-out assertion") }
         /(\.disabled|cr_skip)/ { report("skipped test") }
-        /^\{/ { start = FNR }
-        /^\}/ { if (start && FNR - start > 70) report("function exceeds 70 lines"); start = 0 }
+        # Comments and blank lines do not count toward the length of a function.
+        /^\{/ { in_function = 1; code_lines = -1 }
+        !/^ *($|\/\*|\*( |\/|$))/ { code_lines++ }
+        /^\}/ { if (in_function && code_lines > 70) report("function exceeds 70 lines of code"); in_function = 0 }
         END { file_end() }
     ' $sources
     srcdir=. tests/lint/words.sh
